@@ -18,6 +18,7 @@ from typing import Any, Final, TypeVar
 from kvql import errors
 from kvql.compiler.single_keys import GET, SingleKeyStatement
 from kvql.errors import Error
+from kvql.full_names import TEMPORARY, schema_of
 from kvql.result import Result
 from kvql.transport import FRESH_S, OnCommit, core, forks, repeats, warn_unclosed
 from kvql.transport.channel import Channel
@@ -58,6 +59,8 @@ class WireTransport:
         self._login = Login(access)
         self._channel = Channel(access)
         self._conversation = conversation = Conversation()
+        self._has_temporary = False
+        """Whether queries must stay in the session, because a stream of their own cannot see its temporary tables."""
         self._streams: set[OwnStream] = set()
         self._wanted = asyncio.Event()
         self._room = asyncio.Event()
@@ -126,7 +129,11 @@ class WireTransport:
     ) -> SessionExchange | StreamExchange | WatchExchange:
         self._check_usable()
         self.check_known(request)
-        if own_stream and ((is_watch := request.HasField("watch")) or may_be_large(request)):
+        if request.resolves:
+            new = request.create_namespace.namespace or request.create_view.name or request.create_sequence.name
+            self._has_temporary |= schema_of(new) == TEMPORARY
+        is_watch = own_stream and request.HasField("watch")
+        if is_watch or (own_stream and not self._has_temporary and may_be_large(request)):
             kind = Following if request.watch.whole else WatchExchange if is_watch else StreamExchange
             self.keep(stream := kind(self, request))
             return stream

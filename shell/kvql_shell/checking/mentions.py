@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from kvql import ast
+from kvql.full_names import TEMPORARY, own_name, schema_of
 from kvql.names import is_slip
 from kvql.node import Node, found
 from kvql.values.sql_types import SERIALS, SQL_TYPES
@@ -79,6 +80,12 @@ def _may_be_enum(name: str) -> bool:
     """Return whether a type is neither built in, nor probably a misspelt one, such as ``integr``."""
     known = SQL_TYPES.keys() | SERIALS.keys()
     return bool(name) and name not in known and not any(len(one) > 5 and is_slip(name, one) for one in known)
+
+
+def temporary_names(statement: ast.Statement) -> list[ast.Name]:
+    """Return both names of the temporary table or view that a statement creates."""
+    new = new_name(statement)
+    return [new, ast.Name(own_name(new.text))] if new is not None and schema_of(new.text) == TEMPORARY else []
 
 
 def changes_unnamed_tables(statement: ast.Statement) -> bool:

@@ -109,6 +109,9 @@ class Rehearsal:
                 self.forget()
             case _ if mentions.changes_unnamed_tables(statement):
                 self.forget()
+            case _ if names := mentions.temporary_names(statement):  # one name can now mean two tables
+                self._lose_track(names)
+                self.is_unchanged = False
             case ast.Use(namespace=name):
                 self._may_create(name)
             case _ if isinstance(statement, _DEFINITIONS):

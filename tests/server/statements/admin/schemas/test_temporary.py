@@ -45,6 +45,17 @@ def test_only_its_session_sees_it(port):
         wait_until(lambda: is_gone(other))
 
 
+def test_a_connection_over_grpc_reads_it_beside_other_statements(port):
+    with port.connect() as own:
+        own.executescript(f"CREATE TABLE t (id int); {SETUP}")
+        own.execute("INSERT INTO t (s) SELECT 'a' FROM generate_series(2, 3000)")
+        unread = own.execute("SELECT id FROM t")
+        assert own.execute("SELECT count(*) FROM t").fetchall() == [(3000,)]
+        assert len(unread.fetchall()) == 3000
+    with port.connect() as later:
+        wait_until(lambda: is_gone(later))
+
+
 def test_it_ends_with_a_connection_to_a_folder(tmp_path):
     with kvql.connect(str(tmp_path), autocommit=True) as other:
         other.execute("CREATE TABLE t (id int)")
