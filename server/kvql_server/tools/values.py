@@ -28,7 +28,8 @@ def why_no_value(value: Any) -> str | None:
     if kind is Decimal:
         return None if value.is_finite() else "a decimal is not finite"
     if kind is Json:
-        return None if value.text[:1] in ("{", "[") else "a JSON value is neither object nor array"
+        is_container = type(value.text) is str and value.text[:1] in ("{", "[")
+        return None if is_container else "a JSON value is neither object nor array"
     if kind is datetime:
         return None if value.tzinfo is not None else "a timestamp has no time zone"
     return f"{kind.__name__} is not a type of values"

@@ -128,6 +128,20 @@ class PartRows:
 
         return self._kept("pairs", read)
 
+    def _block_keys(self) -> tuple[Array, Array]:
+        """Return the keys and whether each was removed, without decoding the values."""
+
+        def read() -> tuple[tuple[Array, Array], int]:
+            keys, gone = list[str](), list[int]()
+            for _, some, removed in self._layer.all_keys(self.part):
+                gone += [len(keys) + at for at in removed]
+                keys += some
+            found, is_gone = key_array(keys), np.zeros(len(keys), np.bool_)
+            is_gone[gone] = True
+            return (found, is_gone), found.nbytes + is_gone.nbytes
+
+        return self._kept("keys of blocks", read)
+
     def keys(self) -> Array:
         def sized(keys: Array) -> tuple[Array, int]:
             return keys, keys.nbytes
@@ -136,11 +150,11 @@ class PartRows:
         found = None
         if listing is not None:
             found = self._optional("keys", listing.keys, lambda data: sized(split_keys(bytes(data), self.size)))
-        return self._kept("keys", lambda: sized(key_array(self._pairs()[0]))) if found is None else found
+        return self._block_keys()[0] if found is None else found
 
     def gone(self) -> Array | None:
         if (listing := self._listing()) is None:
-            return np.array([entry is GONE for entry in self._pairs()[1]])
+            return self._block_keys()[1]
         bits = np.frombuffer(listing.gone, np.uint8)
         return np.unpackbits(bits, count=self.size).view(np.bool_) if listing.gone else None
 

@@ -23,7 +23,7 @@ from kvql_server.engines.hashtable.layers.file import (
     namespace_of,
     span,
 )
-from kvql_server.engines.hashtable.layers.levels import Level, Slice, slices_of
+from kvql_server.engines.hashtable.layers.levels import Level, Slice, slices_of, stacked
 from kvql_server.engines.hashtable.layers.output import Output
 from kvql_server.engines.hashtable.layers.stack import LOG, PAGE_MAX, Stack, merged, note_outdated, sources_of
 
@@ -189,7 +189,7 @@ class Draft:
         present = {namespace for times in outdated.values() for namespace in times}
         present |= {namespace_of(name) for name, levels in self.levels.items() if slices_of(levels)}
         sections = [
-            MappedSection(name, stack.totals(name), stack.sections[name].revision, _mapped(levels, numbers))
+            MappedSection(name, stack.totals(name), stack.sections[name].revision, _mapped(_settled(levels), numbers))
             for name, levels in self.levels.items()
             if namespace_of(name) in present or namespace_of(name) not in unused
         ]
@@ -209,6 +209,16 @@ def _gap(levels: list[Level], start: str) -> tuple[str | None, int]:
                 return key, count
             count += 1
     return None, count
+
+
+def _settled(levels: list[Level]) -> list[Level]:
+    """Let slices sink into the ranges that were cut out, unless a merge of levels is under way."""
+    if any(level.drains and level.slices for level in levels):
+        return levels
+    settled: list[Level] = []
+    for level in reversed(levels):
+        settled = stacked(settled, level.slices, is_index=level.is_index)
+    return settled
 
 
 def _mapped(levels: list[Level], numbers: dict[str, int]) -> list[MappedLevel]:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.entries import Entry
 from kvql_server.engines.hashtable.layers.draft import Draft
-from kvql_server.engines.hashtable.layers.file import GONE, NO_PAIRS, Damaged, Layer, Section, namespace_of
+from kvql_server.engines.hashtable.layers.file import GONE, Damaged, Layer, Section, namespace_of
 from kvql_server.engines.hashtable.layers.levels import Level, Slice
 from kvql_server.engines.hashtable.layers.output import Output
 from kvql_server.engines.hashtable.layers.stack import LOG, Stack, merged, sources_of
@@ -124,7 +124,7 @@ class Merge:
         """Write the entries that some levels have in [start, end), as far as the step goes, and cut them out."""
         levels, output = self.draft.levels[name], self._output
         inputs = levels[chosen.start : chosen.stop]
-        section = Section(name, NO_PAIRS, False)
+        section = Section(name, self.draft.stack.totals(name), False)
         output.expect(name, inputs[-1].bytes_within(start, end))
         following: str | None = start
         count, times = 0, list[int]()

@@ -6,6 +6,7 @@ The layers of one save or bulk commit are a *batch*. Its last layer describes th
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
@@ -87,8 +88,7 @@ class Output:
             ends_at = min(self._file_bytes(), self.limit - self._ended_bytes)
             done += writer.add_pairs(own, keys[done:], entries[done:], ends_at)
             if writer.offset >= ends_at:
-                writer.is_large = writer.offset >= FILE_BYTES // SHARED
-                writer.end_part(own)
+                self.end_part(section)
                 self.end_file()
         return done
 
@@ -100,7 +100,9 @@ class Output:
 
     def end_part(self, section: Section) -> None:
         if self._writer is not None and section.namespace in self._sections:
-            self._writer.is_large = self._writer.offset >= FILE_BYTES // SHARED and bool(self._ended_bytes)
+            # a program that writes little must not import numpy for the columns
+            has_numpy = "numpy" in sys.modules or self.written >= FILE_BYTES // SHARED // 2
+            self._writer.is_large = has_numpy and section.totals.bytes >= FILE_BYTES
             self._writer.end_part(self._sections[section.namespace])
 
     def _open(self) -> Writer:
