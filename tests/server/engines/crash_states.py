@@ -15,6 +15,8 @@ from collections.abc import Iterable, Iterator
 from itertools import product
 from typing import Final, NamedTuple
 
+from kvql_server.engines.disk import manifest
+
 from tests.server.engines.fake_disk import Change, Disk, Inode, Naming, apply, rename_in, resize
 
 SECTOR: Final = 512
@@ -177,7 +179,9 @@ def states(disk: Disk, rng: random.Random, seen: set[int]) -> Iterator[Contents]
     folders = of_folder(disk, rng)
     inodes = {id(inode): inode for names in folders for inode in names.values()}
     outcomes = {number: of_file(inode, rng) for number, inode in inodes.items()}
-    pending = [number for number, of in outcomes.items() if len(of) > 1]
+    # the spare copy of MANIFEST is never synced, and no opening reads it; its torn states would multiply all others
+    spares = {id(inode) for names in folders for path, inode in names.items() if path.endswith(manifest.SPARE)}
+    pending = [number for number, of in outcomes.items() if len(of) > 1 and number not in spares]
 
     def state(names: dict[str, Inode], chosen: dict[int, bytes], at: int) -> Contents:
         """Build a state. Files that are not in ``chosen`` have their first or second outcome, as ``at`` says."""

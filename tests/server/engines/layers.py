@@ -86,5 +86,5 @@ class Busy(Interleaved):
     async def commit_many(self, *arguments: Any) -> Any:
         outcomes = await super().commit_many(*arguments)
         if self._log._group is None:
-            self.advance(12)
+            self.advance(30)
         return outcomes

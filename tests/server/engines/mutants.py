@@ -552,6 +552,8 @@ def judges(seeds: int) -> dict[str, list[Callable[[], object]]]:
         partial(test_layers.with_tiny_layers, partial(test_proportion.age_and_compare, BOTH[seed % 2], seed))
         for seed in range(4)
     ]
+    moved = test_proportion.test_a_value_that_a_merge_has_moved_leaves_its_old_layer_too
+    found["aging"].insert(0, partial(test_layers.with_tiny_layers, moved))
     found["served"] = [
         test_served.test_a_layer_lacks_the_commits_that_came_while_it_was_written,
         partial(explore, as_server, 1, "always", 21, busy=True),

@@ -25,6 +25,7 @@ from kvql_server.engines.base import Put, Transaction
 from kvql_server.engines.disk import log
 from kvql_server.engines.disk.log import SyncMode
 from kvql_server.engines.hashtable import HashTableEngine
+from kvql_server.engines.hashtable.layers import merging
 from kvql_server.engines.hashtable.layers.file import HEADER_BYTES
 from kvql_server.system.clock import ManualClock
 
@@ -266,6 +267,7 @@ def explore(
         patch.setattr(log, "INTERVAL_S", 3600.0)
         patch.setattr(logging.root.manager, "disable", logging.CRITICAL)
         tiny_layers(patch, pairs=4)
+        patch.setattr(merging, "STEP_KEYS", 4)  # these stores are so small that longer steps would never cut a layer
         try:
             Workload(Busy.open if busy else open_folder, seed, mode, steps, photos.append).run()
             for photo in photos:

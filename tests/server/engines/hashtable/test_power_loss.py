@@ -37,7 +37,7 @@ def test_every_state_with_another_mode_at_each_opening(open_folder: Opener) -> N
 
 @pytest.mark.long
 def test_every_state_while_a_server_saves_beside_commits() -> None:
-    check_reach(explore(as_server, 1, "always", 21, busy=True), has_layers=True)
+    check_reach(explore(as_server, 3, "always", 21, busy=True), has_layers=True)
 
 
 def check_reach(counts: Counts, *, has_layers: bool) -> None:

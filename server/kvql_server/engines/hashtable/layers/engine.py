@@ -63,6 +63,9 @@ SPARE_FILES: Final = 64
 _HISTORY_STEP_BYTES: Final = 1 << 20
 _MANY_WRITES: Final = 256
 _LOAD_COMMITS: Final = 1024
+_LOAD_WRITE_BYTES: Final = 256 << 10
+_STEP_LOG_BYTES: Final = 128 << 10
+"""Except in a load, upkeep runs after so many bytes of log. So merges keep pace with writes of large values."""
 _ALL: Final = 2**62
 _LOOK_US: Final = 1_000_000
 
@@ -91,6 +94,8 @@ class LayeredEngine(HashTableEngine):
         self._tended = store.revision, log.segment.end
         """The revision and the end of the log at the last upkeep."""
         self._has_written = False
+        self._has_loaded = False
+        """Whether a write since the last upkeep had several commits, or was large."""
         self._owes_erasure = False
         self._looked_at = clock.steady() - _LOOK_US
         self._room = room.Room(folder, clock, self._interval_us)
@@ -177,6 +182,7 @@ class LayeredEngine(HashTableEngine):
                 self._give_way(size)
             self._keeper.space.attempt(partial(super()._reserve, size, revisions), size)
         self._has_written = True
+        self._has_loaded |= size >= _LOAD_WRITE_BYTES or 1 < revisions < size  # a group reserves more
         self._note_growth(size)
 
     def _give_way(self, size: int) -> None:
@@ -194,7 +200,8 @@ class LayeredEngine(HashTableEngine):
                 raise room.NoRoom(missing)
 
     def _note_growth(self, size: int) -> None:
-        if self._log.segment.end + size - self._tended[1] >= RUNNING[1] and self.on_growth is not None:
+        least = RUNNING[1] if self._has_loaded else _STEP_LOG_BYTES
+        if self._log.segment.end + size - self._tended[1] >= least and self.on_growth is not None:
             self.on_growth()
 
     # ── what other programs change ────────────────────────────────────────────────────────────────────────────
@@ -223,7 +230,9 @@ class LayeredEngine(HashTableEngine):
 
     def _drive_checkpoints(self) -> None:
         store, end = self._store, self._log.segment.end
-        is_loading = store.revision - self._tended[0] >= _LOAD_COMMITS or end - self._tended[1] >= RUNNING[1]
+        has_grown = self._has_loaded and end - self._tended[1] >= RUNNING[1]
+        is_loading = has_grown or store.revision - self._tended[0] >= _LOAD_COMMITS
+        self._has_loaded = False
         has_written, self._has_written = self._has_written, self._has_written and is_loading
         if is_loading:
             self._disk_bytes = self._room.allowed()
@@ -460,8 +469,8 @@ class LayeredEngine(HashTableEngine):
     def _merge_after(self, saved: int, size: int) -> None:
         """Merge after ``saved`` bytes of new layers. If merging is far behind, a large write pays for its share."""
         self._adopt()
-        if self._stack.depth >= MANY_LEVELS:
-            self._merge(max(size, 4 * saved))
+        if self._stack.depth >= MANY_LEVELS or self._stack.is_mostly_dead:
+            self._merge(4 * saved if saved > size or not size else size - saved // 2)
         elif size:
             self._merge(max(size - 2 * saved, size // 4))  # the history of the save has about its size
         else:

@@ -214,6 +214,10 @@ class Stack:
     def outdated_layers(self, namespace: str) -> list[Layer]:
         return [layer for layer in self.layers if namespace in self.outdated.get(layer.name, ())]
 
+    @property
+    def is_mostly_dead(self) -> bool:
+        return 2 * sum(usage.dead for usage in self.usage.values()) > self.bytes
+
     @cached_property
     def depth(self) -> int:
         return max((len(stored.levels) for stored in self.sections.values()), default=0)

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Delete, Put
+from kvql_server.engines.disk import manifest
 from kvql_server.engines.hashtable.layers import draft, output
 from kvql_server.engines.hashtable.layers.file import GONE
 from kvql_server.engines.hashtable.layers.stack import merged, sources_of
@@ -23,6 +24,7 @@ from tests.folders import add_layer, as_program
 from tests.hash_tables import commit
 from tests.openers import both_ways, seeds
 from tests.server.engines.fake_disk import Disk
+from tests.server.engines.hashtable.layers.small_disk import SmallDisk
 from tests.server.engines.hashtable.layers.test_layers import pairs
 from tests.server.engines.layers import tiny_layers
 from tests.servers import wait_until
@@ -105,6 +107,17 @@ def test_a_layer_is_rewritten_once_in_a_period(open_folder):
     assert len(large) == 3
 
 
+def test_a_value_that_a_merge_has_moved_leaves_its_old_layer_too():
+    store = Aging(as_program, KEYS[:200])
+    store.change(Put("a", "k0001", "new"))
+    store.change(Put("a", "k0001x", "moved secret"), Put("a", "k0198x", "stays"))
+    store.wait(HOUR_S)
+    assert store.engine._stack.parts("a")[0].slices[0].first == "k0198x"
+    store.change(Delete("a", "k0001x"))
+    store.wait(HOUR_S)
+    assert not store.contains("moved secret")
+
+
 def test_steps_are_bounded_and_keep_up_with_scattered_changes():
     store, rng = Aging(as_program), random.Random(0)
     size, written = sum(store.layers.values()), 0
@@ -180,6 +193,35 @@ def test_merges_keep_the_pairs_and_the_deadlines(open_folder, seed, monkeypatch)
 def fill(folder):
     with kvql.connect(folder, autocommit=True) as con:
         con.executemany("PUT ? ?", [(key, bytes(FILE_BYTES)) for key in KEYS[:100]])
+
+
+@pytest.mark.long
+def test_no_statement_waits_for_much_upkeep(tmp_path, monkeypatch):
+    monkeypatch.setattr(output, "FILE_BYTES", 2 << 20)
+    fill(tmp_path)
+    disk, rng = SmallDisk(tmp_path, 1 << 40, monkeypatch.setattr), random.Random(0)
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        for _ in range(300):
+            con.execute("UPSERT ? ?", [rng.choice(KEYS[:100]), rng.randbytes(FILE_BYTES)])
+            assert disk.written < 4_000_000
+            disk.written = 0
+    assert disk.written < 4_000_000
+    assert sum(path.stat().st_size for path in tmp_path.glob("*.kvt")) < 160 * FILE_BYTES
+
+
+def test_no_layer_is_written_beside_an_older_release(tmp_path, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(manifest, "FORMAT", 10)
+        older = as_program(tmp_path)
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        con.execute("PUT k ?", [bytes(FILE_BYTES)])
+        with pytest.raises(kvql.Error, match="still has the format of an older release"):
+            con.execute("VACUUM")
+    assert not list(tmp_path.glob("*.kvt"))
+    older.close_now()
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        con.execute("VACUUM")
+        assert con.get("k") == bytes(FILE_BYTES)
 
 
 def removed_layers(folder):
