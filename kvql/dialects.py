@@ -90,6 +90,8 @@ class Dialect:
     """A printed definition avoids KVQL's own syntax where it can, because PostgreSQL itself may read it."""
     copies_keys: bool = True
     """``COPY table TO`` writes the key of each pair, even if the table has a primary key."""
+    prefers_catalog: bool = False
+    """A table of the catalog hides a namespace with its name, which an older release may have created."""
     has_row_security_setting: bool = False
     """With ``row_security = off``, a query fails if rights hide rows from it."""
 
@@ -144,6 +146,7 @@ class _Postgres(Dialect):
     replaces_view_types = False
     prints_standard_sql = True
     copies_keys = False
+    prefers_catalog = True
     has_row_security_setting = True
 
     suggests_undo = False

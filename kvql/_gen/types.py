@@ -35,6 +35,7 @@ TYPES: tuple[Any, ...] = (
     ('regnamespace', 4089, 4090, 0, 'INTEGER', 4, 'N', '', ''),
     ('regtype', 2206, 2211, 0, 'INTEGER', 4, 'N', '', ''),
     ('regclass', 2205, 2210, 0, 'INTEGER', 4, 'N', '', ''),
+    ('regprocedure', 2202, 2207, 0, 'INTEGER', 4, 'N', '', ''),
     ('regproc', 24, 1008, 0, 'INTEGER', 4, 'N', '', ''),
     ('oidvector', 30, 0, 26, 'JSON', -1, 'A', '', ''),
     ('int2vector', 22, 0, 21, 'JSON', -1, 'A', '', ''),

@@ -134,6 +134,7 @@ class AlterUser(Node):
 @node
 class DropUser(Node):
     user: Name
+    if_exists: bool = False
 
 
 @node
@@ -144,6 +145,7 @@ class CreateRole(Node):
 @node
 class DropRole(Node):
     role: Name
+    if_exists: bool = False
 
 
 @node

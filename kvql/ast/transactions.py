@@ -193,6 +193,7 @@ class CopyStream(Node):
     query: Select | None = None
     is_from: bool = False
     options: tuple[tuple[str, str | tuple[str, ...]], ...] = ()
+    where: Expression | None = None
 
 
 @node
@@ -223,6 +224,21 @@ class Analyze(Node):
     names: tuple[str, ...] = ()
 
 
+@node
+class EndAndChain(Node):
+    """COMMIT or ROLLBACK with AND CHAIN."""
+
+    commits: bool
+
+
+@node
+class AboutExtension(Node):
+    """CREATE, DROP or COMMENT ON for extensions that are built in. ``verb`` is the first word."""
+
+    verb: str
+    names: tuple[str, ...]
+
+
 PostgresSession: TypeAlias = (
     SetSetting
     | ShowSetting
@@ -241,4 +257,6 @@ PostgresSession: TypeAlias = (
     | Unlisten
     | Notify
     | Analyze
+    | EndAndChain
+    | AboutExtension
 )

@@ -127,6 +127,8 @@ def refused_by_name(mistake: Mistake) -> tuple[str, str | None] | None:
     terms = [NAMES[token.term] for token in mistake.seen.tokens[:5]]
     if terms[:2] == ["_CREATE", "_TYPE"] and terms[2:] and "_ENUM" not in terms:
         return "CREATE TYPE is not supported, except for enums", "write CREATE TYPE t AS ENUM ('a', 'b')"
+    if first in ("CREATE", "ALTER", "DROP") and mistake.word == "DATABASE" and len(terms) == 1:
+        return f"{first} DATABASE is not supported", "a store is one database; use a SCHEMA or a NAMESPACE"
     found = re.compile(_LACKING).match(text, start)
     if found is None and first in ("CREATE", "ALTER"):
         clause = re.compile(_LACKING_CLAUSE).match
@@ -146,7 +148,7 @@ _LACKING: Final = r"""(?ix)(?:
       | MATERIALIZED\s+VIEW | (?:VIRTUAL|FOREIGN)\s+TABLE | TEMP(?:ORARY)?\s+TRIGGER
       | COLLATION | POLICY
       | PUBLICATION | SUBSCRIPTION | STATISTICS | OPERATOR | CAST | TABLESPACE | TEXT\s+SEARCH | DEFAULT\s+PRIVILEGES )
-    | DO(?=\s+[$']) | CALL | CHECKPOINT
+    | DO(?=\s*[$']|\s+LANGUAGE\s) | CALL | CHECKPOINT
     | REINDEX | CLUSTER | (?:COMMIT|ROLLBACK)\s+(?:PREPARED|AND\s+CHAIN) | PREPARE\s+TRANSACTION
 )\b"""
 """Matches the first words of the statements of other systems that KVQL lacks."""

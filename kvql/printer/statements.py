@@ -321,11 +321,11 @@ def _admin(node: ast.Management) -> str:
             change = f"SET {_options(options)}" if password is None else f"PASSWORD {operand(password)}"
             return f"ALTER USER {namespace(user)} {change}"
         case ast.DropUser(user=user):
-            return f"DROP USER {namespace(user)}"
+            return f"DROP USER {'IF EXISTS ' if node.if_exists else ''}{namespace(user)}"
         case ast.CreateRole(role=role):
             return f"CREATE ROLE {namespace(role)}"
         case ast.DropRole(role=role):
-            return f"DROP ROLE {namespace(role)}"
+            return f"DROP ROLE {'IF EXISTS ' if node.if_exists else ''}{namespace(role)}"
         case ast.Grant():
             return _grant(node)
         case ast.GrantRole(role=role, grantee=grantee, revoke=revoke):

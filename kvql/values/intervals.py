@@ -158,6 +158,17 @@ def postgres_text(value: timedelta) -> str:
     return " ".join(words)
 
 
+def iso_text(value: timedelta) -> str:
+    """Return the text of an interval in ISO 8601, with a sign for each part: ``'P1M-2DT36H'``."""
+    months, days, micros = parts_of(value)
+    hours, rest = divided(micros, HOUR)
+    minutes, rest = divided(rest, MINUTE)
+    seconds = f"{rest / SECOND:f}".rstrip("0").rstrip(".") if rest else ""
+    date = "".join([f"{n}{unit}" for n, unit in zip((*divided(months, 12), days), "YMD", strict=True) if n])
+    clock = "".join([f"{n}{unit}" for n, unit in zip((hours, minutes, seconds), "HMS", strict=True) if n])
+    return f"P{date}" if date and not clock else f"P{date}T{clock or '0S'}"
+
+
 def stored_text(value: timedelta) -> str:
     """Return the text that JSON stores for an interval. ``spelt_interval`` reads it with all its parts."""
     return interval_text(value) if is_folded(value) else postgres_text(value)

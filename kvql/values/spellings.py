@@ -19,7 +19,7 @@ _NAMES: Final = (
     "december",
 )  # fmt: skip
 _MONTHS: Final = {one: at for at, name in enumerate(_NAMES, 1) for one in (name, name[:3])} | {"sept": 9}
-_OFFSETS: Final = {
+OFFSETS: Final = {
     "z": 0, "utc": 0, "gmt": 0, "bst": 1, "cet": 1, "cest": 2, "eet": 2, "eest": 3, "jst": 9, "est": -5, "edt": -4,
     "cst": -6, "cdt": -5, "mst": -7, "mdt": -6, "pst": -8, "pdt": -7,
 }  # fmt: skip
@@ -36,7 +36,7 @@ def invalid(kind: str, text: str) -> Error:
     return errors.error(errors.BAD_CAST, f"invalid input syntax for type {kind}: {shorten(text)}")
 
 
-def read_time(text: str, day: datetime | None = None) -> datetime:
+def read_time(text: str, day: datetime | None = None, *, day_first: bool = False) -> datetime:
     """Read a date with an optional time and zone. Without a zone, the result has none. ``day`` stands in for a missing
     date. Raise ``ValueError`` for other text."""
     if len(text) > _LENGTH_MAX:
@@ -51,7 +51,7 @@ def read_time(text: str, day: datetime | None = None) -> datetime:
     zone = _ZONE.search(rest)
     rest = rest[: zone.start()] if zone else rest
     try:
-        local = (day if day and clock and not rest.strip() else _day(rest)) + since
+        local = (day if day and clock and not rest.strip() else _day(rest, day_first)) + since
     except OverflowError:
         raise OutOfRangeError from None
     if zone is None:
@@ -59,9 +59,9 @@ def read_time(text: str, day: datetime | None = None) -> datetime:
     sign, hours, minutes, seconds, name = zone.groups("0")
     if "/" in name:
         return in_zone(name, moment_of(name, local))
-    if name != "0" and name not in _OFFSETS:
+    if name != "0" and name not in OFFSETS:
         raise ValueError
-    offset = timedelta(hours=_OFFSETS.get(name, int(hours)), minutes=int(minutes), seconds=int(seconds))
+    offset = timedelta(hours=OFFSETS.get(name, int(hours)), minutes=int(minutes), seconds=int(seconds))
     return local.replace(tzinfo=timezone(-offset if sign == "-" else offset))
 
 
@@ -73,17 +73,19 @@ def _since_midnight(clock: re.Match[str]) -> timedelta:
     return timedelta(hours=hour, minutes=minute, microseconds=round(second * 1_000_000))
 
 
-def _day(text: str) -> datetime:
-    """Read year, month and day. If the year is last, a month in digits is first."""
+def _day(text: str, day_first: bool) -> datetime:
+    """Read year, month and day. If the year is last, a month in digits is first, unless ``day_first``."""
     text = text.strip(" ,")
     parts = [text[:4], text[4:6], text[6:]] if len(text) == 8 and text.isdigit() else re.split(r"[-/.,\s]+", text)
-    first, second, third = parts
+    first, second, _ = parts
     if not all(part in _MONTHS or (part.isascii() and part.isdigit()) for part in parts):
         raise ValueError
     if first.isdigit() and len(first) > 2:
         year, month, day = parts
+    elif second in _MONTHS or (day_first and first not in _MONTHS):
+        day, month, year = parts
     else:
-        year, month, day = (third, second, first) if second in _MONTHS else (third, first, second)
+        month, day, year = parts
     century = 0 if len(year) > 2 else 2000 if int(year) < 70 else 1900
     numbers = century + int(year), _MONTHS.get(month) or int(month), int(day)
     try:

@@ -174,6 +174,9 @@ def named(name: str, arguments: Iterable[int] = ()) -> SqlType:
     """Return the type with this name. Raise error 22023 if there is none."""
     found = SQL_TYPES.get(name) or find(name)
     if found is None:
+        from kvql.extensions import check_not_text_search
+
+        check_not_text_search(spelling(name))
         short = name if len(name) <= 64 else name[:63] + "…"
         hint = "for example TEXT, INTEGER, DECIMAL, FLOAT"
         raise errors.error(errors.INVALID, f"type {short} does not exist", hint=hint).about(specific_sqlstate="42704")

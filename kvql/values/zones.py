@@ -52,6 +52,10 @@ def _names() -> dict[str, str]:
     return {name.lower(): name for name in zoneinfo.available_timezones() if re.fullmatch(_NAME, name)}
 
 
+def all_names() -> list[str]:
+    return sorted(_names().values())
+
+
 def by_name(zone: str) -> str:
     """Return a zone, unless it is an offset. Most people read the sign of these the other way round."""
     if re.fullmatch(_POSIX, zone) and zone_named(zone).utcoffset(None):

@@ -46,7 +46,7 @@ def outcome(connection: Any, statement: str) -> tuple[object, str]:
 
 
 @pytest.mark.parametrize("isolation", ["serializable", "postgres"])
-@pytest.mark.parametrize("name", ["enums", "schemas", "temporary"])
+@pytest.mark.parametrize("name", ["enums", "schemas", "temporary", "applications"])
 def test_a_script_has_the_same_outcomes(real: cluster.Cluster, name: str, isolation: str) -> None:
     different = []
     with (
@@ -76,3 +76,14 @@ def test_a_dump_of_kvql_gives_postgresql_the_same_database(real: cluster.Cluster
         dump = subprocess.check_output(command, env=port.environment(port.options(server)), text=True)
         real.run(f"CREATE DATABASE {name}_loaded;\n\\c {name}_loaded\n{dump}")
         assert dumped(f"{name}_loaded") == dumped(f"{name}_own")
+
+
+def test_the_catalog_has_all_tables_and_columns_of_postgresql_15(real: cluster.Cluster) -> None:
+    query = """SELECT relname, attnum, attname FROM pg_class c JOIN pg_attribute ON attrelid = c.oid
+               WHERE relkind IN ('r', 'v') AND attnum > 0 AND relname !~ '^_'"""
+    with port.started() as server, port.connect(server) as own, new_database(real, "whole") as other:
+        if other.info.server_version // 10_000 != 15:
+            pytest.skip("other versions of PostgreSQL have other columns")
+        assert set(own.execute(query)) == set(other.execute(query))
+        for (name,) in own.execute("SELECT oid::regclass::text FROM pg_class").fetchall():
+            assert own.execute(f"SELECT * FROM {name}").description

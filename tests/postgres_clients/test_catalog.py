@@ -79,7 +79,7 @@ def test_psql_describes(both: Both, command: str) -> None:
 @pytest.mark.parametrize(
     ("command", "part"),
     [("du", "admin|Superuser"), ("du+", "admin|Superuser"),
-     ("dt+", "bytes|in the cellar"), ("di+", "|btree|"), ("l+", "|pg_default|"), ("dx", "(0 rows)"),
+     ("dt+", "bytes|in the cellar"), ("di+", "|btree|"), ("l+", "|pg_default|"), ("dx", "pgcrypto|1.3"),
      ("d+ labels", "SELECT id, label FROM shelf"), ("sv labels", "SELECT id, label"), ("d pg_am", "amname|name|")],
 )  # fmt: skip
 def test_psql_describes_what_differs(both: Both, command: str, part: str) -> None:

@@ -140,9 +140,16 @@ def create_table(
     constraints = tuple([each for one in fields for each in (one[1] if isinstance(one, tuple) else [one])])
     if filling[0] and (constraints or any(one != FieldDef(one.name, TypeName("any")) for one in columns)):
         raise errors.error(errors.SYNTAX, "CREATE TABLE AS takes only names for its columns", span=span)
-    # this option only tunes PostgreSQL's files
-    options = tuple([one for one in options if not table or one.name.text.lower() != "fillfactor"])
+    options = tuple([one for one in options if not (table and _only_tunes_files(one))])
     return ast.CreateNamespace(namespace, columns, options, if_not_exists, table, constraints, *filling, span=span)
+
+
+def _only_tunes_files(option: ast.Option) -> bool:
+    """Return whether an option of a table changes no result in PostgreSQL."""
+    name = option.name.text.lower()
+    if name == "oids":
+        return option.value == ast.Literal(False)
+    return name in ("fillfactor", "parallel_workers") or name.startswith(("autovacuum_", "vacuum_", "toast_"))
 
 
 def index_column(

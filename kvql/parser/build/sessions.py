@@ -8,6 +8,7 @@ from typing import Any, Final, cast
 
 from kvql import ast, errors
 from kvql.ast import Name
+from kvql.extensions import EXTENSIONS, LANGUAGE
 from kvql.parser.build.statements import begin
 from kvql.span import Span
 
@@ -15,7 +16,7 @@ _Atom = ast.Column | Name | ast.Literal
 """A word, number or sign without quotes, a name in double quotes, or a text."""
 _Atoms = tuple[_Atom, ...]
 _Option = tuple[str, str | tuple[str, ...]]
-_Stream = tuple[bool, tuple[_Option, ...]]
+_Stream = tuple[bool, tuple[_Option, ...], ast.Expression | None]
 _SETTINGS: Final = {
     "time zone": "timezone", "names": "client_encoding", "schema": "search_path", "role": "role",
     "transaction isolation level": "transaction_isolation", "session authorization": "session_authorization",
@@ -155,9 +156,9 @@ def fetch(word: str, atoms: _Atoms, *, span: Span) -> ast.Fetch:
     return ast.Fetch(_text(atoms[-1]), direction.upper(), count, word.upper() == "MOVE", span=span)
 
 
-def stream(word: str, atoms: _Atoms = (), *, span: Span) -> _Stream:
+def stream(word: str, atoms: _Atoms | None, where: ast.Expression | None = None, *, span: Span) -> _Stream:
     """Read the options of COPY: a list in brackets, or the older form without them."""
-    words, options = _Words(atoms, span), list[_Option]()
+    words, options = _Words(atoms or (), span), list[_Option]()
     words.take("with")
     if sign := words.take("("):
         while sign != ")":
@@ -182,7 +183,10 @@ def stream(word: str, atoms: _Atoms = (), *, span: Span) -> _Stream:
             name = words.need("delimiter", "null", "quote", "escape", "encoding")
             words.take("as")
             options.append((name, words.value()))
-    return word.upper() == "STDIN", tuple(options)
+    is_from = word.upper() == "STDIN"
+    if where is not None and not is_from:
+        raise errors.error(errors.SYNTAX, "WHERE clause not allowed with COPY TO", span=where.span)
+    return is_from, tuple(options), where
 
 
 def copy_columns(source: Name, columns: tuple[Name, ...], stream: _Stream, *, span: Span) -> ast.CopyStream:
@@ -195,6 +199,43 @@ def copy_stream(source: Name | ast.Select, stream: _Stream, *, span: Span) -> as
     if stream[0]:
         raise errors.error(errors.SYNTAX, "COPY FROM needs a table", span=source.span)
     return ast.CopyStream("", (), source, *stream, span=span)
+
+
+def end_and_chain(word: str, atoms: _Atoms, *, span: Span) -> ast.EndAndChain | ast.Commit | ast.Rollback:
+    words = _Words(atoms, span)
+    chains = words.need("chain", "no chain") == "chain"
+    words.end()
+    commits = word.upper() in ("COMMIT", "END")
+    if chains:
+        return ast.EndAndChain(commits, span=span)
+    return ast.Commit(span=span) if commits else ast.Rollback(span=span)
+
+
+def about_extension(word: str, atoms: _Atoms, *, span: Span) -> ast.AboutExtension:
+    words = _Words(atoms, span)
+    verb = word.upper()
+    may_be_missing = False
+    if verb == "DROP":
+        may_be_missing = bool(words.take("if exists"))
+        names = words.values()
+        words.take("cascade", "restrict")
+    elif verb == "CREATE":
+        words.take("if not exists")
+        names = (words.value(),)
+        words.take("with")
+        while option := words.take("schema", "version", "cascade"):
+            if option != "cascade":
+                words.value()
+    else:
+        names = (words.value(),)
+        words.need("is")
+        words.value()
+    words.end()
+    for name in names:
+        if name not in (*EXTENSIONS, LANGUAGE) and not may_be_missing:
+            hint = f"the extensions are {' and '.join(EXTENSIONS)}"
+            raise errors.error(errors.NOT_SUPPORTED, f'extension "{name[:64]}" is not supported', hint=hint, span=span)
+    return ast.AboutExtension(verb, names, span=span)
 
 
 _LOCK_MODES: Final = (

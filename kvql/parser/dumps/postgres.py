@@ -30,7 +30,7 @@ _HARMLESS: Final = {
 }
 """The settings that a script may set, each with the values that change no result."""
 _of_database: Final = re.compile(
-    r"(?:CREATE|DROP|ALTER|COMMENT\s+ON)\s+(?:DATABASE|(?:SCHEMA|EXTENSION)\s+(?:IF\s+NOT\s+EXISTS\s+)?\"?(?:public|plpgsql)\b(?!\"?\s+CASCADE))",
+    r"(?:CREATE|DROP|ALTER|COMMENT\s+ON)\s+(?:DATABASE|SCHEMA\s+(?:IF\s+NOT\s+EXISTS\s+)?\"?public\b(?!\"?\s+CASCADE))",
     re.IGNORECASE,
 ).match
 _of_rights: Final = re.compile(
@@ -49,6 +49,8 @@ def translated(text: str, where: Span, reading: Reading) -> Parsed | None:
         match item.statement:
             case None | ast.CreateSchema() | ast.Drop() | ast.Alter() | ast.CommentOn() if _of_database(text):
                 return Parsed(ast.Skipped(_ONE_DATABASE), None, where, text)
+            case ast.AboutExtension():
+                return Parsed(ast.Skipped("KVQL's extensions are built in"), None, where, text)
             case None if reason := _own_type(text, reading):
                 return Parsed(ast.Skipped(reason), None, where, text)
             case None | ast.GrantSchema() if _of_rights(text):
@@ -61,7 +63,7 @@ def translated(text: str, where: Span, reading: Reading) -> Parsed | None:
             case ast.Select((ast.Item(ast.Call("set_config", (ast.Literal(name), ast.Literal(value), _))),)):
                 _check_setting(str(name).lower(), (str(value),))
                 return None
-            case ast.CopyStream(is_from=True, options=() | (("format", "text"),)) as copy:
+            case ast.CopyStream(is_from=True, options=() | (("format", "text"),), where=None) as copy:
                 reading.copy = copy
                 return None
             case ast.CopyStream(is_from=True):

@@ -7,20 +7,24 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 from kvql import errors
+from kvql.dialects import POSTGRES
 from kvql.values.texts import shorten
 from kvql.values.zones import zone_named
 from kvql_server.request.context import Call
 from kvql_server.request.search_path import schemas_in
 from kvql_server.sql.expressions.library.casts import TRUTHS
+from kvql_server.sql.expressions.library.environment import Rules
 
 DATABASE: Final = "kvql"
 VERSION: Final = "15.0"
 _LENGTH_MAX, _COUNT_MAX = 4_096, 200
 _PATH_MAX: Final = 100
 _UNITS: Final = {"d": 86_400_000, "h": 3_600_000, "min": 60_000, "s": 1_000, "ms": 1, "": 1}
+_ORDERS: Final = {"MDY": "MDY", "US": "MDY", "NONEUROPEAN": "MDY", "DMY": "DMY", "EURO": "DMY", "EUROPEAN": "DMY"}
 Reader = Callable[[str], str]
 
 
@@ -69,9 +73,11 @@ def _encoding(text: str) -> str:
 
 
 def _date_style(text: str) -> str:
-    if not set(text.upper().replace(",", " ").split()) <= {"ISO", "MDY", "US"}:
-        raise _Unsupported("'ISO, MDY'")
-    return "ISO, MDY"
+    orders = {_ORDERS.get(word) for word in text.upper().replace(",", " ").split() if word != "ISO"}
+    if None in orders:
+        raise _Unsupported("'ISO, MDY' or 'ISO, DMY'")
+    [order] = orders or ["MDY"]
+    return f"ISO, {order}"
 
 
 def _zone(text: str) -> str:
@@ -129,7 +135,7 @@ _TABLE: Final = (
     Setting("default_tablespace", "", _only("", "pg_default")),
     Setting("default_with_oids", "off", _OFF),
     Setting("extra_float_digits", "1", _only("1", "2", "3")),
-    Setting("IntervalStyle", "postgres", _only("postgres"), True),
+    Setting("IntervalStyle", "postgres", _only("postgres", "iso_8601"), True),
     Setting("password_encryption", "scram-sha-256", _only("scram-sha-256")),
     Setting("role", "none", _only("none")),
     Setting("session_replication_role", "origin", _only("origin", "local")),
@@ -198,6 +204,8 @@ class SessionSettings:
             message = f"a session has at most {_COUNT_MAX} settings, each of {_LENGTH_MAX:,} characters"
             raise errors.error(errors.LIMIT, message)
         value = self.first.get(key, "") if text is None else _read(SETTINGS.get(key) or Setting(key, "", str), text)
+        if key == "datestyle" and (text or "").upper() == "ISO":  # the order stays
+            value = self.values[key]
         if key in ("transaction_isolation", "default_transaction_isolation") and not self.follows_isolation:
             value = "serializable"
         self.values = {**self.values, key: value}
@@ -218,6 +226,11 @@ def _read(setting: Setting, text: str) -> str:
     except _Unsupported as e:
         message = f"{setting.name} = {shorten(text)} is not supported"
         raise errors.error(errors.NOT_SUPPORTED, message, hint=f"use {e}") from None
+
+
+@lru_cache(maxsize=256)
+def rules_for(zone: str, date_style: str, interval_style: str) -> Rules:
+    return Rules(POSTGRES, "" if zone == "UTC" else zone, date_style.endswith("DMY"), interval_style == "iso_8601")
 
 
 def settings_of(call: Call) -> SessionSettings:

@@ -18,7 +18,7 @@ from kvql_shell.render.screen import safe
 _DONE: Final = {name: words for command in COMMANDS.values() for name, words in command.statements.items()}
 _SKIPPABLE: Final = frozenset(
     {ast.CreateNamespace, ast.DropNamespace, ast.GrantRole, ast.Begin, ast.Commit, ast.Rollback}
-    | {ast.CreateIndex, ast.DropIndex}
+    | {ast.CreateIndex, ast.DropIndex, ast.DropUser, ast.DropRole}
 )
 """Statements that print no message if the server has sent a notice.
 

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any, Final
 
 from kvql import ast, errors
+from kvql.extensions import EXTENSIONS
 from kvql.full_names import spelt
 from kvql.result import Notice, Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
@@ -123,6 +124,17 @@ async def _end(portal: Portal, node: ast.Commit | ast.Rollback) -> str:
     if session.block != "explicit":
         session.tell(transactions.NONE_OPEN)
     return "COMMIT" if await session.finish(commits=isinstance(node, ast.Commit)) else "ROLLBACK"
+
+
+async def _chain(portal: Portal, node: ast.EndAndChain) -> str:
+    session = portal.session
+    session.check_block("COMMIT AND CHAIN" if node.commits else "ROLLBACK AND CHAIN")
+    modes = {key: value for key, value in session.settings.values.items() if key.startswith("transaction_")}
+    is_committed = await session.finish(commits=node.commits)
+    session.block = "explicit"
+    for key, value in modes.items():
+        session.settings.set(key, value)
+    return "COMMIT" if is_committed else "ROLLBACK"
 
 
 async def _savepoint(portal: Portal, _: ast.Statement) -> str:
@@ -245,7 +257,7 @@ async def _execute(portal: Portal, node: ast.Execute) -> str:
             await query.keep_all()
             cells = [column[0] for column in query.shape.cells(query.scroll("FORWARD", 1))]
     portal.statement, portal.columns = statement, portal.columns or statement.columns
-    portal.arguments = statement.arguments(wire.Bind("", "", (), cells, ()), session.zone)
+    portal.arguments = statement.arguments(wire.Bind("", "", (), cells, ()), session.rules)
     return ""
 
 
@@ -317,6 +329,13 @@ async def _channel(portal: Portal, node: ast.Listen | ast.Unlisten | ast.Notify)
     return portal.statement.tag
 
 
+async def _extension(portal: Portal, node: ast.AboutExtension) -> str:
+    for name in node.names:
+        reason = "is built in" if name in EXTENSIONS else "does not exist"
+        portal.session.tell(Notice(f'extension "{name[:64]}" {reason}, skipping'))
+    return node.verb if node.verb == "COMMENT" else f"{node.verb} EXTENSION"
+
+
 async def _file(portal: Portal, _: ast.Import | ast.Export) -> str:
     message = "COPY, IMPORT and EXPORT with a file on the server are not supported"
     raise errors.error(errors.NOT_SUPPORTED, message, hint="use COPY with STDIN or STDOUT, or psql's \\copy")
@@ -328,6 +347,6 @@ _COMMANDS: Final[dict[type, Callable[[Portal, Any], Awaitable[str]]]] = {
     ast.ResetSetting: _reset, ast.ShowSetting: _show, ast.Discard: _discard, ast.Prepare: _prepare,
     ast.Execute: _execute, ast.Deallocate: _deallocate, ast.Declare: _declare, ast.Fetch: _fetch, ast.Close: _close,
     ast.Listen: _channel, ast.Unlisten: _channel, ast.Notify: _channel, ast.CopyStream: copying.copy,
-    ast.Import: _file, ast.Export: _file,
+    ast.Import: _file, ast.Export: _file, ast.EndAndChain: _chain, ast.AboutExtension: _extension,
 }  # fmt: skip
 """Each function returns the words for its success."""

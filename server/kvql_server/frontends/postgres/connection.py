@@ -94,6 +94,11 @@ class Connection(Stream):
         self._read_on()
         self._stop()
 
+    @property
+    def cipher(self) -> tuple[str | int, ...]:
+        """The name, protocol and bits of the encryption. It is empty without TLS."""
+        return self._transport.get_extra_info("cipher") or ()
+
     def cut_off(self, why: str) -> None:
         _LOG.warning("the PostgreSQL client at %s was cut off: %s", self.peer, why)
         self.close(errors.error(errors.CONNECTION_LOST, f"terminating connection: {why}"))

@@ -137,6 +137,8 @@ class Rows:
                 raise bad_data("extra data after last expected column")
             else:
                 yield cells
+        if self._has_ended and not form.is_binary and self.data.isspace():
+            self.data.clear()
         if self.data and self._has_ended:
             raise bad_data("received copy data after the end marker")
         if self.data and is_last:

@@ -7,7 +7,7 @@ from contextlib import closing
 from typing import Any, Final
 
 from kvql import ast, errors
-from kvql.codec import encode_values
+from kvql.codec import decode_values, encode_values
 from kvql.errors import Error
 from kvql.names import part
 from kvql.result import Result
@@ -15,6 +15,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.executor import Steps
 from kvql_server.executor.executor import function_of
 from kvql_server.frontends.postgres import values, wire
+from kvql_server.frontends.postgres.copy_filter import RowFilter
 from kvql_server.frontends.postgres.copy_formats import BINARY_END, BINARY_HEAD, Format, Rows
 from kvql_server.frontends.postgres.portals import ALL, Portal
 from kvql_server.frontends.postgres.prepared import Prepared, computed, table
@@ -43,7 +44,10 @@ async def copy(portal: Portal, node: ast.CopyStream) -> str:
     insert = ast.Insert(target, columns, (tuple(map(ast.Param, range(len(names)))),))
     statement = await Prepared("", insert, [None] * len(names)).described(session)
     with closing(_Load(session, statement, Format(dict(node.options), names))) as load:
+        wanted = None if node.where is None else await RowFilter.of(portal, node, names, statement.parameters)
         await load.receive()
+        if wanted is not None:
+            await load.keep_only(wanted)
         return f"COPY {await load.insert()}"
 
 
@@ -81,7 +85,7 @@ class _Load:
 
     def __init__(self, session: Session, statement: Prepared, form: Format) -> None:
         self._session, self._format, self._rows = session, form, Rows(form)
-        self._decoders = [values.decoder(sql, form.is_binary, session.zone) for sql in statement.parameters]
+        self._decoders = [values.decoder(sql, form.is_binary, session.rules) for sql in statement.parameters]
         self._request = statement.compiled(session, [None] * len(form.names)).request
         self._request.insert.ClearField("values")
         self._request.insert.overriding = "SYSTEM"
@@ -122,6 +126,11 @@ class _Load:
             e.add_note(f"COPY {self._request.insert.namespace}, line {self._rows.line}")
             raise
         return bytes(encode_values(found).SerializeToString()) if found else b""
+
+    async def keep_only(self, wanted: RowFilter) -> None:
+        for at, piece in enumerate(self._pieces):
+            kept = await wanted.passing(decode_values(pb.Values.FromString(piece), intervals=True))
+            self._pieces[at] = encode_values(kept).SerializeToString() if kept else b""
 
     async def insert(self) -> int:
         one, work = TextStatement(None, self._request, None), await self._session.new_work()

@@ -20,6 +20,8 @@ _INLINE_BYTES: Final = 4_096
 _EXECUTE: Final = wire.message(b"E", bytes(5))
 _ALONE: Final = (_EXECUTE + b"S", wire.message(b"D", b"P\0") + _EXECUTE + b"S")
 """The messages that most drivers send after Bind."""
+_REMEMBERED_MAX: Final = 32 * INLINE_MAX
+"""Above this length of all recent statements, a long one, such as an ORM's query of the catalog, displaces others."""
 
 
 class Dialogue:
@@ -61,8 +63,12 @@ class Dialogue:
             self.session.use(None)
 
     def _remembered(self, statement: Prepared, oids: tuple[int, ...] = ()) -> Prepared:
-        if len(statement.text) + len(oids) <= INLINE_MAX:
-            self.session.recent[statement.text, oids] = statement
+        recent = self.session.recent
+        length = len(statement.text) + len(oids)
+        if length <= _REMEMBERED_MAX // 4:
+            recent[statement.text, oids] = statement
+            while length > INLINE_MAX and sum([len(text) + len(types) for text, types in recent]) > _REMEMBERED_MAX:
+                recent.popitem(last=False)
         return statement
 
     async def query(self, body: bytes) -> None:
@@ -129,9 +135,9 @@ class Dialogue:
         session = self.session
         work = None if len(body) <= _INLINE_BYTES else await session.new_work()
         bind = wire.read_bind(body) if work is None else await work.aside(wire.read_bind, body)
-        statement, zone = session.statement(bind.statement), session.zone
+        statement, rules = session.statement(bind.statement), session.rules
         arguments = (
-            statement.arguments(bind, zone) if work is None else await work.aside(statement.arguments, bind, zone)
+            statement.arguments(bind, rules) if work is None else await work.aside(statement.arguments, bind, rules)
         )
         if statement is not self._fresh:
             await statement.check_columns(session)
@@ -146,7 +152,7 @@ class Dialogue:
             if not (following.startswith(_ALONE) and self._is_plain_write(statement)):
                 return False
             describes = following[:1] == b"D"
-            head = wire.BOUND + statement.shape((), formats, session.zone).description * describes
+            head = wire.BOUND + statement.shape((), formats, session.rules).description * describes
             if is_done := await self._write(statement, arguments, head):
                 del following[: len(_ALONE[describes]) - 1]
             return is_done
@@ -155,7 +161,7 @@ class Dialogue:
         if session.backend.stopping or (values := repeated.template.values(arguments)) is None:
             return False
         session.last = statement
-        shape = statement.shape(statement.columns or (), formats, session.zone)
+        shape = statement.shape(statement.columns or (), formats, session.rules)
         if not shape.columns:
             result = repeated.update(session, values) or await session.run(
                 repeated.first, await session.new_work(), repeated.steps(values)
@@ -208,7 +214,7 @@ class Dialogue:
             statement = statement.promising(await commands.columns_before(session, statement))
             session.keep(name, statement)
         connection.out += wire.parameter_types([sql.oid for sql in statement.parameters])
-        connection.out += statement.shape(statement.columns or (), (), session.zone).description
+        connection.out += statement.shape(statement.columns or (), (), session.rules).description
 
     async def execute(self, body: bytes) -> None:
         session, (name, most), self._fresh = self.session, wire.read_execute(body), None

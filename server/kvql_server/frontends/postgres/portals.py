@@ -58,7 +58,7 @@ class Portal:
 
     @property
     def shape(self) -> Shape:
-        return self.statement.shape(self.columns or (), self.formats, self.session.zone)
+        return self.statement.shape(self.columns or (), self.formats, self.session.rules)
 
     @property
     def is_endless(self) -> bool:

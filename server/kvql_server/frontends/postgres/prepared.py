@@ -16,6 +16,7 @@ from kvql.commands import COMMANDS
 from kvql.compiler import Parameters, compile_statement
 from kvql.dialects import POSTGRES
 from kvql.errors import Error
+from kvql.node import found as nodes_in
 from kvql.values.sql_types import BY_OID, SqlType, named
 from kvql_server.catalog import schemas
 from kvql_server.catalog.records import Namespace
@@ -27,6 +28,7 @@ from kvql_server.frontends.postgres.repeating import Repeated
 from kvql_server.frontends.postgres.rows import Columns, Shape
 from kvql_server.frontends.shared.text import INLINE_MAX, STATEMENTS_MAX, TextStatement, located
 from kvql_server.sql.describing import seen
+from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.resolving import Resolver, with_public
 from kvql_server.statements.read.described import describe
 from kvql_server.transaction import Transaction
@@ -118,7 +120,7 @@ class Prepared:
         self.parameters: tuple[SqlType, ...] = ()
         self.columns: Columns | None = None
         self.is_planned = isinstance(node, ast.Select | ast.Insert | ast.Update | ast.Delete | ast.Merge)
-        self._ends = node is None or isinstance(node, ast.Commit | ast.Rollback)
+        self._ends = node is None or isinstance(node, ast.Commit | ast.Rollback | ast.EndAndChain)
         self.tag = _tag(node)
         self._relied: Relied | None = {}
         self._seen: Sequence[seen.Relied] = ()
@@ -200,25 +202,25 @@ class Prepared:
         """Return the faster way for these arguments, if the statement has run often enough."""
         if session.path.is_active:
             return None
-        key = session.settings.values["timezone"], session.lane.namespace, *map(type, arguments)
+        key = session.rules, session.lane.namespace, *map(type, arguments)
         if key not in self._repeated and self.is_planned and len(self._repeated) < _VARIANTS_MAX:
             self._runs += 1
             if self._runs > _RUNS_MIN and self.length <= 2 * INLINE_MAX:
                 self._repeated[key] = Repeated.of(session, self.compiled(session, arguments), arguments)
         return self._repeated.get(key)
 
-    def shape(self, columns: Columns, formats: tuple[int, ...], zone: str) -> Shape:
-        if self._shape is None or self._shape[0] != (columns, formats, zone):
-            self._shape = (columns, formats, zone), Shape(columns, formats, zone)
+    def shape(self, columns: Columns, formats: tuple[int, ...], rules: Rules) -> Shape:
+        if self._shape is None or self._shape[0] != (columns, formats, rules):
+            self._shape = (columns, formats, rules), Shape(columns, formats, rules)
         return self._shape[1]
 
-    def arguments(self, bind: wire.Bind, zone: str) -> list[Any]:
+    def arguments(self, bind: wire.Bind, rules: Rules) -> list[Any]:
         if len(bind.values) != len(self.parameters):
             counts = f"{len(bind.values)} parameters, but the statement requires {len(self.parameters)}"
             raise wire.violation(f"bind message supplies {counts}")
-        if self._decoders[0] != (bind.formats, zone):
+        if self._decoders[0] != (bind.formats, rules):
             each = zip(self.parameters, wire.each_format(bind.formats, len(bind.values)), strict=True)
-            self._decoders = (bind.formats, zone), [values.decoder(sql, form, zone) for sql, form in each]
+            self._decoders = (bind.formats, rules), [values.decoder(sql, form, rules) for sql, form in each]
         pairs = zip(self._decoders[1], bind.values, strict=True)
         return [None if data is None else decode(data) for decode, data in pairs]
 
@@ -227,6 +229,8 @@ class Prepared:
         parameters = Parameters(arguments, python=False)
         parameters.dialect = POSTGRES
         node = self.node
+        if session.rules.day_first and isinstance(node, ast.Management | ast.Definition):
+            _check_stored_dates(node)
         if session.path.is_active:
             node = self._with_public = self._with_public or with_public(node)
         request = compile_statement(node, parameters)
@@ -250,6 +254,15 @@ class Prepared:
 
 
 _MARKS: Final = re.compile(r"[$?]")
+_YEAR_LAST: Final = re.compile(r'[{"\s]*\d\d?[-/. ]\d\d?[-/. ]\d\d')
+
+
+def _check_stored_dates(definition: ast.Statement) -> None:
+    """Refuse a date that other sessions would read differently. The catalog stores the literals of a definition."""
+    for literal in nodes_in(definition, ast.Literal):
+        if isinstance(literal.value, str) and _YEAR_LAST.match(literal.value):
+            message = "with DateStyle DMY, a definition supports only dates that begin with the year"
+            raise errors.error(errors.NOT_SUPPORTED, message, hint="write it like '2026-02-01'", span=literal.span)
 
 
 def _place(session: Session) -> object:

@@ -11,8 +11,10 @@ from kvql.result import Result
 from kvql.values import Json, Type, type_of
 from kvql.values.sql_types import OF_STORED, SqlType
 from kvql_server.frontends.postgres import wire
-from kvql_server.frontends.postgres.values import encoder, record_of
+from kvql_server.frontends.postgres.values import encoder
 from kvql_server.sql.describing import Column
+from kvql_server.sql.expressions.library import types
+from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.types.base import NULL, sized
 
 Row = tuple[Any, ...]
@@ -37,11 +39,11 @@ def columns_of(result: Result) -> Columns:
 class Shape:
     """The columns of a result, with the formats that the client has asked for."""
 
-    def __init__(self, columns: Columns, formats: tuple[int, ...], zone: str) -> None:
-        self.columns, self._zone = columns, zone
+    def __init__(self, columns: Columns, formats: tuple[int, ...], rules: Rules) -> None:
+        self.columns, self._rules = columns, rules
         self._formats = wire.each_format(formats, len(columns)) if columns else ()
         self.description = wire.row_description(columns, self._formats)
-        self._encoders = [encoder(one.type, form, zone) for one, form in zip(columns, self._formats, strict=True)]
+        self._encoders = [encoder(one.type, form, rules) for one, form in zip(columns, self._formats, strict=True)]
         self._documents = [at for at, one in enumerate(columns) if one.type.stored is Type.JSON]
 
     def weight(self, rows: Sequence[Row]) -> int:
@@ -58,7 +60,7 @@ class Shape:
         if type(None) in kinds:
             rest = iter(self._column(at, [value for value in values if value is not None]))
             return [None if value is None else next(rest) for value in values]
-        found = None if len(kinds) != 1 else _together(values, self.columns[at].type, self._formats[at], self._zone)
+        found = None if len(kinds) != 1 else _together(values, self.columns[at].type, self._formats[at], self._rules)
         return found or list(map(self._encoders[at], values))
 
     def messages(self, rows: Sequence[Row], kind: bytes = b"D") -> bytes:
@@ -92,9 +94,9 @@ def _each(function: Callable[[int], bytes], sizes: list[int]) -> Sequence[bytes]
     return tuple(found)
 
 
-def _together(values: Sequence[Any], sql: SqlType, is_binary: int, zone: str) -> list[bytes] | None:
+def _together(values: Sequence[Any], sql: SqlType, is_binary: int, rules: Rules) -> list[bytes] | None:
     """Encode values of one Python type as ``encoder`` does, or return None if there is no faster way."""
     if type_of(values[0]) is not sql.stored:
         return None
-    record = record_of(sql, zone)
+    record = types.of(sql, rules)
     return record.pack_all(values) if is_binary else record.send_texts(values)

@@ -31,7 +31,8 @@ from kvql_server.frontends.shared.session import LaneSession
 from kvql_server.request.context import Call
 from kvql_server.request.scheduler import TURN_S
 from kvql_server.request.sessions import Activity
-from kvql_server.sql.session_settings import SETTINGS, WEAK_LEVELS, SessionSettings, milliseconds
+from kvql_server.sql.expressions.library.environment import Rules
+from kvql_server.sql.session_settings import SETTINGS, WEAK_LEVELS, SessionSettings, milliseconds, rules_for
 
 if TYPE_CHECKING:
     from kvql_server.frontends.postgres.connection import Connection
@@ -76,6 +77,9 @@ class Session(LaneSession):
         principal = Principal(user, generation=record.generation, id=record.id)
         super().__init__(connection.server.backend, principal, connection.peer)
         self.connection: Connection = connection
+        self.cipher = connection.cipher
+        self.transaction_id = 0
+        """The result of ``txid_current``, or 0 before its first call in the transaction."""
         self.newest = connection.server.newest
         self.settings = SessionSettings(
             self.executor.sessions.give_number(self),
@@ -175,8 +179,9 @@ class Session(LaneSession):
     # ── statements ────────────────────────────────────────────────────────────────────────────────────────────
 
     @property
-    def zone(self) -> str:
-        return "" if (zone := self.settings.values["timezone"]) == "UTC" else zone
+    def rules(self) -> Rules:
+        values = self.settings.values
+        return rules_for(values["timezone"], values["datestyle"], values["intervalstyle"])
 
     @property
     def is_read_only(self) -> bool:
@@ -242,7 +247,11 @@ class Session(LaneSession):
             self._durable = revision
 
     def flagged(self, request: pb.Request) -> pb.Request:
-        request.postgres, request.time_zone = True, self.zone or "UTC"
+        rules = self.rules
+        request.postgres = True
+        request.time_zone = rules.zone or "UTC"
+        request.day_first = rules.day_first
+        request.iso_intervals = rules.iso_intervals
         return request
 
     def call(self, work: Work) -> Call:
@@ -398,6 +407,7 @@ class Session(LaneSession):
         _, values, _, _, opened = self._marks[0]
         return (
             self._has_failed
+            or self.transaction_id > 0
             or values is not self.settings.values
             or opened != self.opened
             or bool(self.channels.pending or self.locks.locker.taken)
@@ -415,6 +425,7 @@ class Session(LaneSession):
                 is_committed = True
         finally:
             self.block = ""
+            self.transaction_id = 0
             self.locks.end_transaction()
             if is_committed:
                 self.settings.values = self.settings.lasting

@@ -8,7 +8,6 @@ from functools import lru_cache
 from typing import Any
 
 from kvql import errors
-from kvql.dialects import POSTGRES
 from kvql.values.sql_types import SqlType
 from kvql_server.frontends.postgres.wire import changed_type
 from kvql_server.sql.expressions.library import types
@@ -19,14 +18,10 @@ Decoder = Callable[[bytes], Any]
 Encoder = Callable[[Any], bytes]
 
 
-def record_of(sql: SqlType, zone: str) -> types.DataType:
-    return types.of(sql, Rules(POSTGRES, zone))
-
-
 @lru_cache(maxsize=512)
-def decoder(sql: SqlType, is_binary: int, zone: str) -> Decoder:
+def decoder(sql: SqlType, is_binary: int, rules: Rules) -> Decoder:
     """Return the function that reads a parameter, or a cell of COPY."""
-    record = record_of(sql, zone)
+    record = types.of(sql, rules)
     if not is_binary:
         return record.parse_parameter
 
@@ -42,9 +37,9 @@ def decoder(sql: SqlType, is_binary: int, zone: str) -> Decoder:
 
 
 @lru_cache(maxsize=512)
-def encoder(sql: SqlType, is_binary: int, zone: str) -> Encoder:
+def encoder(sql: SqlType, is_binary: int, rules: Rules) -> Encoder:
     """Return the function that writes a value that is not NULL."""
-    record = record_of(sql, zone)
+    record = types.of(sql, rules)
 
     def encode(value: Any) -> bytes:
         try:

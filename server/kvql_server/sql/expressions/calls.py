@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from kvql import errors
+from kvql.extensions import check_not_text_search
 from kvql.functions import takes
 from kvql.names import nearest, short
 from kvql_server.sql.expressions import comparands, traps
@@ -80,6 +81,7 @@ def in_order(builder: Builder, name: str, operands: list[Item]) -> list[Item]:
 
 def unknown(name: str) -> errors.Error:
     """Return the error for a name that no function has, with a hint at the one that may be meant."""
+    check_not_text_search(name)
     shown = name if name.isidentifier() and len(name) <= 64 else "of that name"
     near = _OTHER_NAMES.get(name) or nearest(name, [one.name for one in functions.every() if one.name.isidentifier()])
     advice = _ELSEWHERE.get(name) or (near and f"did you mean {near}?")

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import time
 from functools import partial
+from itertools import count
 from typing import Any, Final
 
 from kvql import __version__, errors
@@ -51,6 +53,27 @@ _define(
     _help("pg_client_encoding()", "The encoding of the session.", ["pg_client_encoding()"]),
 )
 _define("pg_is_in_recovery", [Signature([], "boolean", lambda _: False)], _help("pg_is_in_recovery()", "Always FALSE."))
+
+
+_TRANSACTION_IDS: Final = count(time.time_ns() // 1_000)
+"""Begins at the time in microseconds, so that the numbers still rise after a restart."""
+
+
+def transaction_id(call: Call) -> int:
+    session: Any = call.lane.group
+    if not hasattr(session, "transaction_id"):
+        raise errors.error(errors.NOT_SUPPORTED, "txid_current is supported only on the PostgreSQL port")
+    session.transaction_id = session.transaction_id or next(_TRANSACTION_IDS)
+    return int(session.transaction_id)
+
+
+_define(
+    "txid_current",
+    [Signature([], "bigint", transaction_id)],
+    _help("txid_current()", "A number for the transaction, on the PostgreSQL port. It is not a revision."),
+    aliases=["pg_current_xact_id"],
+    volatility=Volatility.VOLATILE,
+)
 
 
 def unlock_all(call: Call) -> str:

@@ -22,6 +22,7 @@ from kvql_server.sql.expressions.scope import Found
 from kvql_server.sql.expressions.trees import Node, Slot
 from kvql_server.sql.operators.base import Batches, Context, Operator, chained, columnar
 from kvql_server.sql.operators.batches import ONE_ROW, Batch
+from kvql_server.sql.operators.listings import Listing
 from kvql_server.sql.operators.rows import Combine, Seen, Side
 from kvql_server.sql.operators.tables import Table
 from kvql_server.sql.reading.explain import described
@@ -267,14 +268,24 @@ class Listed(Operator):
 
     name = "read"
 
-    def __init__(self, context: Context, name: str, added: Sequence[Slot], rows: Sequence[Sequence[Any]]) -> None:
+    def __init__(
+        self, context: Context, name: str, added: Sequence[Slot], rows: Listing | Sequence[Sequence[Any]]
+    ) -> None:
         super().__init__(context, [])
-        self.added, self._rows, self.size, self.detail = added, rows, len(rows), f"the rows of {name}"
+        self._listing = rows if isinstance(rows, Listing) else Listing(rows)
+        self.added = added
+        self.size = len(self._listing.rows)
+        self.detail = f"the rows of {name}"
 
     async def run(self) -> Batches:
-        for start in range(0, len(self._rows), FEW_PAIRS):
+        whole = Batch({}, len(self._listing.rows))
+        for at, slot in enumerate(self.added):
+            if slot in self.wanted:
+                await self.work.turn()
+                whole.columns[slot] = self._listing.column(at)
+        for start in range(0, whole.size, FEW_PAIRS):
             await self.work.turn()
-            yield Batch.of(self.added, self._rows[start : start + FEW_PAIRS])
+            yield whole.part(start, start + FEW_PAIRS)
 
 
 class Given(Operator):

@@ -25,6 +25,7 @@ from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import Node
 from kvql_server.sql.history import as_of
+from kvql_server.sql.operators.listings import Listing
 from kvql_server.sql.operators.tables import Table
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.interfaces import Decided
@@ -45,7 +46,7 @@ class Computed(NamedTuple):
     """A read-only namespace whose rows follow from the catalog."""
 
     fields: Sequence[Field]
-    rows: Sequence[Sequence[Any]]
+    rows: Listing | Sequence[Sequence[Any]]
 
 
 class Written(NamedTuple):

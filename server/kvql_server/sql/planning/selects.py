@@ -227,7 +227,7 @@ def _choose_plain_scan(flow: Flow, clauses: Clauses) -> None:
 def _by_name(flow: Flow, slot: Slot) -> Slot:
     """Return a result column. A type such as ``regclass`` is a number until here, and is shown as a name."""
     sql, nodes = slot.type.declared, flow.context.nodes
-    if sql is None or not class_of(sql).names_objects:
+    if sql is None or not class_of(sql.element or sql).names_objects:
         return slot
     return flow.slots([nodes.operator(pb.OP_CAST, [nodes.of_slot(slot)], "text")])[0]
 

@@ -172,7 +172,8 @@ class From:
     def _view(self, view: View, name: str) -> Plan:
         """Plan a view under the rules of its definition."""
         rules, own = self._context.builder.rules, [one.name for one in view.record.fields]
-        with self._context.under(Rules(view.dialect, rules.zone if view.dialect.has_time_zones else "")):
+        of_session = rules._replace(dialect=view.dialect, day_first=False)  # its literals must keep their meaning
+        with self._context.under(of_session if view.dialect.has_time_zones else Rules(view.dialect)):
             plan = self._queries.plan(view.query, self._queries.nest_in(self._nest), None)
             if not rules.dialect.has_json_scalars:
                 flow = Flow(plan.last)

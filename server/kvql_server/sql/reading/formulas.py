@@ -7,6 +7,7 @@ from collections.abc import Hashable, Mapping
 from kvql.dialects import dialect_of
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
+from kvql.values.sql_types import named, spelling
 from kvql_server.catalog.records import Namespace, formula_in
 from kvql_server.sql.expressions import Item, Scope
 from kvql_server.sql.expressions.decoding import nodes_of
@@ -24,17 +25,43 @@ def indexed(record: Namespace, items: Mapping[Node, Item], rules: Rules) -> dict
     """Return the nodes among ``items`` whose texts or integers an index has, each with its path in the index."""
     scope, found = Scope("", record.fields), _members(record, items)
     for index, path in [(one, own) for one in record.indexes for own in one.paths if formula_in(own)]:
-        stored = [*walk(nodes_of(decoded(formula_in(path)))[-1:], bool)]
-        if rules != Rules(dialect_of(index)) and not all(map(_ignores_rules, stored)):
+        stored = _steps(nodes_of(decoded(formula_in(path)))[-1], scope)
+        if rules.dialect is not dialect_of(index) and not all(map(_ignores_rules, stored)):
             continue
         for node, item in items.items():
-            pairs = zip(stored, walk([node], bool), strict=True)
-            is_same = node.op == stored[0].op and all(_is_same(a, b, scope, items) for a, b in pairs)
+            if node.op != stored[0].op:
+                continue
+            asked = _steps(node, scope)
+            is_same = all(_is_same(a, b, scope, items) for a, b in zip(stored, asked, strict=True))
+            if is_same and rules != Rules(rules.dialect) and not all(map(_ignores_rules, stored)):
+                is_same = all(one in items and _ignores_settings(items[one]) for one in asked)
             if is_same and (sql := item.type.sql) is not None and class_of(sql).plain is not None:
                 found[node] = path
     for known in filter(None, [items[one].known for one in walk(found, bool)]):
         known.is_read = True  # with another constant, a prepared statement has another expression
     return found
+
+
+def _steps(root: Node, scope: Scope) -> list[Node]:
+    """Return the nodes of an expression without the casts of texts to ``text``, which dumps and ORMs add."""
+    steps = [root]
+    for node in steps:
+        steps += [child.children[0] if _keeps_text(child, scope) else child for child in node.children]
+    return steps
+
+
+def _keeps_text(node: Node, scope: Scope) -> bool:
+    if node.op != pb.OP_CAST or spelling(node.name) != "text" or node.children[0].op != pb.OP_COLUMN:
+        return False
+    column = node.children[0]
+    found = scope.find(column.parts) if column.reference is None else column.reference.found
+    return found.declared is not None and named(found.declared.type).name in ("text", "varchar")
+
+
+def _ignores_settings(item: Item) -> bool:
+    """Return whether an operand has no times and intervals, whose texts depend on the session."""
+    sql = item.type.sql
+    return sql is not None and (sql.element or sql).category in "BNSU"
 
 
 def _members(record: Namespace, items: Mapping[Node, Item]) -> dict[Node, tuple[str, ...]]:

@@ -1,6 +1,6 @@
 """Show the catalog as the read-only namespaces of ``pg_catalog``, ``information_schema`` and ``sqlite_master``.
 
-Their rows are computed for each statement, from the records that its user may read. The SQL engine does the rest.
+Their rows are computed from the records that a user may read, and kept (``keeping``). The SQL engine does the rest.
 To add a namespace, declare it in ``layouts``. It is empty unless a function with ``rows_of`` fills it.
 """
 
@@ -9,16 +9,27 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
-from kvql import errors
-from kvql.values.texts import shorten
+from kvql.values import zones
 from kvql_server.catalog.records import Field
 from kvql_server.request.context import Call
-from kvql_server.sql.schemas import activity, built_in, functions, pg_catalog, standard, user_defined
+from kvql_server.sql.operators.listings import Listing
+from kvql_server.sql.schemas import (
+    activity,
+    built_in,
+    functions,
+    keeping,
+    language,
+    pg_catalog,
+    privileges,
+    standard,
+    statistics,
+    user_defined,
+)
 from kvql_server.sql.schemas.layouts import LAYOUTS
-from kvql_server.sql.schemas.objects import ROWS, Schema
+from kvql_server.sql.schemas.objects import ROWS, Schema, each_statement
 from kvql_server.transaction import Transaction
 
-_SUBJECTS: Final = (activity, built_in, functions, pg_catalog, standard, user_defined)
+_SUBJECTS: Final = (activity, built_in, functions, language, pg_catalog, privileges, standard, statistics, user_defined)
 """The modules that define rows and functions when they are imported."""
 _OF_SEQUENCE: Final = (Field("last_value", "bigint"), Field("log_cnt", "bigint"), Field("is_called", "boolean"))
 _WITH_COLUMNS: Final = ("pg_attribute", "information_schema.columns")
@@ -28,7 +39,7 @@ async def load(transaction: Transaction, call: Call) -> Schema:
     """Read the catalog for a statement, unless this is done. Its functions find it in ``call.schema``."""
     schema: Schema | None = call.schema
     if schema is None:
-        schema = call.schema = await Schema.read(transaction, call)
+        schema = call.schema = await keeping.schema_for(transaction, call)
     return schema
 
 
@@ -41,28 +52,40 @@ def exists(name: str) -> bool:
     return _usual(name) in LAYOUTS
 
 
-async def opened(
-    transaction: Transaction, call: Call, name: str
-) -> tuple[Sequence[Field], Sequence[tuple[Any, ...]]] | None:
+async def opened(transaction: Transaction, call: Call, name: str) -> tuple[Sequence[Field], Listing] | None:
     """Return the columns and rows of a namespace of the catalog, or None if there is none with this name. The last
     column is not a part of ``*``."""
-    name = _usual(name)
-    layout = LAYOUTS.get(name)
-    if layout is None and name.startswith(("information_schema.", "pg_stat_", "pg_statio_")):
-        hint = "SELECT relname FROM pg_class lists the catalog; see also SHOW SESSIONS and SHOW STATUS"
-        raise errors.error(errors.NOT_SUPPORTED, f"{shorten(name)} is not supported", hint=hint)
+    layout = LAYOUTS.get(_usual(name))
     if layout is None:
         return None
     schema = await load(transaction, call)
+    if name in schema.tables and not call.dialect.prefers_catalog:
+        return None
+    name = _usual(name)
     if name in _WITH_COLUMNS and call.dialect.types_documents:
         await schema.add_members(transaction, call)
-    if name == "pg_sequences":
+    elif name == "pg_sequences":
         await schema.add_counters(transaction, schema.sequences)
+    elif name == "pg_timezone_names":
+        await call.work.aside(zones.all_names)  # the first call reads many files
+    return (*layout.fields, Field("tableoid", "oid")), await _listing(schema, call, name)
+
+
+async def _listing(schema: Schema, call: Call, name: str) -> Listing:
+    if name not in ROWS:
+        return Listing(built_in.rows(name))
+    maker, varies_with = ROWS[name]
+    variant = varies_with(schema)
+    if name in schema.listings and schema.listings[name][0] == variant:
+        return schema.listings[name][1]
     rows = []
-    for values in ROWS[name](schema) if name in ROWS else ():
+    for values in maker(schema):
         await call.work.turn()
-        rows.append(layout.row(values))
-    return (*layout.fields, Field("tableoid", "oid")), [*rows, *built_in.rows(name)]
+        rows.append(LAYOUTS[name].row(values))
+    listing = Listing([*rows, *built_in.rows(name)])
+    if varies_with is not each_statement:
+        schema.listings[name] = variant, listing
+    return listing
 
 
 async def of_sequence(

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import time
 from datetime import UTC, datetime
-from typing import Any, Final
+from typing import Any, Final, Protocol, runtime_checkable
 
 from kvql import errors
 from kvql.values import Json
 from kvql_server.request import lock_modes as modes
 from kvql_server.request.context import Call
 from kvql_server.request.sessions import OpenSession
-from kvql_server.sql.schemas.objects import DATABASE_OID, Rows, Schema, rows_of
+from kvql_server.sql.schemas.objects import DATABASE_OID, Rows, Schema, each_statement, rows_of
 from kvql_server.sql.session_settings import DATABASE
 from kvql_server.system import audit
 
@@ -35,6 +35,15 @@ _MODES: Final = {mode: f"{name.title().replace(' ', '')}Lock" for name, mode in 
 }
 
 
+@runtime_checkable
+class PortSession(Protocol):
+    """A session of the PostgreSQL port."""
+
+    statements: dict[str, Any]
+    portals: dict[str, Any]
+    cipher: tuple[Any, ...]
+
+
 def _seen(schema: Schema) -> list[OpenSession]:
     return schema.sessions.seen_by(schema.subject)
 
@@ -43,7 +52,7 @@ def _moment(monotonic_s: float) -> datetime:
     return datetime.fromtimestamp(time.time() - time.monotonic() + monotonic_s, UTC)
 
 
-@rows_of("pg_stat_activity")
+@rows_of("pg_stat_activity", varies_with=each_statement)
 def _activity(schema: Schema) -> Rows:
     for session in _seen(schema):
         begun = [lane.transaction.time / 1e6 for lane in session.lanes if lane.transaction is not None]
@@ -71,7 +80,35 @@ def _activity(schema: Schema) -> Rows:
         yield row
 
 
-@rows_of("pg_locks")
+@rows_of("pg_stat_database", "pg_stat_database_conflicts", varies_with=each_statement)
+def _database(schema: Schema) -> Rows:
+    yield {"datid": DATABASE_OID, "datname": DATABASE, "numbackends": len(_seen(schema))}
+
+
+@rows_of("pg_stat_ssl", "pg_stat_gssapi", varies_with=each_statement)
+def _encryption(schema: Schema) -> Rows:
+    for session in _seen(schema):
+        if isinstance(session, PortSession):
+            row = {"pid": session.number, "ssl": bool(session.cipher), "gss_authenticated": False, "encrypted": False}
+            yield row | dict(zip(("cipher", "version", "bits"), session.cipher, strict=False))
+
+
+@rows_of("pg_prepared_statements", varies_with=each_statement)
+def _prepared(schema: Schema) -> Rows:
+    for name, one in list(schema.session.statements.items()) if isinstance(schema.session, PortSession) else ():
+        if name:
+            yield {"name": name, "statement": one.text, "parameter_types": [sql.oid for sql in one.parameters]}
+
+
+@rows_of("pg_cursors", varies_with=each_statement)
+def _cursors(schema: Schema) -> Rows:
+    for name, one in list(schema.session.portals.items()) if isinstance(schema.session, PortSession) else ():
+        if name:
+            kind = {"is_holdable": one.is_held, "is_binary": any(one.formats), "is_scrollable": one.is_scrollable}
+            yield {"name": name, "statement": one.statement.text, **kind}
+
+
+@rows_of("pg_locks", varies_with=each_statement)
 def _locks(schema: Schema) -> Rows:
     """As in PostgreSQL, a lock on a row is listed only if somebody waits for it."""
     table = schema.sessions.locks

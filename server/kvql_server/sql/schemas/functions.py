@@ -38,7 +38,7 @@ from kvql_server.sql.expressions.library.signatures import (
 )
 from kvql_server.sql.functions.texts import quote_ident
 from kvql_server.sql.schemas import activity
-from kvql_server.sql.schemas.built_in import UTF8, procedure_names, signatures
+from kvql_server.sql.schemas.built_in import PSEUDO_TYPES, UTF8, parameters_of, procedure_names, signatures
 from kvql_server.sql.schemas.objects import SCHEMAS, Relation, Schema
 from kvql_server.sql.session_settings import DATABASE
 
@@ -88,15 +88,17 @@ def _type_oid(call: Call, text: str) -> int | None:
     for home in _searched(call, homes) if text not in SQL_TYPES else ():
         if enum := _schema(call).enums.get(full_name(home, name)):
             return enum.oid + 1 if text.endswith("[]") else enum.oid
-    sql = SQL_TYPES.get(spelling(text))
-    return None if sql is None else sql.oid
+    if homes not in ([], [PG_CATALOG]):
+        return None
+    sql = SQL_TYPES.get(spelling(text.partition(".")[2] if homes else text))
+    return sql.oid if sql else next((oid for oid, own in PSEUDO_TYPES.items() if own == name), None)
 
 
 def _type_name(call: Call, oid: int) -> str | None:
     if oid in BY_OID:
         return BY_OID[oid].title
     sql = _schema(call).types.get(oid)
-    return None if sql is None else _schema(call).spelling.type(sql)
+    return PSEUDO_TYPES.get(oid) if sql is None else _schema(call).spelling.type(sql)
 
 
 def _schema_names(call: Call) -> dict[int, str]:
@@ -138,10 +140,27 @@ def _define_listed(kind: str, noun: str, code: str, names: Callable[[Call], Mapp
 
 
 _read_class: Final = _define_casts("regclass", "relation", errors.UNKNOWN_TABLE, _class_oid, _class_name)
-_define_casts("regtype", "type", errors.NO_SUCH_OBJECT, _type_oid, _type_name)
+_read_type: Final = _define_casts("regtype", "type", errors.NO_SUCH_OBJECT, _type_oid, _type_name)
 _define_listed("regproc", "function", errors.UNKNOWN_FUNCTION, lambda _: procedure_names())
 _define_listed("regnamespace", "schema", errors.NO_SUCH_OBJECT, _schema_names)
 _define_listed("regrole", "role", errors.NO_SUCH_OBJECT, lambda call: _schema(call).role_names)
+
+
+def _procedure_oid(call: Call, text: str) -> int | None:
+    written = re.fullmatch(r"([^(]+)\((.*)\)\s*", text[:_NAME_MAX])
+    if written is None:
+        raise errors.error(errors.BAD_CAST, "expected a function with the types of its parameters in parentheses")
+    name = _parts(call, written[1].strip())[-1]
+    types = [_read_type(call, one) for one in re.split(r",(?![\d ]*\))", written[2]) if one.strip()]
+    return next((oid for oid, own in procedure_names().items() if own == name and parameters_of(oid) == types), None)
+
+
+def _procedure_name(call: Call, oid: int) -> str | None:
+    name = procedure_names().get(oid)
+    return name and f"{quote_ident(name)}({','.join([format_type(call, one, None) for one in parameters_of(oid)])})"
+
+
+_define_casts("regprocedure", "function", errors.UNKNOWN_FUNCTION, _procedure_oid, _procedure_name)
 
 
 def _relation(call: Call, which: str | int) -> Relation | None:
@@ -230,7 +249,7 @@ _define(
     "pg_function_is_visible",
     [Signature([_OID], "boolean", is_built_in_visible)],
     _help("pg_function_is_visible(oid)", "Always TRUE, because all such objects are in `pg_catalog`."),
-    aliases=["pg_collation_is_visible", "pg_opclass_is_visible"],
+    aliases=["pg_collation_is_visible", "pg_opclass_is_visible", "pg_operator_is_visible"],
 )
 
 
@@ -375,7 +394,14 @@ _define(
     "pg_get_triggerdef",
     [Signature([VALUE], "text", _of_missing_object, repeats=True)],
     _help("pg_get_triggerdef(oid, …)", "Always NULL, because KVQL has no such objects."),
-    aliases=["pg_get_ruledef", "pg_get_partkeydef", "pg_get_statisticsobjdef_columns"],
+    aliases=[
+        "pg_get_ruledef",
+        "pg_get_partkeydef",
+        "pg_get_statisticsobjdef_columns",
+        "pg_get_statisticsobjdef",
+        "pg_get_functiondef",
+        "pg_get_function_sqlbody",
+    ],
 )
 
 
@@ -396,7 +422,8 @@ _define(
 
 def size(call: Call, which: str | int) -> int | None:
     one = _relation(call, which)
-    return one.size[1] if one and one.size else None
+    sizes = _schema(call).sizes
+    return sizes[one.oid][1] if one and one.oid in sizes else None
 
 
 _define(
@@ -410,7 +437,7 @@ _define(
 
 
 def database_size(call: Call, which: str | int) -> int:
-    return sum(one.size[1] for one in _schema(call).tables.values() if one.size)
+    return sum(size for _, size in _schema(call).sizes.values())
 
 
 _define(

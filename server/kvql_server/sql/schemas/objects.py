@@ -7,6 +7,7 @@ so survives RENAME.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from copy import copy
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple, TypeAlias
 from zlib import crc32
@@ -21,11 +22,13 @@ from kvql_server.catalog.auth import ADMIN, LOCAL_USER, READ, Subject
 from kvql_server.catalog.records import FOREIGN_KEY, PRIMARY_KEY, Constraint, Field, Index, Namespace, Role, User
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.request.context import Call
+from kvql_server.request.sessions import Sessions
 from kvql_server.sql.definitions.printing import Printer
 from kvql_server.sql.definitions.spelling import QUALIFIED, Spelling
 from kvql_server.sql.expressions.library.operand_types import OperandType
+from kvql_server.sql.operators.listings import Listing
 from kvql_server.sql.schemas.layouts import LAYOUTS
-from kvql_server.sql.session_settings import settings_of
+from kvql_server.sql.session_settings import SessionSettings, settings_of
 from kvql_server.transaction import Transaction
 
 DATABASE_OID: Final = 5
@@ -40,14 +43,20 @@ _NO_RECORD: Final = Namespace(LOCAL_USER)
 
 Rows: TypeAlias = Iterable[dict[str, Any]]
 Maker: TypeAlias = Callable[["Schema"], Rows]
-ROWS: Final[dict[str, Maker]] = {}
+Variant: TypeAlias = Callable[["Schema"], object]
+ROWS: Final[dict[str, tuple[Maker, Variant]]] = {}
 
 
-def rows_of(*names: str) -> Callable[[Maker], Maker]:
-    """Return a decorator for the function that computes the rows of these namespaces."""
+def each_statement(_: Schema) -> object:
+    return object()
+
+
+def rows_of(*names: str, varies_with: Variant = lambda _: None) -> Callable[[Maker], Maker]:
+    """Return a decorator for the function that computes the rows of these namespaces. They are kept until a definition,
+    a right or the result of ``varies_with`` changes."""
 
     def enter(maker: Maker) -> Maker:
-        ROWS.update(dict.fromkeys(names, maker))
+        ROWS.update(dict.fromkeys(names, (maker, varies_with)))
         return maker
 
     return enter
@@ -75,8 +84,6 @@ class Relation:
     record: Namespace = _NO_RECORD
     schema: str = PUBLIC
     right: int = READ
-    size: tuple[int, int] | None = None
-    """The number of pairs and their bytes, if the user may read all of them."""
 
     @property
     def full_name(self) -> str:
@@ -124,12 +131,23 @@ BUILT_IN: Final = {one.oid: one for one in _built_in()}
 
 
 class Schema:
-    """The catalog as one statement sees it. Dicts with numbers as keys are indexed by OIDs."""
+    """The catalog as one user sees it. Dicts with numbers as keys are indexed by OIDs.
+
+    Statements share it, so they may change only the attributes that ``for_statement`` sets.
+    """
+
+    settings: SessionSettings
+    sessions: Sessions
+    session: object
+    sizes: dict[int, tuple[int, int]]
+    """The number of pairs and their bytes, for the tables of which the user may read all."""
+    counters: dict[int, Any]
+    members: dict[int, tuple[Field, ...]]
+    """The columns of the tables that have documents."""
 
     def __init__(self, subject: Subject, call: Call) -> None:
-        self.subject, self.settings = subject, settings_of(call)
+        self.subject = subject
         self.dialect = call.dialect
-        self.sessions = call.sessions
         self.relations: dict[int, Relation] = {}
         self.tables: dict[str, Relation] = {}
         """Tables and views, by their full names."""
@@ -145,27 +163,43 @@ class Schema:
         self.indexes: dict[int, TableIndex] = {}
         self.constraints: dict[int, TableConstraint] = {}
         self.sequences: dict[int, records.Sequence] = {}
-        self.counters: dict[int, Any] = {}
         self.accounts: dict[str, User | Role] = {}
         """All users and roles for an administrator, and otherwise the user's own."""
         self.role_names = {FIRST_USER: LOCAL_USER, OWNER_OID: OWNER}
+        self.listings: dict[str, tuple[object, Listing]] = {}
+        """The rows of namespaces, each with the result of its ``varies_with``."""
+        self._storages: dict[int, str] = {}
         self._oids = {f"role/{LOCAL_USER}": FIRST_USER}
         self._taken: set[int] = set()
 
     @classmethod
-    async def read(cls, transaction: Transaction, call: Call) -> Schema:
-        """Read the records. The transaction can commit even if they change meanwhile."""
-        with transaction.looking():
-            schema = cls(await call.access.subject(transaction, call.principal), call)
-            await schema._read_tables(transaction, call)
-            await schema._read_sequences(transaction, call)
-            await schema._read_schemas(transaction, call)
-            await schema._read_accounts(transaction, call)
+    async def read(cls, transaction: Transaction, call: Call, subject: Subject) -> Schema:
+        schema = cls(subject, call)
+        await schema._read_tables(transaction, call)
+        await schema._read_sequences(transaction, call)
+        await schema._read_schemas(transaction, call)
+        await schema._read_accounts(transaction, call)
         for table in schema.tables.values():
             await call.work.turn()
             schema._add_parts(table)
         schema.spelling = schema.spelling._replace(hidden=frozenset(schema._hidden()))
         return schema
+
+    def for_statement(self, call: Call) -> Schema:
+        own = copy(self)
+        own.settings = settings_of(call)
+        own.sessions = call.sessions
+        own.session = call.lane.group
+        own.sizes = {oid: call.engine.size(storage) for oid, storage in self._storages.items()}
+        own.counters = {}
+        own.members = {}
+        return own
+
+    def counts(self) -> dict[int, int]:
+        return {oid: count for oid, (count, _) in self.sizes.items()}
+
+    def columns(self, relation: Relation) -> tuple[Field, ...]:
+        return self.members.get(relation.oid, relation.fields)
 
     def _hidden(self) -> Iterator[str]:
         """Yield the full names that an earlier schema of the search path hides."""
@@ -239,7 +273,7 @@ class Schema:
             )
             table.record, table.right = record if record.fields else _with_key(table.name, record), rights.right
             if transaction.abilities.is_near and (rights.reach is None or rights.reach.reads is None):
-                table.size = call.engine.size(storage)
+                self._storages[table.oid] = storage
             self.tables[name] = self._add(table)
 
     def _add_parts(self, table: Relation) -> None:
@@ -328,7 +362,7 @@ class Schema:
                 whole = (await members_of(transaction, call, name, record, None)).types
                 fields = (_PAIR[0], *[Field(one, "any") for one in (VALUE, *sorted(types.keys() - {KEY, VALUE, ""}))])
                 types = {**types, **whole}
-            table.fields = tuple(
+            self.members[table.oid] = tuple(
                 [
                     replace(one, type=Column.of(one.name, OperandType(types.get(one.name, frozenset()))).type.title)
                     if one.type == "any"

@@ -13,7 +13,18 @@ from kvql_server.catalog.schemas import OF_CATALOG
 from kvql_server.sql import enum_uses
 from kvql_server.sql.definitions.printing import has_sequence_default
 from kvql_server.sql.schemas.layouts import LAYOUTS
-from kvql_server.sql.schemas.objects import INDEX, TABLE, VIEW, Relation, Rows, Schema, identity_of, rows_of, type_of
+from kvql_server.sql.schemas.objects import (
+    INDEX,
+    TABLE,
+    VIEW,
+    Relation,
+    Rows,
+    Schema,
+    each_statement,
+    identity_of,
+    rows_of,
+    type_of,
+)
 from kvql_server.sql.session_settings import SETTINGS
 
 HEAP, BTREE, DEFAULT_COLLATION, DEFAULT_OPERATORS = 2, 403, 100, 10_000
@@ -40,22 +51,22 @@ def storage_of(sql: SqlType, prefix: str) -> dict[str, Any]:
     }  # fmt: skip
 
 
-def class_row(one: Relation, owner: int, home: int) -> dict[str, Any]:
+def class_row(one: Relation, owner: int, home: int, count: int = -1) -> dict[str, Any]:
     record = one.record
     # relpages stays 0, or DuckDB would read by ctid. psql shows foreign keys only with relhastriggers.
     return {
         "oid": one.oid, "relname": one.name, "relnamespace": home, "relowner": owner,
-        "relam": {TABLE: HEAP, INDEX: BTREE}.get(one.kind, 0), "reltuples": float(one.size[0] if one.size else -1),
+        "relam": {TABLE: HEAP, INDEX: BTREE}.get(one.kind, 0), "reltuples": float(count),
         "relhasindex": bool(record.shown_indexes), "relpersistence": "t" if is_temporary(one.full_name) else "p",
-        "relkind": one.kind, "relnatts": len(one.fields), "relispopulated": True,
+        "relkind": one.kind, "relnatts": len(one.fields), "relispopulated": True, "relhasrules": bool(record.view),
         "relchecks": sum(constraint.kind == CHECK for constraint in record.constraints),
         "relhastriggers": bool(record.foreign_keys or record.children),
         "relreplident": "d" if one.kind == TABLE and one.schema not in OF_CATALOG else "n",
     }  # fmt: skip
 
 
-def attribute_rows(one: Relation, reader: Dialect = KVQL) -> Rows:
-    for at, field in enumerate(one.fields, 1):
+def attribute_rows(one: Relation, fields: tuple[records.Field, ...], reader: Dialect = KVQL) -> Rows:
+    for at, field in enumerate(fields, 1):
         sql = type_of(field)
         yield {
             "attrelid": one.oid, "attname": field.name, "atttypid": sql.oid, "attnum": at, "atttypmod": sql.modifier,
@@ -67,14 +78,18 @@ def attribute_rows(one: Relation, reader: Dialect = KVQL) -> Rows:
         }  # fmt: skip
 
 
-@rows_of("pg_class")
+@rows_of("pg_class", varies_with=Schema.counts)
 def _classes(schema: Schema) -> Rows:
-    return (class_row(one, schema.role(one.owner), schema.homes[one.schema]) for one in schema.relations.values())
+    counts = schema.counts()
+    for one in schema.relations.values():
+        yield class_row(one, schema.role(one.owner), schema.homes[one.schema], counts.get(one.oid, -1))
 
 
-@rows_of("pg_attribute")
+@rows_of("pg_attribute", varies_with=lambda schema: schema.members)
 def _attributes(schema: Schema) -> Rows:
-    return (row for one in schema.relations.values() for row in attribute_rows(one, schema.dialect))
+    return (
+        row for one in schema.relations.values() for row in attribute_rows(one, schema.columns(one), schema.dialect)
+    )
 
 
 @rows_of("pg_attrdef")
@@ -135,7 +150,7 @@ def _constraints(schema: Schema) -> Rows:
         yield row
 
 
-@rows_of("pg_sequence", "pg_sequences")
+@rows_of("pg_sequence", "pg_sequences", varies_with=lambda schema: dict(schema.counters))
 def _sequences(schema: Schema) -> Rows:
     for oid, one in schema.sequences.items():
         relation, kind = schema.relations[oid], named(one.type).oid
@@ -163,7 +178,7 @@ def _dependencies(schema: Schema) -> Rows:
         for oid in enum_uses.of_record(table.record):
             yield _needs("pg_class", table.oid, oid) | {"refclassid": LAYOUTS["pg_type"].oid}
         for name in filter(schema.tables.__contains__, table.record.view.reads if table.record.view else ()):
-            yield _needs("pg_class", table.oid, schema.tables[name].oid)
+            yield _needs("pg_rewrite", schema.oid("rule", table.oid), schema.tables[name].oid)
         for at, field in enumerate(table.fields, 1):
             sequence = schema.named.get((schema_of(field.sequence), own_name(field.sequence)))
             if sequence and has_sequence_default(field, schema.dialect):
@@ -187,7 +202,7 @@ def _comments(schema: Schema) -> Rows:
             yield {"objoid": oid, "classoid": LAYOUTS["pg_constraint"].oid, "description": constraint.comment}
 
 
-@rows_of("pg_tables", "pg_stat_user_tables")
+@rows_of("pg_tables")
 def _tables(schema: Schema) -> Rows:
     for one in schema.tables.values():
         if one.kind == TABLE:
@@ -195,7 +210,6 @@ def _tables(schema: Schema) -> Rows:
             yield {
                 "schemaname": one.schema, "tablename": one.name, "tableowner": one.owner,
                 "hasindexes": row["relhasindex"], "hastriggers": row["relhastriggers"],
-                "relid": one.oid, "relname": one.name, "n_live_tup": one.size and one.size[0],
             }  # fmt: skip
 
 
@@ -211,7 +225,16 @@ def _views(schema: Schema) -> Rows:
             }
 
 
-def _roles_of(schema: Schema, name: str) -> list[str]:
+@rows_of("pg_rewrite")
+def _rules(schema: Schema) -> Rows:
+    """List the rule that each view has in PostgreSQL. Programs find the tables of a view through it."""
+    rule = {"rulename": "_RETURN", "ev_type": "1", "ev_enabled": "O", "is_instead": True}
+    for one in schema.tables.values():
+        if one.kind == VIEW:
+            yield rule | {"oid": schema.oid("rule", one.oid), "ev_class": one.oid}
+
+
+def roles_of(schema: Schema, name: str) -> list[str]:
     held = one.roles if isinstance(one := schema.accounts[name], User) else {}
     return [role for role, id in held.items() if role in schema.accounts and schema.accounts[role].id == id]
 
@@ -219,12 +242,12 @@ def _roles_of(schema: Schema, name: str) -> list[str]:
 @rows_of("pg_roles")
 def _roles(schema: Schema) -> Rows:
     for name, one in schema.accounts.items():
-        is_admin = any(records.ADMIN in schema.accounts[role].perms for role in (name, *_roles_of(schema, name)))
+        is_admin = any(records.ADMIN in schema.accounts[role].perms for role in (name, *roles_of(schema, name)))
         yield {
             "oid": schema.role(name), "rolname": name, "rolsuper": is_admin, "rolcreaterole": is_admin,
             "rolinherit": True, "rolcanlogin": isinstance(one, User), "rolconnlimit": -1, "rolpassword": "********",
         }  # fmt: skip
-    for oid, name in schema.role_names.items():
+    for oid, name in list(schema.role_names.items()):
         if name not in schema.accounts:  # only the name of another owner is public
             yield dict.fromkeys(LAYOUTS["pg_roles"].blank) | {"oid": oid, "rolname": name}
 
@@ -236,14 +259,32 @@ def _users(schema: Schema) -> Rows:
             yield {"usename": row["rolname"], "usesysid": row["oid"], "usesuper": row["rolsuper"], "passwd": "********"}
 
 
+@rows_of("pg_authid")
+def _roles_without_passwords(schema: Schema) -> Rows:
+    return (row | {"rolpassword": None} for row in _roles(schema) if row["rolname"] in schema.accounts)
+
+
+@rows_of("pg_shadow")
+def _users_without_passwords(schema: Schema) -> Rows:
+    return (row | {"passwd": None, "usecreatedb": False, "userepl": False} for row in _users(schema))
+
+
+@rows_of("pg_group")
+def _groups(schema: Schema) -> Rows:
+    for name, one in schema.accounts.items():
+        if not isinstance(one, User):
+            members = [schema.role(user) for user in schema.accounts if name in roles_of(schema, user)]
+            yield {"groname": name, "grosysid": schema.role(name), "grolist": members}
+
+
 @rows_of("pg_auth_members")
 def _members(schema: Schema) -> Rows:
     for name in schema.accounts:
-        for role in _roles_of(schema, name):
+        for role in roles_of(schema, name):
             yield {"roleid": schema.role(role), "member": schema.role(name)}
 
 
-@rows_of("pg_settings")
+@rows_of("pg_settings", varies_with=each_statement)
 def _settings(schema: Schema) -> Rows:
     for key, one in SETTINGS.items():
         value = schema.settings.values[key]

@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 from kvql.full_names import PG_CATALOG, is_temporary, own_name, schema_of
+from kvql.v1 import kvql_pb2 as pb
 from kvql.values.enum_types import enum_in
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import CHECK, UNIQUE, Sequence
 from kvql_server.sql.definitions.creation import Creation
+from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.library import types
+from kvql_server.sql.expressions.partial import decoded
 from kvql_server.sql.schemas.objects import TABLE, VIEW, Rows, Schema, identity_of, rows_of, type_of
 from kvql_server.sql.session_settings import DATABASE
 
 
-def _names(home: str, **names: str) -> dict[str, Any]:
+def names_of(home: str, **names: str) -> dict[str, Any]:
     """Return the three columns that name each of these objects, such as ``table_catalog`` to ``table_name``."""
     return {
         f"{kind}_{part}": value
@@ -23,16 +27,16 @@ def _names(home: str, **names: str) -> dict[str, Any]:
     }
 
 
-def _yes(**truths: object) -> dict[str, Any]:
+def yes_no(**truths: object) -> dict[str, Any]:
     return {name: "YES" if truth else "NO" for name, truth in truths.items()}
 
 
-def _type(sql: SqlType) -> dict[str, Any]:
+def type_columns(sql: SqlType) -> dict[str, Any]:
     if sql.has_labels:
         name = enum_in(sql.key).name
         prefix, kind = ("_", "ARRAY") if sql.element else ("", "USER-DEFINED")
-        return _names(schema_of(name), udt=prefix + own_name(name)) | {"data_type": kind}
-    row = _names(PG_CATALOG, udt=sql.name) | {"data_type": "ARRAY" if sql.element else sql.title}
+        return names_of(schema_of(name), udt=prefix + own_name(name)) | {"data_type": kind}
+    row = names_of(PG_CATALOG, udt=sql.name) | {"data_type": "ARRAY" if sql.element else sql.title}
     return row | types.of(sql).described()
 
 
@@ -47,9 +51,9 @@ def _tables(schema: Schema) -> Rows:
         kind = "BASE TABLE" if table.kind == TABLE else "VIEW"
         kind = "LOCAL TEMPORARY" if is_temporary(name) else kind
         yield (
-            _names(table.schema, table=table.name)
+            names_of(table.schema, table=table.name)
             | {"table_type": kind}
-            | _yes(is_insertable_into=table.kind == TABLE, is_typed=False)
+            | yes_no(is_insertable_into=table.kind == TABLE, is_typed=False)
         )
 
 
@@ -58,26 +62,28 @@ def _views(schema: Schema) -> Rows:
     for table in schema.tables.values():
         if table.kind == VIEW:
             row = {"view_definition": schema.view_definition(table), "check_option": "NONE"}
-            yield _names(table.schema, table=table.name) | row | _yes(is_updatable=False, is_insertable_into=False)
+            yield names_of(table.schema, table=table.name) | row | yes_no(is_updatable=False, is_insertable_into=False)
 
 
-@rows_of("information_schema.columns")
+@rows_of(
+    "information_schema.columns", "information_schema.column_udt_usage", varies_with=lambda schema: dict(schema.members)
+)
 def _columns(schema: Schema) -> Rows:
     sequences = {schema.relations[oid].full_name: one for oid, one in schema.sequences.items()}
     for table in schema.tables.values():
-        for at, field in enumerate(table.fields, 1):
+        for at, field in enumerate(schema.columns(table), 1):
             identity = identity_of(field)
             row = {
                 "column_name": field.name, "ordinal_position": at, "dtd_identifier": str(at),
                 "generation_expression" if field.generated else "column_default": schema.printer(table).default(field),
                 "is_generated": "ALWAYS" if field.generated else "NEVER", "is_self_referencing": "NO",
                 "identity_generation": identity, "identity_cycle": "NO",
-                **_yes(is_nullable=not field.not_null, is_identity=identity, is_updatable=table.kind == TABLE),
+                **yes_no(is_nullable=not field.not_null, is_identity=identity, is_updatable=table.kind == TABLE),
             }  # fmt: skip
             if identity and field.sequence in sequences:
                 parts = "start", "increment", "minimum", "maximum", "cycle"
                 row |= _numbers(sequences[field.sequence], *[f"identity_{part}" for part in parts])
-            yield _names(table.schema, table=table.name) | row | _type(type_of(field))
+            yield names_of(table.schema, table=table.name) | row | type_columns(type_of(field))
 
 
 @rows_of("information_schema.sequences")
@@ -86,22 +92,22 @@ def _sequences(schema: Schema) -> Rows:
     for oid, one in schema.sequences.items():
         if (name := schema.relations[oid].full_name) not in identities:
             numbers = _numbers(one, "start_value", "increment", "minimum_value", "maximum_value", "cycle_option")
-            yield _names(schema_of(name), sequence=own_name(name)) | _type(named(one.type)) | numbers
+            yield names_of(schema_of(name), sequence=own_name(name)) | type_columns(named(one.type)) | numbers
 
 
 @rows_of("information_schema.table_constraints")
 def _constraints(schema: Schema) -> Rows:
     for table, one, _ in schema.constraints.values():
-        flags = _yes(is_deferrable=one.deferrable, initially_deferred=one.deferred, enforced=True)
-        flags |= _yes(nulls_distinct=True) if one.kind == UNIQUE else {}
-        yield _names(table.schema, constraint=one.name, table=table.name) | {"constraint_type": one.kind} | flags
+        flags = yes_no(is_deferrable=one.deferrable, initially_deferred=one.deferred, enforced=True)
+        flags |= yes_no(nulls_distinct=True) if one.kind == UNIQUE else {}
+        yield names_of(table.schema, constraint=one.name, table=table.name) | {"constraint_type": one.kind} | flags
 
 
 @rows_of("information_schema.check_constraints")
 def _checks(schema: Schema) -> Rows:
     for table, one, _ in schema.constraints.values():
         if one.kind == CHECK:
-            yield _names(table.schema, constraint=one.name) | {
+            yield names_of(table.schema, constraint=one.name) | {
                 "check_clause": f"(({schema.printer(table).check(one)}))"
             }
 
@@ -113,7 +119,7 @@ def _key_columns(schema: Schema) -> Rows:
         for at, column in enumerate(one.columns if one.kind != CHECK else ()):
             there = index.paths.index((one.parent_columns[at],)) + 1 if parent and index else None
             row = {"column_name": column, "ordinal_position": at + 1, "position_in_unique_constraint": there}
-            yield _names(table.schema, constraint=one.name, table=table.name) | row
+            yield names_of(table.schema, constraint=one.name, table=table.name) | row
 
 
 @rows_of("information_schema.constraint_column_usage")
@@ -122,8 +128,8 @@ def _used_columns(schema: Schema) -> Rows:
         for column in one.parent_columns or one.columns:
             used = parent or table
             yield (
-                _names(table.schema, constraint=one.name)
-                | _names(used.schema, table=used.name)
+                names_of(table.schema, constraint=one.name)
+                | names_of(used.schema, table=used.name)
                 | {"column_name": column}
             )
 
@@ -133,13 +139,56 @@ def _references(schema: Schema) -> Rows:
     for found in schema.constraints.values():
         if found.parent is not None:
             one, index = found.record, found.unique_index
-            row = _names(found.parent.schema, unique_constraint=index.name) if index and index.constraint else {}
+            row = names_of(found.parent.schema, unique_constraint=index.name) if index and index.constraint else {}
             row["match_option"] = "FULL" if one.match_full else "NONE"
             yield (
-                _names(found.table.schema, constraint=one.name)
+                names_of(found.table.schema, constraint=one.name)
                 | row
                 | {"update_rule": one.on_update, "delete_rule": one.on_delete}
             )
+
+
+@rows_of("information_schema.constraint_table_usage")
+def _used_tables(schema: Schema) -> Rows:
+    for table, one, parent in schema.constraints.values():
+        if one.kind != CHECK:
+            used = parent or table
+            yield names_of(table.schema, constraint=one.name) | names_of(used.schema, table=used.name)
+
+
+@rows_of("information_schema.view_table_usage")
+def _tables_of_views(schema: Schema) -> Rows:
+    for view in schema.tables.values():
+        for name in schema.records(view):
+            yield names_of(view.schema, view=view.name) | names_of(schema_of(name), table=own_name(name))
+
+
+@rows_of("information_schema.column_column_usage")
+def _columns_of_formulas(schema: Schema) -> Rows:
+    for table in schema.tables.values():
+        for field in [one for one in table.fields if one.generated]:
+            named_in = nodes_with(decoded(field.generated), (pb.OP_COLUMN,))
+            used = {part.lower() for node in named_in for part in node.parts}
+            row = names_of(table.schema, table=table.name) | {"dependent_column": field.name}
+            yield from [row | {"column_name": one.name} for one in table.fields if one.name.lower() in used]
+
+
+def _typed_objects(schema: Schema) -> Iterator[tuple[dict[str, Any], int, SqlType]]:
+    for table in schema.tables.values():
+        for at, field in enumerate(table.fields, 1):
+            yield names_of(table.schema, object=table.name) | {"object_type": "TABLE"}, at, type_of(field)
+
+
+@rows_of("information_schema.data_type_privileges")
+def _type_descriptors(schema: Schema) -> Rows:
+    return (row | {"dtd_identifier": str(at)} for row, at, _ in _typed_objects(schema))
+
+
+@rows_of("information_schema.element_types")
+def _elements(schema: Schema) -> Rows:
+    for row, at, sql in _typed_objects(schema):
+        if sql.element:
+            yield row | type_columns(sql.element) | {"collection_type_identifier": str(at), "dtd_identifier": f"a{at}"}
 
 
 @rows_of("sqlite_master")

@@ -8,7 +8,7 @@ import msgspec
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.names import nearest, quoted
+from kvql.names import nearest, quoted, short
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
@@ -31,6 +31,8 @@ async def drop(transaction: Transaction, call: Call) -> Result:
     """Carry out ``DROP ROLE r``. Its users lose the rights that the role gave them."""
     await call.access.check_admin(transaction, call.principal, "drop role")
     name = call.request.drop_role.role
+    if call.request.drop_role.if_exists and await is_unused(transaction, call, name):
+        return Result(notices=[Notice(f"role {short(name)} does not exist, skipping")])
     role = await call.access.catalog.role(transaction, name)
     if role is None:
         raise await unknown(transaction, call, name, "role")
@@ -38,6 +40,12 @@ async def drop(transaction: Transaction, call: Call) -> Result:
     if is_administrator(role):
         await keep_administrator(transaction, call)
     return Result()
+
+
+async def is_unused(transaction: Transaction, call: Call, name: str) -> bool:
+    """Return whether neither a user nor a role has this name. IF EXISTS must not hide that it is of the other kind."""
+    catalog = call.access.catalog
+    return not (name in BUILT_IN or await catalog.user(transaction, name) or await catalog.role(transaction, name))
 
 
 async def grant(transaction: Transaction, call: Call) -> Result:

@@ -9,8 +9,8 @@ import msgspec
 
 from kvql import errors
 from kvql.full_names import is_temporary
-from kvql.names import quoted
-from kvql.result import Result
+from kvql.names import quoted, short
+from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import schemas
 from kvql_server.catalog.records import NAMESPACE, USER, User
@@ -77,6 +77,8 @@ async def drop(transaction: Transaction, call: Call) -> Result:
     """Carry out ``DROP USER u``. Raises error 2BP01 if the user owns namespaces, or is the last administrator."""
     await call.access.check_admin(transaction, call.principal, "drop user")
     name, catalog = call.request.drop_user.user, call.access.catalog
+    if call.request.drop_user.if_exists and await roles.is_unused(transaction, call, name):
+        return Result(notices=[Notice(f"user {short(name)} does not exist, skipping")])
     user = await roles.user_named(transaction, call, name)
     transaction.guard(SYSTEM_NAMESPACE, NAMESPACE, prefix_end(NAMESPACE))
     owned = await catalog.names(

@@ -23,6 +23,7 @@ from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.errors import Unusual
 from kvql_server.request.context import Call, Lane, Work
+from kvql_server.sql.expressions.library.environment import copy_rules
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.direct import Opened, Reader, Relied, TooMany, state_of
 
@@ -190,7 +191,18 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
     work.forever()
     call = given.other(request, Lane(given.lane.namespace), replace(given.principal, login=""), work)
     command = request.WhichOneof("command") or ""
-    only(request, command, "namespace", "queries", "language", "tell_expiry", "postgres", "time_zone")
+    only(
+        request,
+        command,
+        "namespace",
+        "queries",
+        "language",
+        "tell_expiry",
+        "postgres",
+        "time_zone",
+        "day_first",
+        "iso_intervals",
+    )
     need(not any(query.HasField("write") for query in request.queries))
     need(request.ByteSize() <= BYTES_MAX or not is_shared)
     with closing(_Planning(call.engine, call.principal.name)) as transaction:
@@ -272,8 +284,7 @@ def essence(request: pb.Request, namespace: str) -> pb.Request:
     command = request.WhichOneof("command") or ""
     made = pb.Request(namespace=request.namespace or namespace, tell_expiry=request.tell_expiry)
     if dialect_of(request) is not KVQL:
-        made.postgres = request.postgres
-        made.time_zone = request.time_zone
+        copy_rules(request, made)
     getattr(made, command).CopyFrom(getattr(request, command))
     made.queries.extend(request.queries)
     return made

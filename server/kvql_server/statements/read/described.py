@@ -24,6 +24,7 @@ from kvql_server.sql.describing import Column, Description, oid_of, writes
 from kvql_server.sql.describing.parameters import BOOL, INT8, INTERVAL, MARK, TEXT, Parameters, type_of
 from kvql_server.sql.describing.seen import Relied
 from kvql_server.sql.expressions.builder import Builder
+from kvql_server.sql.expressions.library.environment import copy_rules
 from kvql_server.sql.expressions.library.operand_types import AS_JSON_TYPE, NULL_TYPE, OperandType, exactly
 from kvql_server.sql.expressions.library.readings import OF_FIELD
 from kvql_server.sql.expressions.library.types import class_of
@@ -76,7 +77,7 @@ async def describe(
     inner, request = await time_slices.aside(call.work, weight, lambda: _compiled(statement, parameters, call))
     if request.resolves or call.lane.path.is_active:
         await (await Resolver.of(transaction, call)).request(request)
-    request.postgres, request.time_zone = call.request.postgres, call.request.time_zone
+    copy_rules(call.request, request)
     request.namespace, is_open = call.request.namespace, None in parameters.types
     columns, seen = await _columns(transaction, call, request, parameters)
     types = tuple([sql or TEXT for sql in parameters.types])

@@ -11,9 +11,11 @@ from kvql_server.frontends.postgres import copy_formats, session, values, wire
 from kvql_server.frontends.postgres.server import PostgresServer
 from kvql_server.frontends.postgres.wire import message, texts
 from kvql_server.frontends.shared import listener
+from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.types.base import NULL, sized
 from msgspec.structs import replace
 
+from kvql.dialects import POSTGRES
 from kvql.errors import Error
 from kvql.values.sql_types import BY_OID
 from tests.server.here import serving
@@ -127,7 +129,7 @@ def test_damaged_values_and_rows_raise_only_known_errors():
         array = struct.pack("!iiIii", 1, 0, sql.element_oid, 1, 1) + sized(bytes(8))
         for data in (array, bytes(4), bytes(8), bytes(16), b"{1}", b"2020-01-01", b"1") * 10:
             try:
-                values.decoder(sql, rng.randrange(2), "")(damaged(rng, data))
+                values.decoder(sql, rng.randrange(2), Rules(POSTGRES))(damaged(rng, data))
             except Error as e:
                 classes.add(e.sqlstate[:2])
     assert classes == {"0A", "22"}

@@ -16,6 +16,10 @@ class Rules(NamedTuple):
     dialect: Dialect = KVQL
     zone: str = ""
     """The time zone of the session. It is empty for UTC."""
+    day_first: bool = False
+    """Whether ``01/02/2026`` is in February."""
+    iso_intervals: bool = False
+    """Whether the text of an interval is like ``P1DT2H``."""
 
 
 OWN: Final = Rules()
@@ -30,5 +34,12 @@ def rules_of(request: pb.Request) -> Rules:
     dialect = dialect_of(request)
     if dialect is KVQL:
         return OWN
-    zone = request.time_zone
-    return Rules(dialect, "" if zone.upper() in ("UTC", "ETC/UTC", "GMT") else zone)
+    zone = "" if request.time_zone.upper() in ("UTC", "ETC/UTC", "GMT") else request.time_zone
+    return Rules(dialect, zone, request.day_first, request.iso_intervals)
+
+
+def copy_rules(source: pb.Request, target: pb.Request) -> None:
+    target.postgres = source.postgres
+    target.time_zone = source.time_zone
+    target.day_first = source.day_first
+    target.iso_intervals = source.iso_intervals

@@ -14,11 +14,12 @@ from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType
 from kvql_server.sql.expressions import calls, values
 from kvql_server.sql.expressions.comparands import converted
 from kvql_server.sql.expressions.items import Item, deepest
-from kvql_server.sql.expressions.library import arrays, casts, json_scalars, operand_types
+from kvql_server.sql.expressions.library import arrays, casts, functions, json_scalars, operand_types
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, MEMBER_TYPE, Origin, of_type
 from kvql_server.sql.expressions.library.readings import DAYS_FROM_NOW
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.library.types import of as record_of
+from kvql_server.sql.expressions.library.types.array_types import Array
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
@@ -128,6 +129,10 @@ def cast(builder: Builder, item: Item, sql: SqlType) -> Item:
             item.known is not None and item.kind is str and builder.constants.derive(str.isdigit, item.known).value
         )
         item = item if is_number else _called(builder, f"{sql.name}in", item)
+    elif _lists_objects(sql) and (item.types == {Type.TEXT} or (own.element or own).category == "S"):
+        return _each_called(builder, "in", cast(builder, item, TEXT.array), sql, sql)
+    elif sql.element and sql.element.category == "S" and _lists_objects(own):
+        item = _each_called(builder, "out", item, own, TEXT.array)
     elif sql.category == "S":
         item = as_text(builder, item)
     elif (own.name, sql.name) == ("jsonb", "json"):  # the members keep the order of jsonb
@@ -186,6 +191,23 @@ def _called(builder: Builder, name: str, item: Item) -> Item:
     return builder.folded(calls.call(builder, name, [item]), [item])
 
 
+def _lists_objects(sql: SqlType) -> bool:
+    return sql.element is not None and class_of(sql.element).names_objects
+
+
+def _each_called(builder: Builder, ending: str, item: Item, array: SqlType, result: SqlType) -> Item:
+    """Convert the items of an array such as ``regtype[]`` with ``regtypein`` or ``regtypeout``."""
+    record = record_of(array)
+    assert isinstance(record, Array)
+    function = functions.find(record.element.sql.name + ending)
+    if builder.call is None or not isinstance(function, functions.Scalar):
+        raise errors.error(errors.NOT_SUPPORTED, f"{array.title} is not supported in {builder.clause}")
+    builder.constants.is_reusable = False
+    convert = function.bound(builder.call).signatures[0].compute
+    assert convert is not None
+    return computed(builder, partial(record.map, convert), result, item)
+
+
 def as_text(builder: Builder, item: Item) -> Item:
     """Return an operand that is cast or assigned to a text."""
     sql = sql_of(item)
@@ -199,6 +221,8 @@ def shown(builder: Builder, item: Item) -> Item:
     sql = sql_of(item)
     if class_of(sql).names_objects:
         return _called(builder, f"{sql.name}out", item)
+    if _lists_objects(sql):
+        return shown(builder, cast(builder, item, TEXT.array))
     if sql.stored in (Type.TEXT, Type.INTEGER, Type.DECIMAL, Type.NULL):
         return item
     return computed(builder, record_of(sql, builder.rules).text, TEXT, item)

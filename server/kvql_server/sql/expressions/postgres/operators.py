@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.extensions import check_not_text_search
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, zones
 from kvql.values.sql_types import SQL_TYPES, VECTORS, SqlType, find, named, spelling
@@ -83,6 +84,7 @@ def translated(builder: Builder, step: pb.Step, name: str, operands: list[Item],
         item = calls.translated(builder, name.lower(), operands, own)
     elif step.op == pb.OP_CAST and all(one.kind is int for one in operands[1:]):
         if find(name) is None:
+            check_not_text_search(spelling(name))
             raise errors.error("42704", f'type "{name[:64]}" does not exist')
         is_one_character = spelling(name).removesuffix("[]") in ("char", "character")
         sizes = [one.value for one in operands[1:]] or ([1] if is_one_character else [])
@@ -325,7 +327,8 @@ def _array(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) 
     items, sql = alike(builder, operands, "ARRAY")
     is_text = sql is UNKNOWN and all(item.types <= {Type.TEXT} for item in items)
     if sql.stored in (Type.BYTES, Type.INTERVAL):
-        items = [shown(builder, item) for item in items]
+        stored = record_of(sql, builder.rules._replace(iso_intervals=False)).text
+        items = [computed(builder, stored, TEXT, item) for item in items]
     elif sql.stored in (Type.FLOAT, Type.TIMESTAMP):  # a JSON array of KVQL refuses NaN and the infinities
         return marked(builder.folded(call(builder, "json_build_array", items), items), sql.array)
     items = [jsons.as_item(builder, item) for item in items]

@@ -37,6 +37,8 @@ def request_for(call: Call, select: pb.SelectCommand) -> pb.Request:
         language=given.language,
         postgres=given.postgres,
         time_zone=given.time_zone,
+        day_first=given.day_first,
+        iso_intervals=given.iso_intervals,
     )
 
 
@@ -113,6 +115,7 @@ def _query(call: Call) -> tuple[pb.Request, list[str]]:
         raise errors.error(errors.TOO_COMPLEX, f"a view has at most {_BYTES_MAX:,} bytes")
     request, names = request_for(call, call.request.create_view.select), set[str]()
     request.namespace = request.time_zone = ""
+    request.day_first = request.iso_intervals = False
     for query in (request.select, *request.queries):
         query.from_session = False  # each reader has another namespace in use
         names.update([source.name for source in sources_of(query) if source.kind in READ])

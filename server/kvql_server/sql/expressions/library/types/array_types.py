@@ -50,12 +50,12 @@ class Array(DataType):
             raise invalid("array", value) if type(value) is str else refused(value, "an array")
         return items
 
-    def _map(self, function: Conversion, value: Any) -> Json:
+    def map(self, function: Conversion, value: Any) -> Json:
         """Apply a function to the items of all dimensions that are not NULL."""
         results = []
         for item in self._items(value):
             if item is not None:
-                item = self._map(function, item) if self._is_dimension(item) else function(item)
+                item = self.map(function, item) if self._is_dimension(item) else function(item)
             results.append(item)
         return arrays.array_of_values(results)
 
@@ -69,21 +69,21 @@ class Array(DataType):
         texts = arrays.texts_in(text)
         if texts is None:
             return self.convert(text)
-        return self._map(partial(self._stored, self.element.expression_cast), texts)
+        return self.map(partial(self._stored, self.element.expression_cast), texts)
 
     def convert(self, value: Any) -> Json:
         element = self.element
         if element.stored is Type.JSON:
             return arrays.array_of_values(self._items(value))
         cast = element.from_item if element.stored is Type.BYTES else element.cast
-        return self._map(partial(self._stored, cast), value)
+        return self.map(partial(self._stored, cast), value)
 
     def adapter(self, source: DataType) -> Conversion | None:
         if not isinstance(source, Array) or source.element.sql.name == self.element.sql.name:
             return None
         cast = self.element.cast_from(source.element.sql)
         read = source.element.from_item
-        return partial(source._map, lambda item: self._stored(cast, read(item)))
+        return partial(source.map, lambda item: self._stored(cast, read(item)))
 
     @property
     def sortable(self) -> Conversion | None:
@@ -91,17 +91,17 @@ class Array(DataType):
         if convert is None:
             return None
         read = self.element.from_item
-        return lambda value: self._map(lambda item: convert(read(item)), value) if arrays.is_array(value) else value
+        return lambda value: self.map(lambda item: convert(read(item)), value) if arrays.is_array(value) else value
 
     def restored(self, form: Any) -> Any:
-        return self._map(partial(self._stored, self.element.restored), form) if arrays.is_array(form) else form
+        return self.map(partial(self._stored, self.element.restored), form) if arrays.is_array(form) else form
 
     @property
     def has_json_spelling(self) -> bool:
         return self.element.has_json_spelling or self.element.sql.name in ("json", "jsonb")
 
     def json_text(self, value: Any) -> Json:
-        return self._map(lambda item: self.element.json_text(self.element.from_item(item)), value)
+        return self.map(lambda item: self.element.json_text(self.element.from_item(item)), value)
 
     # ── text ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -122,7 +122,7 @@ class Array(DataType):
     # ── PostgreSQL's protocol ─────────────────────────────────────────────────────────────────────────────────────
 
     def exact(self, value: Any) -> Any:
-        if not arrays.is_array(value):
+        if not arrays.is_array(value) and not self.element.names_objects:
             raise self.mismatch(value)
         return value
 

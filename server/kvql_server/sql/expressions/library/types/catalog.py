@@ -33,6 +33,7 @@ class TransactionId(Unsigned):
 
 
 @define("regproc", oid=24, array_oid=1008, size=4)
+@define("regprocedure", oid=2202, array_oid=2207, size=4)
 @define("regclass", oid=2205, array_oid=2210, size=4)
 @define("regtype", oid=2206, array_oid=2211, size=4)
 @define("regnamespace", oid=4089, array_oid=4090, size=4)

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.values import Type
-from kvql.values.intervals import SplitInterval, interval_with, parts_of, postgres_text, spelt_interval
+from kvql.values.intervals import SplitInterval, interval_with, iso_text, parts_of, postgres_text, spelt_interval
 from kvql.values.texts import shorten
 from kvql_server.sql.expressions.library.types.base import DataType, define, invalid, refused
 
@@ -42,7 +42,7 @@ class Interval(DataType):
         return True
 
     def format(self, value: timedelta) -> str:
-        return postgres_text(value)
+        return iso_text(value) if self.rules.iso_intervals else postgres_text(value)
 
     def pack(self, value: timedelta) -> bytes:
         return _FORM.pack(*reversed(parts_of(value)))

@@ -72,7 +72,7 @@ class Dated(Temporal):
         if not is_iso and (infinity := INFINITIES.get(text.strip().lower())):
             return infinity
         try:
-            time = datetime.fromisoformat(text) if is_iso else spellings.read_time(text)
+            time = datetime.fromisoformat(text) if is_iso else spellings.read_time(text, day_first=self.rules.day_first)
         except ValueError as e:
             raise _wrong_time(self.sql.title, text, spellings.OutOfRangeError() if is_iso else e) from None
         if not self.is_moment:  # only a moment heeds the zone in a text

@@ -1,0 +1,31 @@
+"""Name the extensions of PostgreSQL that are built into KVQL, and the parts of its full-text search, which is not."""
+
+from __future__ import annotations
+
+import re
+from typing import Final, NamedTuple
+
+from kvql import errors
+
+
+class Extension(NamedTuple):
+    version: str
+    comment: str
+
+
+EXTENSIONS: Final = {
+    "pgcrypto": Extension("1.3", "hashes and random bytes"),
+    "uuid-ossp": Extension("1.1", "functions that make UUIDs"),
+}
+LANGUAGE: Final = "plpgsql"
+"""Each database of PostgreSQL has this extension, so files with a schema name it even if they define no function."""
+_OF_TEXT_SEARCH: Final = (
+    r"(?:\w*to_)?ts(?:vector|query)|reg(?:config|dictionary)|setweight|ts_(?:rank|rank_cd|headline|rewrite|lexize)"
+)
+
+
+def check_not_text_search(name: str) -> None:
+    """Raise 0A000 if an unknown type or function belongs to full-text search."""
+    if len(name) <= 64 and re.fullmatch(_OF_TEXT_SEARCH, name):
+        message = f"full-text search is not supported: {name}"
+        raise errors.error(errors.NOT_SUPPORTED, message, hint="search with ILIKE or a regular expression")
