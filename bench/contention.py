@@ -24,7 +24,7 @@ METHOD: Final = (
     "`--max-tries`. The benchmark stops if a transaction fails. The shop's order has seven statements and two "
     "generated ids, and is warm; sqlite3 has WAL, `synchronous = FULL` and foreign keys."
 )
-ROUNDS, COMMITS, ORDERS = 3, 800, 300
+ROUNDS, COMMITS, ORDERS = 3, 640, 300
 SHOP: Final = (
     "CREATE TABLE users (id {id} PRIMARY KEY, email text UNIQUE)",
     "CREATE TABLE goods (id {id} PRIMARY KEY, sku text UNIQUE, stock integer NOT NULL)",

@@ -247,7 +247,7 @@ class Serializable(Block):
     _is_doomed = False
 
     async def refresh(self, work: Work) -> None:
-        if self.should_move:
+        if self.should_move and not self.transaction.failed:
             self.should_move = False
             if (left := await self._move(work)) is not None:
                 left.release()
@@ -302,6 +302,7 @@ class Serializable(Block):
         try:  # any other write to a table that the statement has scanned would fail this transaction
             locking = await self._lock(call, written, [one for one in written if (one, "", None) in ranges])
         except _Taken:
+            attempts.vain = 0
             return None
         if not (transaction.writes or call.lane.asked_rows):
             return result
@@ -387,7 +388,7 @@ class ReadCommitted(Block):
 
     async def refresh(self, work: Work) -> None:
         transaction = self.transaction
-        if (newer := transaction.newer()) is None:
+        if transaction.failed or (newer := transaction.newer()) is None:
             return
         ranges = [RangeUnchanged(*one, transaction.revision) for one in self._kept.ranges]
         try:

@@ -15,6 +15,7 @@ from kvql_server.catalog.records import NAMESPACE, Namespace, decode_entry
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Snapshot
 from kvql_server.request.context import Work
 from kvql_server.transaction import Transaction
+from kvql_server.transaction.write_set import PAGE_WRITES
 
 Records = Mapping[str, Entry | None]
 """For READ COMMITTED: the records of the catalog as the transaction's writes have read them."""
@@ -34,9 +35,10 @@ async def renew_now(transaction: Transaction, work: Work, records: Records | Non
 async def renew(transaction: Transaction, newest: Snapshot, work: Work, records: Records | None = None) -> None:
     newest = transaction.with_columns(newest)
     reads = transaction.reads
-    for parent, revision in reads.parents.items():
-        if parent.term_of is not None:
+    for number, (parent, revision) in enumerate(reads.parents.items(), 1):
+        if not number % PAGE_WRITES:  # during a pause, a parent can change again
             await work.turn()
+        if parent.term_of is not None:
             entry = await newest.get(parent.storage, parent.key)
             if entry and entry.revision != revision and parent.term_of(parent.key, entry.value) == parent.term:
                 reads.parents[parent] = entry.revision

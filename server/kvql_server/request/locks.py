@@ -278,7 +278,8 @@ class Locker:
 
     def _check_deadlock(self, wait: Wait) -> None:
         """End each cycle as gently as possible. Without explicit locks, programs expect 40001 only from COMMIT."""
-        while (self.taken or self.lasting) and (cycle := self.table.deadlock(wait)):
+        is_awaited = any(map(self.modes, self.table.queues))
+        while is_awaited and (cycle := self.table.deadlock(wait)):
             harmless = [one for one in cycle if one.locker.can_restart and not one.locker.lasting]
             if harmless:
                 harmless[0].must_restart = True

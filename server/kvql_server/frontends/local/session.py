@@ -47,6 +47,8 @@ TICK_S: Final = 0.1
 Without a server, it otherwise runs only together with statements."""
 GROUP_S: Final = 0.05
 """After so many seconds, writes that are made durable together let other threads and programs use the store."""
+_RENEW_S: Final = 0.002
+"""The interval at which prepared statements renew the write turn."""
 _MAY_PURGE: Final = frozenset({"drop_namespace", "transaction", "text"})
 POLL_S: Final = 0.02
 """The interval, in seconds, at which a WATCH looks for commits of other programs."""
@@ -114,6 +116,7 @@ class LocalSession:
         self._lane.path = SearchPath()
         self._prepared = InProcess(self._executor, self._lane, shared.sharing, lambda: shared.counters)
         self._tick_at_s = 0.0
+        self._alone_until_s = 0.0
         self._principal = LOCAL
         self._work: Work | None = None
         self._waiting: Work | None = None
@@ -190,7 +193,9 @@ class LocalSession:
         ):
             return None
         else:
-            is_quick = (shared.turn.renew(self._lane) and self._lane.block.is_alone) or not template.writes
+            is_alone = shared.turn.renew(self._lane) and self._lane.block.is_alone
+            self._alone_until_s = begun_s + _RENEW_S if is_alone else 0.0
+            is_quick = is_alone or not template.writes
         if is_quick and not shared.lock.takers:
             with shared.lock.plain:
                 result = self._prepared.run_at_once(namespace, template, values, shield, begun_s)
@@ -329,6 +334,7 @@ class LocalSession:
             return
         begins = command == "transaction" and request.transaction.action == pb.TransactionCommand.BEGIN
         lane.has_waited = False
+        self._alone_until_s = 0.0
         if has_turn and (commits or is_firm) and shared.sharing is not None:
             self._hold(shared.sharing, work, waits)
             has_turn = shared.turn.renew(lane)
@@ -454,6 +460,7 @@ class LocalSession:
                 self.on_commit(*changed)
         finally:
             self._shared.lock.take()
+        work.begun_s = time.monotonic()  # each batch waits anew for the write turn
         self._enter(work.request, work.request.WhichOneof("command"), work)
 
     def _text(self, request: pb.Request, work: Work, was_purging: bool) -> list[Result]:

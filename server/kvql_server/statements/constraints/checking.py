@@ -351,7 +351,10 @@ class _Checker:
             return
         async for page in pages_of(failed, self._turn):
             for values in await self._orphans(constraint, page):
+                reads = self._transaction.mark_reads()
                 is_used = await table.referring(self._transaction, constraint, values, self._turn)
+                if is_used and self._transaction.reads_committed:  # others may delete these children before COMMIT
+                    self._transaction.forget_reads(reads)
                 if is_used and not (may_defer and self._defers(table, constraint, values, failed[values])):
                     error, is_shown = failed[values]
                     raise error(table.name, constraint, values if is_shown else None)

@@ -90,6 +90,8 @@ READ_COMMITTED = {
     f" | c: {ADD_2} | a: COMMIT",
     "a deferred parent": f"a: SET CONSTRAINTS ALL DEFERRED | a: INSERT INTO c VALUES (4) | c: {NEW}"
     " | b: DELETE FROM p WHERE id = 4 | a: COMMIT => waits | b: COMMIT => ok, a 23503",
+    "a deferred child may go": "c: INSERT INTO c VALUES (1) | a: SET CONSTRAINTS ALL DEFERRED"
+    " | a: DELETE FROM p WHERE id = 1 | c: DELETE FROM c | a: COMMIT",
     "a migration of a child": f"a: {ADD} | c: ALTER TABLE c ADD x integer | a: COMMIT",
     "the level cannot change": f"a: {ROW} | a: SET TRANSACTION ISOLATION LEVEL SERIALIZABLE => 25001",
     "a repeated statement sees new rows": "a: UPDATE p SET n = 1 WHERE id = 1 | a: COMMIT | a: BEGIN"
