@@ -235,16 +235,16 @@ async def write_rows(
         await call.work.turn()
         some, rows = keys[at : at + size], proposed[at : at + size]
         # only DO UPDATE must tell the rows of earlier pages from older ones
-        seen = conflicts.seen = {} if conflicts.updates is None else transaction.lightened(conflicts.seen)
+        conflicts.seen = {} if conflicts.updates is None else transaction.lightened(conflicts.seen)
         distinct = dict.fromkeys(some)
-        is_plain = len(some) == len(distinct) > 1 and not conflicts.indexes and has_none(seen, some)
+        is_plain = len(some) == len(distinct) > 1 and not conflicts.indexes and has_none(conflicts.seen, some)
         is_plain = is_plain and not any(row[3] for row in rows)
         before = [] if is_plain and transaction.lacks(namespace, some) else await transaction.get_many(namespace, some)
         if is_plain and not any(before):
             values = [row[1] for row in rows]
             is_checked = default is None and await _pass(transaction, call, namespace, values)
             transaction.put_many(namespace, some, values, [default] * len(some), is_checked, INSERTED)
-            seen.update(distinct)
+            conflicts.seen.update(distinct)
             changes += zip(some, repeat(None))
             continue
         for number, (key, entry) in enumerate(zip(some, before, strict=True), at + 1):

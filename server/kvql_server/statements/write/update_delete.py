@@ -31,6 +31,8 @@ from kvql_server.statements.write.wrong_names import WrongNames
 from kvql_server.transaction import Transaction
 
 _LONG_JSON: Final = 65_536
+_OLD_ENTRY_BYTES: Final = 100
+"""An ordinary commit also keeps the old entry of each pair in memory."""
 _PAGE_ROWS: Final = 64
 """On a server, so many rows are changed together."""
 
@@ -105,6 +107,7 @@ class Change:
             if not page:
                 continue
             keys, olds, rows = zip(*page, strict=True)
+            transaction.writes.weigh(_OLD_ENTRY_BYTES * len(page))
             if assignments is None:
                 transaction.writes.weigh(run_bytes((), [old.value for old in olds]))
                 async for piece in work.pieces(list(keys)):
