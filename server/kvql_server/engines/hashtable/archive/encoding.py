@@ -5,8 +5,9 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_right
 from collections.abc import Iterator
-from itertools import accumulate
-from typing import Final
+from itertools import accumulate, compress
+from operator import itemgetter
+from typing import Any, Final
 from zlib import crc32
 
 import msgspec
@@ -38,17 +39,23 @@ def encode(steps: list[Step], sizes: list[int], now: int) -> tuple[manifest.Volu
     """Return a volume with steps whose revisions ascend, and its entry for MANIFEST, which lacks the file."""
     keys = [step.key for step in steps]
     order = threads.sort(list(range(len(steps))), keys.__getitem__)
+    kinds, revisions = _kinds(steps), array("q", [step.revision for step in steps])
     pieces, firsts, oldest = [], [], array("q")
     numbers = array("H", bytes(2 * len(steps)))
     for number, chosen in enumerate(_blocks(order, sizes)):
-        block, revision = _block([steps[at] for at in chosen])
-        pieces.append(block)
+        threads.pace()
+        pick: Any = itemgetter(*chosen) if len(chosen) > 1 else itemgetter(slice(chosen[0], chosen[0] + 1))
+        own = bytes(pick(kinds))
+        states, revision = _states([steps[at] for at in compress(chosen, own)])  # an insertion has none
+        pieces.append(_encode(Block(pick(keys), own, numbers_bytes(array("q", pick(revisions))), states)))
         firsts.append(keys[chosen[0]])
         oldest.append(revision)
         for at in chosen:
             numbers[at] = number
     starts = range(0, len(steps), PAGE_STEPS)
-    pieces += [_page(steps[at : at + PAGE_STEPS], numbers[at : at + PAGE_STEPS]) for at in starts]
+    for start in starts:
+        part = slice(start, start + PAGE_STEPS)
+        pieces.append(_page(steps[part], revisions[part], kinds[part], numbers[part]))
     directory = Directory(
         ends=numbers_bytes(array("q", accumulate(map(len, pieces)))),
         checksums=numbers_bytes(array("I", map(crc32, pieces))),
@@ -93,23 +100,17 @@ def _kinds(steps: list[Step]) -> bytes:
     )
 
 
-def _revisions(steps: list[Step]) -> bytes:
-    return numbers_bytes(array("q", [step.revision for step in steps]))
-
-
-def _block(steps: list[Step]) -> tuple[bytes, int]:
-    """Return a block, and the lowest revision of its old states."""
-    threads.pace()
-    previous = [step.previous for step in steps if step.previous is not None]
+def _states(steps: list[Step]) -> tuple[msgspec.Raw, int]:
+    """Return the old states of the steps in a block, and their lowest revision."""
+    previous = [step.previous for step in steps]
     metas, which = encode_metas([step.meta for step in steps if step.entry is None])
     states = _encode((encode_states(previous), [(meta.time, meta.user, meta.comment) for meta in metas], which))
-    block = Block([step.key for step in steps], _kinds(steps), _revisions(steps), msgspec.Raw(states))
-    return _encode(block), min([state.revision for state in previous], default=NO_STATE)
+    return msgspec.Raw(states), min([state.revision for state in previous], default=NO_STATE)
 
 
-def _page(steps: list[Step], blocks: array[int]) -> bytes:
+def _page(steps: list[Step], revisions: array[int], kinds: bytes, blocks: array[int]) -> bytes:
     threads.pace()
     metas, which = encode_metas([step.meta for step in steps])
     texts: dict[str, int] = {}
     rows = [(meta.time, meta.user, meta.comment, texts.setdefault(meta.statements, len(texts))) for meta in metas]
-    return _encode(Page(_revisions(steps), _kinds(steps), numbers_bytes(blocks), which, rows, list(texts)))
+    return _encode(Page(numbers_bytes(revisions), kinds, numbers_bytes(blocks), which, rows, list(texts)))
