@@ -249,7 +249,9 @@ def carry_out(files: Files, made: Plan) -> list[str]:
     if made.layers:
         layers = check_layers.rebuild(files, folder, made.manifest, made.layers)
         unneeded = {one.file for one in made.manifest.layers if one not in layers}
-        made.aside += sorted(unneeded - set(made.aside))
+        more = sorted(unneeded - set(made.aside))
+        copies += copy_all(files, folder, more)
+        made.aside += more
         made.manifest = msgspec.structs.replace(made.manifest, layers=layers)
     if made.rewrite:
         manifest.write(files, folder, made.manifest)

@@ -106,6 +106,7 @@ def _named(disk: Disk) -> dict[str, bytes]:
         return {}
     found = manifest.decode(files[path], path)
     names = [manifest.NAME, *(each.file for each in (*found.segments, *found.saved))]
+    names += dict.fromkeys(volume.file for history in found.history or () for volume in history.volumes)
     return {os.path.join(FOLDER, name): files[os.path.join(FOLDER, name)] for name in names}
 
 
@@ -146,7 +147,7 @@ class Judge:
                 raise Violation(f"{where}: a refusal changed the files") from e
             self.counts.refused += 1
             return
-        if path.endswith(".kvt"):
+        if path.endswith((".kvt", ".kvh")):
             self._read(engine, disk, os.path.basename(path), where)
             return
         served = which(store.states, picture(engine), engine.status()["revision"])
@@ -155,7 +156,7 @@ class Judge:
         self._served(path, data, first, where, served, warned)
 
     def _read(self, engine: Any, disk: Disk, name: str, where: str) -> None:
-        """Read all pairs and their history from a store with a damaged layer."""
+        """Read all pairs and their history from a store with a damaged layer or volume."""
         store = self.store
         abandon(engine)
         if name not in [finding.file for finding in examine(disk, FOLDER).findings]:
@@ -319,6 +320,9 @@ def harm(open_folder: Opener, seed: int, positions: int) -> Counts:
                     judge.cut(path, at)
                 if rng.random() < 0.2:
                     judge.zero(path, at, rng.choice((1, 40, 512)))
+            for path in [path for path in store.files if path.endswith(".kvh")]:
+                for at in range(0, len(store.files[path]), 97):
+                    judge.flip(path, at, at % 8)
             points = [_point(photo) for photo in photos]
             for later in range(1, len(photos)):
                 # a new layer is where an older copy does most harm: the log after it is still empty

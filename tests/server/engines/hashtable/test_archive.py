@@ -50,6 +50,13 @@ def tend(engine: Any, clock: ManualClock) -> None:
         engine.tick()
 
 
+@pytest.fixture(autouse=True)
+def _no_syncs(monkeypatch: pytest.MonkeyPatch) -> None:
+    """These tests make hundreds of saves, and have no power loss."""
+    monkeypatch.setattr(OsFile, "sync", lambda file: None)
+    monkeypatch.setattr(OsFiles, "sync_folder", lambda files, folder: None)
+
+
 @pytest.fixture
 def read(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     """Return a list that gets the length of each read of a file."""
@@ -222,7 +229,7 @@ def test_a_limit_of_the_namespace_takes_the_place_of_the_budget(
 
 
 @both_ways
-@pytest.mark.parametrize("is_quota", [False, True])
+@pytest.mark.parametrize("is_quota", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_history_gives_way_before_a_write_fails(
     open_folder: Opener,
     is_quota: bool,
