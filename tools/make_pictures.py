@@ -36,7 +36,7 @@ SELECT key, age, city FROM main AS OF REVISION 1 WHERE age > 30;""",
 USE orders;
 !press SELECT key, total WHERE\x20
 !press \t
-!wait TRUE""",
+!wait CASE""",
     "prompt.svg": r"""
 USE orders;
 SELECT * WHERE customer = 'Zoe' AND total > 897;
