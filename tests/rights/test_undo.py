@@ -93,3 +93,11 @@ def test_hidden_names_stay_hidden(store: Store, ann: Session, accident: str, lat
     seen = repr([answer(ann, text) for text in (f"DRY RUN {undo} ON CONFLICT DO NOTHING", f"EXPLAIN {undo}", undo)])
     assert sqlstate in seen
     assert "secret" not in seen
+
+
+def test_the_history_has_no_earlier_names_of_hidden_objects(store: Store, ann: Session) -> None:
+    store("GRANT READ ON NAMESPACE tickets TO ann; DROP VIEW unpaid; ALTER TABLE lines RENAME TO items")
+    store("BEGIN; CREATE INDEX hidden ON orders (note); DROP INDEX hidden; ALTER TABLE tickets ADD n int; COMMIT")
+    assert ann("SHOW HISTORY LIMIT 1")[0][-1] == "ALTER TABLE tickets ADD COLUMN n int"
+    for name in ("unpaid", "lines"):
+        assert ann.refusal(f"SHOW HISTORY OF {name}").sqlstate == "3F000"

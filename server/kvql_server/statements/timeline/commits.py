@@ -102,7 +102,10 @@ async def _statements(sight: Sight, summary: Summary, definitions: _Definitions)
         return all(sight.shows_text(one, summary.meta.time) for one in tables or [definitions.created.get(name)])
 
     lines = statement_lines.parsed(summary.meta.statements)
-    texts = [line.text for line in lines if all([await may_read(name) for name in line.names])]
+    hidden = {name for line in lines for name in line.names if not await may_read(name)}
+    if hidden:  # an index of a hidden table leaves no other trace if the commit also drops it
+        hidden.add(statement_lines.UNNAMED)
+    texts = [line.text for line in lines if hidden.isdisjoint(line.names)]
     if len(texts) < len(lines) and statement_lines.CUT in texts:  # it would show how long the hidden ones are
         texts.remove(statement_lines.CUT)
     return "; ".join(texts)
@@ -122,7 +125,7 @@ class _Definitions:
         self.events: dict[str, str] = {}
         """A word such as ``created`` for each table, view or sequence."""
         self.created: dict[str, Table] = {}
-        """The new tables by their first names. The commit may have renamed them."""
+        """The new tables by their first names. The commit may have renamed or dropped them."""
         self.tables: list[Table] = []
         self.has_hidden = False
 
@@ -130,6 +133,7 @@ class _Definitions:
         before: dict[str, _Named] = {}
         after: dict[str, _Named] = {}
         restored: set[str] = set()
+        dropped: list[Namespace] = []
         sequences: list[Change] = []
         async for page in self._sight.snapshot.changes(SYSTEM_NAMESPACE, self._revision - 1, self._revision):
             for change in page:
@@ -143,12 +147,17 @@ class _Definitions:
                     after |= _by_storage(change.key, change.entry)
                 elif change.key.startswith(DROPPED) and change.previous is not None:
                     restored.add(decode(change.previous.value, Dropped).namespace.storage)
+                elif change.key.startswith(DROPPED):
+                    dropped.append(decode(change.entry.value, Dropped).namespace)
                 elif change.key.startswith(SEQUENCES):
                     sequences.append(change)
         for storage, last in (before | after).items():
             event = "restored" if storage in restored else _event(before.get(storage), after.get(storage))
             if event:
                 self._add_table(self._sight.table_of(*last, self._revision), event)
+        for record in dropped:
+            if record.storage not in before and (table := self._sight.table_of("", record, self._revision)):
+                self.created.setdefault(_RANDOM_PART.sub("", table.storage), table)
         for change in sequences:
             await self._add_sequence(change)
 

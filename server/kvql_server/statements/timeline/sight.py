@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_right
+from itertools import pairwise
 from typing import NamedTuple, Self
 
 from kvql.full_names import is_temporary
@@ -71,14 +72,29 @@ class Sight:
 
     async def named(self, name: str, revision: int) -> list[Table | None]:
         """Return the namespaces that had a name before and after a commit. None stands for a hidden one."""
+        states = await self._states(name)
+        ends = {bisect_right(states, at, key=lambda entry: entry.revision) for at in (revision - 1, revision)}
+        found = [states[end - 1] for end in sorted(ends) if end and not isinstance(states[end - 1], Removed)]
+        return [self.table_of(name, decode(entry.value, Namespace), revision) for entry in found]
+
+    async def last_name(self, name: str) -> str:
+        """Return the name under which the commits of a namespace are listed, also if it was renamed or is a dropped
+        view. Return "" if the user knows of none."""
+        if any(table.name == name for table in self.tables.values()):
+            return name
+        for entry, later in reversed(list(pairwise(await self._states(name)))):
+            if isinstance(entry, Removed):
+                continue
+            if table := self.table_of(name, decode(entry.value, Namespace), later.revision):
+                return table.name
+        return ""
+
+    async def _states(self, name: str) -> list[Entry]:
         if name not in self._records:
             key = NAMESPACE + name
             pages = self.snapshot.history(SYSTEM_NAMESPACE, key, key + "\0")
             self._records[name] = [entry async for page in pages for entry in page.entries]
-        states = self._records[name]
-        ends = {bisect_right(states, at, key=lambda entry: entry.revision) for at in (revision - 1, revision)}
-        found = [states[end - 1] for end in sorted(ends) if end and not isinstance(states[end - 1], Removed)]
-        return [self.table_of(name, decode(entry.value, Namespace), revision) for entry in found]
+        return self._records[name]
 
     def shows_text(self, table: Table | None, time: int) -> bool:
         """Return whether the user may read a text from this time that names the namespace."""

@@ -33,7 +33,8 @@ async def show(transaction: Transaction, call: Call) -> Result:
         closing.callback(newest.close)
         call.work.saw(newest.revision)
         sight = await Sight.read(newest, call)
-        if command.namespace and all(table.name != command.namespace for table in sight.tables.values()):
+        of = command.namespace and await sight.last_name(command.namespace)
+        if command.namespace and not of:
             await call.access.existing(newest, call.principal, command.namespace)
         transaction.opened.update(newest.opened)  # a cursor checks these rights before each fetch
         condition = None
@@ -41,7 +42,7 @@ async def show(transaction: Transaction, call: Call) -> Result:
             make = partial(Condition, call, command.where, transaction.time)
             condition = await time_slices.aside(call.work, count_steps(command.where), make)
         limit = command.limit if command.HasField("limit") else sys.maxsize
-        rows = Pages(_rows(_Reader(sight, command.namespace, condition), limit), closing.pop_all().close)
+        rows = Pages(_rows(_Reader(sight, of or command.namespace, condition), limit), closing.pop_all().close)
     rows.check = call.access.check_while_reading(newest, call.principal, sight.existing)
     rows.on_error = lambda error: placed(error, call.places)
     return Result(COLUMNS, rows)

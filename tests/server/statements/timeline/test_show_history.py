@@ -153,3 +153,17 @@ async def test_tasks_share_the_last_revision() -> None:
             await transaction.execute("DELETE a")
             assert con.last_revision == 3
         assert con.last_revision == 4
+
+
+@pytest.mark.parametrize(("name", "removal"), [("seen", "DROP VIEW seen"), ("bills", "ALTER TABLE bills RENAME TO b")])
+def test_a_name_that_is_gone_finds_the_commit_that_removed_it(con: Any, name: str, removal: str) -> None:
+    con.executescript(f"CREATE VIEW seen AS SELECT id FROM firms; {removal}; PUT other 1")
+    assert newest(con, f"OF {name}")[-1] == removal
+
+
+def test_a_table_that_lives_for_one_commit_hides_no_text(con: Any) -> None:
+    script = "CREATE TABLE stage (n int); INSERT INTO stage SELECT id FROM firms; "
+    script += "INSERT INTO bills SELECT n FROM stage; DROP TABLE stage"
+    for _ in range(2):
+        con.executescript(f"BEGIN; {script}; COMMIT")
+        assert newest(con)[-1] == script
