@@ -483,7 +483,7 @@ class Access:
             raise refused(name, "the name is taken; choose another")
         options = {**self.new_options, "keys": "text"} if principal.text_keys else self.new_options
         record = await self.catalog.new(transaction, name, principal.name, options, subject.id)
-        transaction.open(name, record.storage_of(name))
+        transaction.open(name, record.storage_of(name), None, record.conversion)
         return record, True
 
 

@@ -143,9 +143,7 @@ class Transaction(Moving):
 
     # ── where pairs are ───────────────────────────────────────────────────────────────────────────────────────
 
-    def open(
-        self, namespace: str, storage: str, reach: Reach | None = None, conversion: Conversion | None = None
-    ) -> None:
+    def open(self, namespace: str, storage: str, reach: Reach | None, conversion: Conversion | None) -> None:
         """Record that the engine keeps the pairs of ``namespace`` under the name ``storage``, and which of them the
         user may read and write. ``reach`` is None if the user may write all keys. ``conversion`` is that of the
         namespace's record; all reads then return rows with the columns of this record."""
@@ -159,6 +157,10 @@ class Transaction(Moving):
             self._reaches[storage] = reach
         elif self._reaches:
             self._reaches.pop(storage, None)
+
+    def forget_name(self, namespace: str) -> None:
+        """Stop using the earlier name of a renamed namespace."""
+        self._storages.pop(namespace, None)
 
     def storage(self, namespace: str) -> str:
         """Return the name under which the engine keeps the pairs of a namespace."""
