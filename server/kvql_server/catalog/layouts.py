@@ -30,6 +30,20 @@ class Layouts:
         """Return the changes after a revision, oldest first."""
         return [change for change in self.changes if change.step.revision > revision]
 
+    def is_computed_since(self, field: Field, revision: int) -> bool:
+        """Return whether the values that a column had at a revision need more than a cast to get today's meaning."""
+        return self._computations(field, revision) != self._computations(field, UNCOMMITTED)
+
+    def _computations(self, field: Field, revision: int) -> list[ColumnChange]:
+        """Return the changes that had computed the values of a column at a revision, without those that were undone."""
+        found = []
+        for change in reversed(self.changes):
+            if change.is_retyped and change.step.number == field.number and change.step.revision <= revision:
+                revision = change.restores or revision
+                if change.is_computed:
+                    found.append(change)
+        return found
+
     def fields_at(self, revision: int) -> tuple[Field, ...]:
         """Return the columns at a revision. Only their names, numbers and types are those of that time."""
         return _undone(self._record.fields, self.since(revision))
@@ -67,7 +81,7 @@ class Layouts:
     def conversion_of_history(self) -> Conversion:
         """Return the conversion for HISTORY OF. If ADD COLUMN has written a row, the state before has no default."""
         steps = [change.step if change.keeps_rows else change.step._replace(fill="") for change in self.changes]
-        return Conversion(steps, revives=True)
+        return Conversion(steps, self._record.fill_times, revives=True)
 
     def conversion(self, revision: int = UNCOMMITTED) -> Conversion:
         """Return the conversion of the engine's entries to the names of the columns at a revision, by default today's.
@@ -148,6 +162,6 @@ async def computed_columns(transaction: Transaction, table: str, record: Namespa
     entry = await transaction.get(SYSTEM_NAMESPACE, ADDED_COLUMNS + transaction.storage(table))
     by_name = entry.value.load() if entry is not None and isinstance(entry.value, Json) else {}
     by_number = {field.number: by_name.get(field.name, 0) for field in _undone(record.fields, record.changes)}
-    added = [change.step for change in record.changes if change.is_computed or change.fill]
+    added = [change.step for change in record.changes if not change.before and (change.is_computed or change.fill)]
     by_number |= {step.number: step.revision - 1 for step in added}
     return {field.name: by_number.get(field.number, 0) for field in record.fields}

@@ -188,8 +188,10 @@ class ColumnChange(msgspec.Struct, frozen=True, omit_defaults=True):
     fill: str = ""
     """The JSON text that older rows have in an added column, if its default was a constant."""
     is_computed: bool = False
-    """Whether the default of an added column was computed for each row instead."""
+    """Whether the values were computed for each row: by another default, or by a USING that is more than a cast."""
     is_retyped: bool = False
+    restores: int = 0
+    """If an undo has retyped the column: the revision whose values it brought back."""
     keeps_rows: bool = False
     """Whether the stored rows were left as they were, so that readers must convert them."""
 
@@ -284,7 +286,12 @@ class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
     def conversion(self) -> Conversion | None:
         """The conversion that gives the stored rows today's columns, or None if they have these."""
         steps = [change.step for change in dropwhile(lambda change: not change.keeps_rows, self.changes)]
-        return Conversion([step for step in steps if step.old != step.new]) if steps else None
+        return Conversion([step for step in steps if step.old != step.new], self.fill_times) if steps else None
+
+    @property
+    def fill_times(self) -> dict[int, int]:
+        """The time of each commit that gave all rows a default without writing them, by its revision."""
+        return {one.step.revision: one.time or UNCOMMITTED for one in self.changes if one.keeps_rows and one.fill}
 
     def scrubs(self, keep_us: int) -> list[Scrub]:
         """Return the orders to erase the dropped columns that stored rows may have, if history lasts ``keep_us``."""

@@ -15,6 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from kvql.values import Json
+from kvql_server.engines.entries import ChangedEntry
 
 UNCOMMITTED: Final = 2**63 - 1
 """The revision of a step of the running transaction. All committed rows are older."""
@@ -108,12 +109,19 @@ class Mapping:
 
 
 class Conversion:
-    """Converts rows of any revision to the layout after some steps, which are in the order of their revisions."""
+    """Converts rows of any revision to the layout after some steps, which are in the order of their revisions.
 
-    def __init__(self, steps: Sequence[Step], *, revives: bool = False) -> None:
+    ``fill_times`` has the revisions and times of the commits that added a default without writing rows. Each counts as
+    a version of all rows that were created before it. The engine does not count these, not even in a later write."""
+
+    def __init__(
+        self, steps: Sequence[Step], fill_times: dict[int, int] | None = None, *, revives: bool = False
+    ) -> None:
         self.changes = tuple(steps)
         self.revisions = [step.revision for step in steps]
         self._newest = max(self.revisions, default=0)
+        self._fill_times = {at: time for at, time in (fill_times or {}).items() if at <= self._newest}
+        self._times = list(self._fill_times.values())
         self._revives = revives
         self._mappings: dict[int, Mapping] = {}
         self._earlier: dict[int, Conversion] = {}
@@ -138,7 +146,7 @@ class Conversion:
         if count == len(self.changes):
             return self
         if count and count not in self._earlier:
-            self._earlier[count] = Conversion(self.changes[:count], revives=self._revives)
+            self._earlier[count] = Conversion(self.changes[:count], self._fill_times, revives=self._revives)
         return self._earlier.get(count)
 
     def mapping(self, revision: int) -> Mapping:
@@ -169,8 +177,22 @@ class Conversion:
         return mapping.convert(value) if mapping.changes_rows else value
 
     def entry(self, entry: Any) -> Any:
-        """Convert the value of an entry, and keep its metadata. None and removals stay as they are."""
-        if entry is None or entry.revision >= self._newest:
+        """Convert the value and the version of an entry. None and removals stay as they are."""
+        if entry is None or (entry.revision >= self._newest and not self._times):
             return entry
+        return self._with(entry, self.value(entry.value, entry.revision))
+
+    def state(self, entry: Any) -> Any:
+        """Do the same for a state in the history, which keeps the version of its own time."""
         value = self.value(entry.value, entry.revision)
+        return (self.until(entry.revision) or _NO_STEPS)._with(entry, value)
+
+    def _with(self, entry: Any, value: Any) -> Any:
+        times = self._times
+        if times and entry.revision and entry.version and (created_at := entry.created_at) < times[-1]:
+            version = entry.version + len(times) - bisect_right(times, created_at)
+            return ChangedEntry(value, entry.revision, entry.meta, version, created_at, entry.expires_at, None)
         return entry if value is entry.value else replace(entry, value=value)
+
+
+_NO_STEPS: Final = Conversion(())

@@ -177,7 +177,7 @@ class History(_Earlier):
         since = self._since
         pages = self._shared.snapshot.history(storage, start, end)
         if self._conversion is not None:
-            pages = converted_pages(pages, self._conversion.entry)
+            pages = converted_pages(pages, self._conversion.state)
         if not since:
             async for page in pages:
                 yield page

@@ -156,14 +156,27 @@ class Installation:
             self._report.defined("CREATE", name, f"{relation.title} comes back")
         elif now is not None and is_known and (parts := differences.described(now, relation, undone_rules)):
             self._report.defined("ALTER", name, f"{now.title}: {', '.join(parts)}")
-        if now is None or record.view is not None:
-            return
+        if now is not None and record.view is None:
+            await self._follow(id, relation, now)
+
+    async def note_values(self, installed: list[Id]) -> None:
+        """Record the undo of a USING that kept the type, and so changed only the rows of its table."""
+        commits = self._commits
+        for id in commits.written:
+            now = None if id in installed or id not in self._target.relations else self._now.live.get(id)
+            if now and any(
+                one.is_retyped and commits.before < one.revision <= commits.last for one in now.record.changes
+            ):
+                await self._follow(id, now, now)
+
+    async def _follow(self, id: Id, relation: Relation, now: Relation) -> None:
+        name, record, _ = relation
         commits = self._commits
         past = await layouts.of(self._transaction, now.record)
         undone = [one for one in past.since(commits.before) if one.is_retyped and one.step.revision <= commits.last]
         retyped = [] if id in self._report.withdrawn else [one.step.number for one in undone]
         open_table(self._transaction, name, record)
-        await column_changes.follow(self._schema, name, now.record.fields, retyped)
+        await column_changes.follow(self._schema, name, now.record.fields, retyped, restores=commits.before)
         if self._transaction.statement_writes is not None:  # only some engines rewrite rows for this, so none count
             self._transaction.statement_writes.clear()
 

@@ -113,10 +113,12 @@ class Undo:
         schema, commits = self._schema, self.commits
         await self._schemas.begin(report)
         target = definitions.Target(commits, report)
+        installation = Installation(schema, commits, target, report)
         installed = []
         if self._defines:
             await target.merge(self._changed)
-            installed = await Installation(schema, commits, target, report).run()
+            installed = await installation.run()
+        await installation.note_values(installed)
         for id in commits.written:
             if id in commits.catalogs.after.live and id in commits.catalogs.now.dropped and id not in report.withdrawn:
                 report.skip(Conflict(commits.catalogs.now.dropped[id].name, "it was dropped later"))

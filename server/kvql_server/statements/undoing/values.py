@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -28,9 +28,6 @@ from kvql_server.statements.undoing.catalogs import Sides
 from kvql_server.statements.undoing.cells import Cast, Cell, Cells, Shape
 from kvql_server.statements.undoing.commits import Commits
 from kvql_server.statements.write import sequences
-
-_SAMPLE_ROWS: Final = 1_000
-"""The number of rows that show whether a later change of type was a plain cast."""
 
 
 class Merged(NamedTuple):
@@ -125,7 +122,9 @@ class Rows(Documents):
         self._revived = [field for field in target.fields if field.name not in self._now.fields]
         self._required = [one.name for one in target.fields if one.not_null and self._was_required(one)]
         self._retyped: dict[str, _Retyped] = {}
-        self._transformed: list[str] = []
+        self._transformed = [
+            one.name for one in target.fields if one.name in self._merged and past.is_computed_since(one, commits.last)
+        ]
         """The columns whose values a later ALTER has computed with more than a cast."""
         # the CHECKs that come back are validated afterwards, so that DO NOTHING can leave them out
         checks = [one for one in target.constraints if one.kind == CHECK]
@@ -151,30 +150,6 @@ class Rows(Documents):
                 self._retyped[field.name] = _Retyped(
                     *[await cells.cast(self._schema, self._name, *one) for one in ways]
                 )
-            if field.name in self._merged and not await self._was_cast(field, cells.has_type_of(after, now)):
-                self._transformed.append(field.name)
-
-    async def _was_cast(self, field: Field, has_same_type: bool) -> bool:
-        """Return whether later changes of a column's type have only cast its values, so that old ones can follow."""
-        past, transaction = self._past, self._schema.transaction
-        later = [one for one in past.since(self._commits.last) if one.is_retyped and one.step.number == field.number]
-        if not later or (has_same_type and not len(later) % 2):  # the second has undone the first
-            return True
-        first, last = later[0].step.revision - 1, later[-1].step.revision
-        if last == UNCOMMITTED:
-            return False
-        old, new = [Shape(past, revision, past.fields_at(revision), [field]) for revision in (first, last)]
-        count = 0
-        async for page in transaction.snapshot.changes(transaction.storage(self._name), first, last):
-            for change in page:
-                await self._schema.call.work.turn()
-                if change.previous is None or change.entry is None:
-                    continue
-                if not self._is_as_written(field.name, old.cells(change.previous), new.cells(change.entry)):
-                    return False
-            if (count := count + len(page)) >= _SAMPLE_ROWS:
-                break
-        return True
 
     # ── comparing ─────────────────────────────────────────────────────────────────────────────────────────────
 

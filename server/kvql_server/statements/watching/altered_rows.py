@@ -24,11 +24,15 @@ def first_after(record: Namespace, revision: int) -> ColumnChange | None:
 
 
 def with_converted(changes: Sequence[CommitChange], conversion: Conversion) -> list[CommitChange]:
-    """Give the replaced row of each change the columns that its table had before the commit."""
+    """Give the replaced row of each change the columns that its table had before the commit, and both rows their
+    versions."""
     out = []
     for commit, change in changes:
-        before = conversion.until(commit.revision - 1)
-        out.append((commit, change if before is None else replace(change, previous=before.entry(change.previous))))
+        if (before := conversion.until(commit.revision - 1)) is None:
+            out.append((commit, change))
+        else:
+            converted = replace(change, entry=before.entry(change.entry), previous=before.entry(change.previous))
+            out.append((commit, converted))
     return out
 
 

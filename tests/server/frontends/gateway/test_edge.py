@@ -280,3 +280,16 @@ def test_a_login_that_the_gateway_refuses(edge: Edge, user: str, password: str, 
     command[command.index("--listen") + 1] = "127.0.0.1:0"
     done = subprocess.run(command, env={"KVQL_PASSWORD": password}, capture_output=True, text=True, check=False)
     assert done.returncode == 1 and message in done.stderr
+
+
+@pytest.mark.long
+def test_columns_change_before_and_after_a_table_becomes_public(edge: Edge) -> None:
+    with edge.server.connect("shop") as admin:
+        admin.execute("CREATE TABLE posts (id text PRIMARY KEY, secret text)")
+        admin.execute("INSERT INTO posts VALUES ('a', 'x')")
+        admin.execute("ALTER TABLE posts DROP secret, ADD n int DEFAULT 7")
+        admin.execute("ALTER NAMESPACE posts SET (public = TRUE)")
+        wait_for(edge.gateway, "/posts/a", b'{"id": "a", "n": 7}')
+        admin.execute("ALTER TABLE posts RENAME n TO likes")
+        wait_for(edge.gateway, "/posts/a", b'{"id": "a", "likes": 7}')
+        admin.execute("DROP TABLE posts")

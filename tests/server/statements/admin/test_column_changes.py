@@ -250,3 +250,32 @@ def test_a_child_is_restored_beside_new_tables(con, meanwhile, key):
     assert rows(con, "SELECT * FROM old_child") == [(1,)]
     definition = str(rows(con, "SHOW CREATE TABLE old_child"))
     assert key in definition if key else "REFERENCES" not in definition
+
+
+@pytest.mark.parametrize("spills", [False, True])
+def test_an_added_default_is_a_new_version(con, monkeypatch, spills):
+    if spills:
+        spill_early(monkeypatch, 1)
+    before = revision(con)
+    con.executescript(f"BEGIN; {MIGRATION}; INSERT INTO posts VALUES ('c'); COMMIT")
+    assert rows(con, "SELECT key.version FROM posts") == [(2,), (2,), (1,)]
+    assert rows(con, f"SELECT key.version FROM posts AS OF REVISION {before}") == [(1,), (1,)]
+    write = "UPDATE posts SET likes = likes + 1 WHERE id = 'a' AND key.version = ? RETURNING key.version"
+    with con.watch("WATCH posts WHERE key.version = 3", timeout=WAIT_S) as events:
+        for version in range(2, 12):
+            assert con.execute(write, [version - 1]).fetchall() == []
+            assert con.execute(write, [version]).fetchall() == [(version + 1,)]
+        assert next(events).value["likes"] == 8
+    con.executescript("UPDATE posts SET likes = 0; ALTER TABLE posts DROP likes, ADD n int DEFAULT 1; VACUUM")
+    assert rows(con, "SELECT key.version FROM posts") == [(14,), (4,), (3,)]
+    states = rows(con, "SELECT key.event, key.version FROM HISTORY OF posts WHERE key = 'b'")
+    assert states == [("PUT", 1), ("UPDATE", 3)]
+
+
+def test_a_rename_leaves_the_earlier_table_of_that_name_alone(con):
+    con.executescript(f"{MIGRATION}; ALTER TABLE posts RENAME TO old; CREATE TABLE posts (n int)")
+    con.execute("CREATE TABLE links (heading text REFERENCES old (heading) DEFERRABLE INITIALLY DEFERRED)")
+    con.executescript(
+        "BEGIN; SELECT * FROM old; INSERT INTO links VALUES ('one'); ALTER TABLE posts RENAME TO new; COMMIT"
+    )
+    assert rows(con, "SELECT * FROM links") == [("one",)]

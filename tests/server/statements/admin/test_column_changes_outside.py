@@ -86,3 +86,33 @@ def test_a_copy_in_mongodb_has_converted_rows(tmp_path, mongodb):
     run("kvql-server", "copy", "--from", tmp_path / "store", "--to", mongodb.url("columns"))
     run("kvql-server", "copy", "--from", mongodb.url("columns"), "--to", tmp_path / "back")
     assert posts_in(tmp_path / "back") == ROWS
+
+
+def test_a_following_copy_gets_the_changed_rows(tmp_path):
+    command = [BIN / "kvql", "copy", "--all", "--follow", tmp_path / "store", tmp_path / "copy"]
+    with kvql.connect(tmp_path / "store", autocommit=True) as con:
+        con.executescript(TABLE)
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd=tmp_path) as copy:
+            assert any("press Enter" in line for line in copy.stderr)
+            con.execute("ALTER TABLE posts DROP secret, ADD secret text DEFAULT 'z'")
+            copy.communicate("\n", WAIT_S)
+    assert posts_in(tmp_path / "copy") == [("a", "one", "z"), ("b", "two", "z")]
+
+
+def test_a_migration_at_read_committed():
+    with started("--isolation", "postgres") as server, connect(server) as con, connect(server) as other:
+        other.prepare_threshold = None
+        con.execute(TABLE)
+        other.execute("CREATE TABLE log (n int)")
+        con.execute("BEGIN; SELECT * FROM posts")
+        other.execute("INSERT INTO posts VALUES ('c', 'three', 'z')")
+        con.execute(MIGRATION)
+        other.execute("INSERT INTO log VALUES (1)")
+        other.execute("BEGIN; INSERT INTO log VALUES (2)")
+        con.execute("UPDATE posts SET likes = likes + (SELECT n FROM log) WHERE heading = 'three'")
+        for _ in range(8):
+            assert rows(other, "SELECT * FROM posts WHERE id = 'a'") == [("a", "one", "x")]
+        con.execute("COMMIT")
+        assert rows(other, "SELECT * FROM posts WHERE id = 'a'") == ROWS[:1]
+        other.execute("UPDATE posts SET likes = likes + 1 WHERE id > 'a'; COMMIT")
+        assert rows(con, "SELECT * FROM posts") == [("a", "one", 7), ("b", "two", 8), ("c", "three", 9)]

@@ -145,7 +145,7 @@ async def _store(changes: Schema, name: str, record: EnumRecord, renaming: label
         await replace_copy(changes, table, copy, record.named(name))
         if renaming is not None and await renaming.in_rows(changes, table):
             numbers = [one.number for one in labels.columns_with(before, record.oid)]
-            await column_changes.follow(changes, table, before.fields, numbers)
+            await column_changes.follow(changes, table, before.fields, numbers, computed=numbers)
 
 
 async def replace_copy(changes: Schema, table: str, old: EnumType, new: EnumType) -> None:

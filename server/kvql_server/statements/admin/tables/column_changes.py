@@ -24,10 +24,23 @@ from kvql_server.statements.admin.tables import rows
 from kvql_server.statements.admin.tables.schema import Schema
 
 
-async def follow(schema: Schema, table: str, before: Sequence[Field], retyped: Sequence[int] = ()) -> None:
+async def follow(
+    schema: Schema,
+    table: str,
+    before: Sequence[Field],
+    retyped: Sequence[int] = (),
+    *,
+    computed: Sequence[int] = (),
+    restores: int = 0,
+) -> None:
     """Let the rows follow the columns of a table, which were ``before`` until its record was just written. New columns
-    are NULL. The caller must convert the members of ``retyped`` columns, and build the indexes of changed ones."""
-    await apply(schema, table, layouts.differences(before, (await schema.get(table)).fields, retyped))
+    are NULL. The caller must convert the members of ``retyped`` columns, and build the indexes of changed ones.
+    Those that are ``computed`` get more than a cast. ``restores`` is that of ``ColumnChange``."""
+    changes = [
+        replace(one, is_computed=one.step.number in computed, restores=restores) if one.is_retyped else one
+        for one in layouts.differences(before, (await schema.get(table)).fields, retyped)
+    ]
+    await apply(schema, table, changes)
 
 
 async def apply(schema: Schema, table: str, changes: Sequence[ColumnChange]) -> None:

@@ -69,8 +69,20 @@ async def retype(schema: Schema, table: str, actions: Sequence[pb.Alteration]) -
         indexes = {index: index for name in names for index in columns.indexes_on(table, record, name)}
         await columns.build_again(schema, table, indexes)
         await _check_again(schema, table, set(names))
-    if has_changed or any(named(field.type).stored is not named(new[field.name].type).stored for field in old):
-        await column_changes.follow(schema, table, record.fields, [field.number for field in old])
+    scope = Scope(table, record.fields)
+    uncast = [field.number for field, action in zip(old, actions, strict=True) if not _is_cast(scope, field, action)]
+    if has_changed or uncast or any(named(one.type).stored is not named(new[one.name].type).stored for one in old):
+        await column_changes.follow(schema, table, record.fields, [field.number for field in old], computed=uncast)
+
+
+def _is_cast(scope: Scope, old: Field, action: pb.Alteration) -> bool:
+    """Return whether an action only casts the column's own values."""
+    if not action.HasField("using"):
+        return True
+    node = tree_of(action.using)
+    while node.op == pb.OP_CAST:
+        node = node.children[0]
+    return node.op == pb.OP_COLUMN and scope.find(node.parts).declared == old
 
 
 async def _computed(
