@@ -9,6 +9,8 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.names import counted, listed
+from kvql.result import Notice
 from kvql_server.catalog import layouts
 from kvql_server.engines.base import Change, Entry, Removed
 from kvql_server.model import rules
@@ -74,6 +76,9 @@ class PairUndo:
         self._key_rule = rule_of(schema.transaction, name, target)
         self._words_only = words_only(schema.call, target)
         self._is_verbatim = False
+        self._revived: list[str] = []
+        self._newcomers = 0
+        """The number of rows that have no earlier values for the columns that come back."""
         self._recent: dict[str, Written] = {}
         """The writes of the current page."""
         self._links = Links(name, target)
@@ -87,6 +92,8 @@ class PairUndo:
             past = await layouts.of(self._transaction, now.record)
             self.values = Rows(self._schema, self._commits, self.name, records, self.target, past)
             await self.values.prepare()
+            present = {field.number for field in now.record.fields}
+            self._revived = [one.name for one in self.target.fields if one.number not in present and not one.generated]
         self._is_verbatim = self.values.is_verbatim and records.before.options == self.target.options
 
     async def run(self) -> None:
@@ -99,6 +106,10 @@ class PairUndo:
             self.written.update(self._links.affected(self._recent))
             self.written = self._transaction.lightened(self.written)
             self._recent = {}
+        if self._newcomers and self._revived:
+            message = f"table {self.name}: {counted(self._newcomers, 'row')} got the default of {listed(self._revived)}"
+            hint = "such a row is newer than the drop, or its primary key has changed since; AS OF reads the old rows"
+            self._report.notices.append(Notice(message, hint))
 
     # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -240,6 +251,7 @@ class PairUndo:
     async def _keep(self, key: str, before: Entry | None, now: Entry) -> None:
         """Give a row that is not undone the columns of the target."""
         is_old = before is not None and await self.is_same_row(key, before, self._commits.before, now)
+        self._newcomers += not is_old
         try:
             value = (await self.values.kept(now, before if is_old else None)).value
             self._admit(key, value, is_new=False)
