@@ -192,6 +192,8 @@ class LocalSession:
             or self._lane.block.should_move
         ):
             return None
+        elif begun_s < self._alone_until_s and shared.turn.lane is self._lane:
+            is_quick = True
         else:
             is_alone = shared.turn.renew(self._lane) and self._lane.block.is_alone
             self._alone_until_s = begun_s + _RENEW_S if is_alone else 0.0
