@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from bench import (
+    catalog,
     cluster,
     columns,
     contention,
@@ -126,6 +127,7 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
     "layers": (layers.measure, layers.METHOD),
     "tables": (tables.measure, tables.METHOD),
     "undo": (undo.measure, undo.METHOD),
+    "catalog": (catalog.measure, catalog.METHOD),
     "postgres": (postgres.measure, postgres.METHOD),
     "contention": (contention.measure, contention.METHOD),
 }

@@ -72,3 +72,6 @@ SELECT statement, parameter_types FROM pg_prepared_statements WHERE name = 'p'
 DECLARE c CURSOR WITH HOLD FOR SELECT 1
 SELECT statement, is_holdable FROM pg_cursors WHERE name = 'c'
 SELECT * FROM pg_policies
+SELECT pg_has_role(relowner, 'USAGE'), has_column_privilege(oid, 'd', 'SELECT'), getdatabaseencoding() FROM pg_class WHERE relname = 't'
+SELECT has_column_privilege('t', 'absent', 'SELECT')
+SELECT cfgname FROM pg_ts_config WHERE NOT pg_ts_config_is_visible(oid)

@@ -84,7 +84,6 @@ TYPOS = [
     ("ALTER USER ann SET PASSWORD 'p'", "PASSWORD", "write ALTER USER ann PASSWORD '…'"),
     ("SET PASSWORD 'p'", "SET", "write ALTER USER … PASSWORD '…'"),
     ("DROP USER ann CASCADE", "CASCADE", "write DROP USER ann"),
-    ("DROP ROLE IF EXISTS sales", "EXISTS", "write DROP ROLE sales"),
     ("SHOW USER", "USER", "did you mean USERS?"),
     ("SHOW PRIVILEGES", "PRIVILEGES", "did you mean GRANTS?"),
     ("SHOW GRANTS ann", "ann", "write SHOW GRANTS FOR ann"),

@@ -204,6 +204,13 @@ _define(
 )
 
 
+_define(
+    "getdatabaseencoding",
+    [Signature([], "name", partial(encoding_name, number=UTF8))],
+    _help("getdatabaseencoding()", "The encoding of the database.", ["getdatabaseencoding()"]),
+)
+
+
 def is_visible(call: Call, oid: int) -> bool | None:
     one = _relation(call, oid)
     return None if one is None else one.schema == PG_CATALOG or _schema(call).spelling.is_visible(one.full_name)
@@ -241,6 +248,12 @@ _define(
 )
 
 
+_BUILT_IN_KINDS: Final = (
+    "collation", "conversion", "opclass", "operator", "opfamily", "statistics_obj", "ts_config", "ts_dict", "ts_parser",
+    "ts_template",
+)  # fmt: skip
+
+
 def is_built_in_visible(call: Call, oid: int) -> bool:
     return True  # all of them are in pg_catalog
 
@@ -249,7 +262,7 @@ _define(
     "pg_function_is_visible",
     [Signature([_OID], "boolean", is_built_in_visible)],
     _help("pg_function_is_visible(oid)", "Always TRUE, because all such objects are in `pg_catalog`."),
-    aliases=["pg_collation_is_visible", "pg_opclass_is_visible", "pg_operator_is_visible"],
+    aliases=[f"pg_{kind}_is_visible" for kind in _BUILT_IN_KINDS],
 )
 
 
@@ -444,6 +457,7 @@ _define(
     "pg_database_size",
     [Signature([_OBJECT], "bigint", database_size)],
     _help("pg_database_size(name)", "The sum of `pg_table_size` for all tables."),
+    aliases=["pg_tablespace_size"],
 )
 
 
@@ -483,10 +497,14 @@ _RIGHTS: Final = {
 }
 
 
-def _least_right(call: Call, arguments: tuple[Any, ...]) -> int:
-    """Return the right that the arguments ``[user,] object, privileges`` ask for."""
+def _check_own_user(call: Call, arguments: tuple[Any, ...]) -> None:
     if arguments[2:] and _schema(call).role_names.get(arguments[0], arguments[0]) != call.principal.name:
         raise errors.error(errors.NOT_SUPPORTED, "the privileges of other users are not supported", hint="SHOW GRANTS")
+
+
+def _least_right(call: Call, arguments: tuple[Any, ...]) -> int:
+    """Return the right that the arguments ``[user,] object, privileges`` ask for."""
+    _check_own_user(call, arguments)
     asked = [one.strip().partition(" WITH GRANT OPTION") for one in str(arguments[-1])[:_NAME_MAX].upper().split(",")]
     if any(word not in _RIGHTS for word, _, _ in asked):
         raise errors.error(errors.INVALID, f'unrecognized privilege type: "{shorten(str(arguments[-1]))}"')
@@ -503,6 +521,38 @@ _define(
     [Signature([_OBJECT, _OBJECT, TEXT], "boolean", may_use_table, optional=1)],
     _help("has_table_privilege([user,] table, privilege)", "True if you have this right on a table or sequence."),
     aliases=["has_any_column_privilege", "has_sequence_privilege"],
+)
+
+
+def may_use_column(call: Call, *arguments: Any) -> bool | None:
+    *user, table, column, privilege = arguments
+    one = _relation(call, table)
+    if one is not None and one.record.fields and isinstance(column, str) and not one.position(column):
+        raise errors.error(errors.UNKNOWN_COLUMN, f'column {shorten(column)} of relation "{one.name}" does not exist')
+    return may_use_table(call, *user, table, privilege)
+
+
+_define(
+    "has_column_privilege",
+    [Signature([_OBJECT, _OBJECT, _OBJECT, TEXT], "boolean", may_use_column, optional=1)],
+    _help("has_column_privilege([user,] table, column, privilege)", "True if you have this right on the table."),
+)
+
+
+def has_role(call: Call, *arguments: Any) -> bool:
+    _check_own_user(call, arguments)
+    schema = _schema(call)
+    asked = {one.strip() for one in str(arguments[-1])[:_NAME_MAX].upper().split(",")}
+    if any(one.partition(" WITH ")[0] not in ("MEMBER", "USAGE") for one in asked):
+        raise errors.error(errors.INVALID, f"unrecognized privilege type: {shorten(str(arguments[-1]))}")
+    is_member = schema.role_names.get(arguments[-2], arguments[-2]) in dict(schema.subject.names)
+    return schema.subject.is_admin or (is_member and bool(asked & {"MEMBER", "USAGE"}))
+
+
+_define(
+    "pg_has_role",
+    [Signature([_OBJECT, _OBJECT, TEXT], "boolean", has_role, optional=1)],
+    _help("pg_has_role([user,] role, privilege)", "True if you have this role, or are an administrator."),
 )
 
 

@@ -118,6 +118,7 @@ def test_kept_rows_follow_rights_also_inside_a_transaction(running: Server, con:
     con.execute("CREATE TABLE guarded (n int)")
     with port.connect(running, name) as user:
         assert column(user, query) == []
+        assert column(user, "SELECT rolname FROM pg_roles WHERE pg_has_role(oid, 'MEMBER')") == [name]
         con.execute(f"GRANT READ ON NAMESPACE guarded TO {name}")
         with user.transaction():
             assert column(user, query) == ["SELECT"]
