@@ -1,6 +1,6 @@
 """Keep sorted batches of keys and values in the temporary file of a large transaction.
 
-A batch never changes. Of each key, only eight bytes of a hash stay in memory, so a look-up reads one block, and none
+A batch never changes. Only eight bytes of each key's hash stay in memory, so a look-up reads one block, and none
 for a missing key. The file is never synced, and each call reads or writes little, so the statement's own thread does
 it.
 """

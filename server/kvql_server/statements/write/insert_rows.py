@@ -76,8 +76,8 @@ class Source(Protocol):
     notices: list[Notice]
 
     async def read(self) -> None:
-        """Read the rows before the first is written. So the statement never reads what it writes itself. Of very many
-        rows from other namespaces, ``pages`` reads the rest."""
+        """Read the rows before the first is written. So the statement never reads what it writes itself. If very many
+        rows come from other namespaces, ``pages`` reads the rest."""
 
     def pages(self) -> AsyncIterator[list[Proposed]]: ...
 

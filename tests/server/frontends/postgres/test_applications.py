@@ -1,4 +1,4 @@
-"""What applications need besides queries. ``tests/postgres/applications.sql`` compares more with PostgreSQL."""
+"""Applications need more than queries. ``tests/postgres/applications.sql`` compares more with PostgreSQL."""
 
 from __future__ import annotations
 

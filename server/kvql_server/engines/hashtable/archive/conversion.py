@@ -65,7 +65,7 @@ class OldHistory:
                         yield from (step for step in layer.steps(block) if step.revision > history.floor)
 
     def steps(self, history: History, ended: int = -1) -> Iterator[Step]:
-        """Yield all steps after the floor in order. Of the creations up to the time ``ended``, yield only the last."""
+        """Yield all steps after the floor in order. Up to the time ``ended``, yield only the last creation."""
         with closing(TemporaryFile(Quota(2**62))) as file:
             creations = _Creations(Sorter(file), history.floor, ended)
             for step in self._recorded(history):
