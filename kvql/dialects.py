@@ -167,3 +167,12 @@ class _Flagged(Protocol):
 def dialect_of(flagged: _Flagged) -> Dialect:
     """Return the dialect of a request, or of a stored column, index or constraint."""
     return POSTGRES if flagged.postgres else KVQL
+
+
+RULE_FIELDS: Final = ("postgres", "time_zone", "day_first", "iso_intervals")
+"""The fields of a request that have its dialect, and the settings of its session that change results."""
+
+
+def copy_rules(source: _Flagged, target: _Flagged) -> None:
+    for name in RULE_FIELDS:
+        setattr(target, name, getattr(source, name))

@@ -254,7 +254,7 @@ class Prepared:
 
 
 _MARKS: Final = re.compile(r"[$?]")
-_YEAR_LAST: Final = re.compile(r'[{"\s]*\d\d?[-/. ]\d\d?[-/. ]\d\d')
+_YEAR_LAST: Final = re.compile(r'[{"\s]*\d\d?[-/. ]\d\d?[-/. ]\d{2,4}(?![.\d])')
 
 
 def _check_stored_dates(definition: ast.Statement) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final
 
 from kvql_server.catalog.auth import ADMIN, READ, WRITE
@@ -14,7 +15,7 @@ _OF_COLUMNS: Final = {"SELECT": READ, "INSERT": WRITE, "UPDATE": WRITE, "REFEREN
 _OF_TABLES: Final = {**_OF_COLUMNS, "DELETE": WRITE, "TRUNCATE": WRITE, "TRIGGER": ADMIN}
 
 
-def _privileges(schema: Schema, table: Relation, needed: dict[str, int]) -> Rows:
+def _privileges(schema: Schema, table: Relation, needed: Mapping[str, int]) -> Rows:
     accounts = schema.accounts
     granted = [one for one in table.record.grants if one.to in accounts and accounts[one.to].id == one.id]
     rights = [(one.right, one.to) for one in granted]

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from kvql import holes
 from kvql.commands import COMMANDS
-from kvql.dialects import KVQL, dialect_of
+from kvql.dialects import KVQL, RULE_FIELDS, copy_rules, dialect_of
 from kvql.errors import Error
 from kvql.result import Result
 from kvql.stepping import Suspended, step
@@ -23,7 +23,6 @@ from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.errors import Unusual
 from kvql_server.request.context import Call, Lane, Work
-from kvql_server.sql.expressions.library.environment import copy_rules
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.direct import Opened, Reader, Relied, TooMany, state_of
 
@@ -191,18 +190,7 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
     work.forever()
     call = given.other(request, Lane(given.lane.namespace), replace(given.principal, login=""), work)
     command = request.WhichOneof("command") or ""
-    only(
-        request,
-        command,
-        "namespace",
-        "queries",
-        "language",
-        "tell_expiry",
-        "postgres",
-        "time_zone",
-        "day_first",
-        "iso_intervals",
-    )
+    only(request, command, "namespace", "queries", "language", "tell_expiry", *RULE_FIELDS)
     need(not any(query.HasField("write") for query in request.queries))
     need(request.ByteSize() <= BYTES_MAX or not is_shared)
     with closing(_Planning(call.engine, call.principal.name)) as transaction:

@@ -10,7 +10,7 @@ from datetime import timedelta
 from typing import Any, Final, NamedTuple
 
 from kvql import ast, compiler, values
-from kvql.dialects import POSTGRES
+from kvql.dialects import POSTGRES, copy_rules
 from kvql.errors import Error
 from kvql.node import Node as Syntax
 from kvql.node import changed, found
@@ -24,7 +24,6 @@ from kvql_server.sql.describing import Column, Description, oid_of, writes
 from kvql_server.sql.describing.parameters import BOOL, INT8, INTERVAL, MARK, TEXT, Parameters, type_of
 from kvql_server.sql.describing.seen import Relied
 from kvql_server.sql.expressions.builder import Builder
-from kvql_server.sql.expressions.library.environment import copy_rules
 from kvql_server.sql.expressions.library.operand_types import AS_JSON_TYPE, NULL_TYPE, OperandType, exactly
 from kvql_server.sql.expressions.library.readings import OF_FIELD
 from kvql_server.sql.expressions.library.types import class_of

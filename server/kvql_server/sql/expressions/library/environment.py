@@ -36,10 +36,3 @@ def rules_of(request: pb.Request) -> Rules:
         return OWN
     zone = "" if request.time_zone.upper() in ("UTC", "ETC/UTC", "GMT") else request.time_zone
     return Rules(dialect, zone, request.day_first, request.iso_intervals)
-
-
-def copy_rules(source: pb.Request, target: pb.Request) -> None:
-    target.postgres = source.postgres
-    target.time_zone = source.time_zone
-    target.day_first = source.day_first
-    target.iso_intervals = source.iso_intervals
