@@ -84,8 +84,8 @@ class Served(Locked):
 class Busy(EngineError):
     """Another program, with the id ``process``, has been writing for too long. Nothing was changed (SQLSTATE 55P03)."""
 
-    def __init__(self, message: str, process: int) -> None:
-        super().__init__(f"{message}: process {process} holds it")
+    def __init__(self, message: str, process: int | None = None) -> None:
+        super().__init__(message if process is None else f"{message}: process {process} holds it")
 
 
 class Compacted(EngineError):
