@@ -78,9 +78,20 @@ class Layouts:
         numbers = {field.number for field in record.fields if field.name in record.primary_key.columns}
         return all(change.is_rename for change in self.since(revision) if change.step.number in numbers)
 
-    def conversion_of_history(self) -> Conversion:
-        """Return the conversion for HISTORY OF. If ADD COLUMN has written a row, the state before has no default."""
-        steps = [change.step if change.keeps_rows else change.step._replace(fill="") for change in self.changes]
+    def conversion_of_history(self, begins_at: int) -> Conversion:
+        """Return the conversion for HISTORY OF. If ADD COLUMN has written a row, the state before has no default.
+        A dropped member stays, unless its name is used again or the history ``begins_at`` a time after the drop."""
+        steps = []
+        names, numbers = set[str](), set[int]()
+        for change in reversed(self.changes):
+            step = change.step
+            # for a gateway, ``since`` is the revision at which the table became public
+            has_ended = step.revision <= self._record.since or (change.keeps_rows and 0 < change.time <= begins_at)
+            if step.new or has_ended or step.old.lower() in names or step.number in numbers:
+                steps.append(step if change.keeps_rows else step._replace(fill=""))
+            names.add(step.new.lower())
+            numbers.add(step.number)
+        steps.reverse()
         return Conversion(steps, self._record.fill_times, revives=True)
 
     def conversion(self, revision: int = UNCOMMITTED) -> Conversion:

@@ -236,7 +236,9 @@ async def of_select(
             )
         return await as_of(transaction, call, namespace, record, command.as_of, base)
     known = await layouts.of(transaction, record)
-    return History(transaction, record.since, call.work, known.conversion_of_history() if known.changes else None)
+    keep_us, _ = retention.of(record, call.engine.history_defaults)
+    conversion = known.conversion_of_history(transaction.time - keep_us) if known.changes else None
+    return History(transaction, record.since, call.work, conversion)
 
 
 def suffix(reader: Reader) -> str:

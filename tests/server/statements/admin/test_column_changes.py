@@ -279,3 +279,15 @@ def test_a_rename_leaves_the_earlier_table_of_that_name_alone(con):
         "BEGIN; SELECT * FROM old; INSERT INTO links VALUES ('one'); ALTER TABLE posts RENAME TO new; COMMIT"
     )
     assert rows(con, "SELECT * FROM links") == [("one",)]
+
+
+@pytest.mark.parametrize("end", ["ALTER TABLE posts ADD secret text", "ALTER NAMESPACE posts SET (history = '1h')"])
+def test_old_states_keep_a_dropped_member(tmp_path, monkeypatch, end):
+    query = "SELECT value ->> 'secret' FROM HISTORY OF posts WHERE id = 'a'"
+    with kvql.connect(tmp_path / "store", autocommit=True) as con:
+        con.executescript(f"{TABLE}; {MIGRATION}")
+    shift_clock(monkeypatch, 7_200)
+    with kvql.connect(tmp_path / "store", autocommit=True) as con:
+        assert rows(con, query) == [("x",)]
+        con.execute(end)
+        assert rows(con, query) == [(None,)]
