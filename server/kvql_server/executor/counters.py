@@ -16,7 +16,6 @@ from kvql.stepping import step
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put, Unchanged
-from kvql_server.frontends.local.write_turn import POSTPONED
 
 _START: Final = 1024
 _BYTES_MAX: Final = 2048
@@ -28,13 +27,15 @@ _decode: Final = msgpack.Decoder(dict[str, tuple[int, int]]).decode
 class Postponed:
     """The counters in the page of a shared engine. Each has the revision of its stored pair, and its new number."""
 
-    def __init__(self, engine: Any) -> None:
+    def __init__(self, engine: Any, size_at: int) -> None:
+        self._size_at = size_at
+        """The word of the page that has the size of the encoded counters."""
         self._engine = engine
         self._is_committed = False
 
     def _read(self) -> dict[str, tuple[int, int]]:
         words = self._engine.lock.words
-        if size := words[POSTPONED]:
+        if size := words[self._size_at]:
             with suppress(DecodeError):  # their program was killed while it wrote them
                 return _decode(words.cast("B")[_START : _START + size])
         return {}
@@ -53,7 +54,7 @@ class Postponed:
         if len(data) > _BYTES_MAX:
             return False
         words.cast("B")[_START : _START + len(data)] = data
-        words[POSTPONED] = len(data)
+        words[self._size_at] = len(data)
         return True
 
     def commit(self) -> None:
@@ -73,4 +74,4 @@ class Postponed:
             self._is_committed = False
             self._engine.publish()
             if self._engine.failed is None:
-                self._engine.lock.words[POSTPONED] = 0
+                self._engine.lock.words[self._size_at] = 0

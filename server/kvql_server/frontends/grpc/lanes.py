@@ -97,6 +97,11 @@ class LaneState:
         return (self.lane,) if self._alone is None else (self.lane, self._alone)
 
     @property
+    def may_keep_locks(self) -> bool:
+        """Whether the lane has a transaction, or a waiting request could begin one."""
+        return self.lane.transaction is not None or bool(self.waiting)
+
+    @property
     def forgettable(self) -> bool:
         lane = self.lane
         return not (self.task or self.stopped or lane.transaction or lane.namespace)

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Final
 import grpc
 
 from kvql import errors
+from kvql.commands import COMMANDS
 from kvql.errors import Error
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
@@ -266,7 +267,7 @@ class Session(OpenSession):
         # if servers share the store, every request waits for it, and must not stop the other lanes meanwhile
         waits = self._executor.peers is not None
         is_large = is_large or waits or is_long(request) or self._executor.takes_long(request, state.lane)
-        if state.task is None and not is_large:
+        if state.task is None and not is_large and not (self._works and self._may_await_own_lock(request)):
             if needs_turns(request, state.lane):
                 work.scheduler, work.user = self._scheduler, self.user
             await self._carry_out(state, request, work)
@@ -281,6 +282,14 @@ class Session(OpenSession):
         state.waiting.append((request, work))
         if state.task is None:
             state.task = asyncio.create_task(self._run_lane(state))
+
+    def _may_await_own_lock(self, request: pb.Request) -> bool:
+        """Return whether a running lane could take a lock while this request reads a file. The request then needs a
+        task: if it waited here, the COMMIT of that lane would never be read."""
+        command = request.WhichOneof("command")
+        if command is None or not (command == "transaction" or COMMANDS[command].writes):
+            return False
+        return any(state.task is not None and state.may_keep_locks for state in self._lanes.values())
 
     def _ended(self, request: pb.Request) -> None:
         """Forget a request that has ended, and stop counting its memory. After the last request of a message, the

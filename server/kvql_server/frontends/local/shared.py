@@ -22,7 +22,7 @@ from kvql_server.system.settings import MEBIBYTE, Settings
 
 if TYPE_CHECKING:
     from kvql_server.executor import Executor, Lane, Work
-    from kvql_server.frontends.local.counters import Postponed
+    from kvql_server.executor.counters import Postponed
     from kvql_server.frontends.local.write_turn import WriteTurn
 
 START_NAMESPACE: Final = "main"
@@ -140,10 +140,11 @@ class Shared:
 
     @cached
     def counters(self) -> Postponed:
-        from kvql_server.frontends.local.counters import Postponed
+        from kvql_server.executor.counters import Postponed
+        from kvql_server.frontends.local.write_turn import POSTPONED
 
         self.has_counters = True
-        return Postponed(self.engine)
+        return Postponed(self.engine, POSTPONED)
 
     def commit_counters(self) -> None:
         if self.turn.has_postponed:
