@@ -63,13 +63,13 @@ def test_an_idle_program_keeps_history_by_the_new_size(program: Program, is_new:
         writer.execute("CREATE NAMESPACE docs WITH (history_bytes = 1100000)")
     idle.execute("PUT a 1")
     limit = "ALTER NAMESPACE docs SET" if not is_new else "CREATE NAMESPACE docs WITH"
-    writer.execute(f"{limit} (history_bytes = 1000000000, history = '7d')")
+    writer.execute(f"{limit} (history_bytes = 1000000000, history = '30d')")
     engine(writer).on_growth = None  # a layer would let the idle program open the store again
     writer.execute("INSERT INTO docs SELECT 'k' || n, repeat('x', 20000) FROM generate_series(1, 100) AS n")
     before = one(writer, "SELECT max(key.revision) FROM docs")
     writer.execute("DELETE FROM docs")
     writer.execute("INSERT INTO docs VALUES ('later', 1)")
-    later(idle, 2)
+    later(idle, 8 * 24)
     idle.execute("VACUUM")
     assert one(program(), f"SELECT count(*) FROM docs AS OF REVISION {before}") == 100
 
@@ -81,8 +81,8 @@ def test_an_idle_program_keeps_history_by_the_new_time(program: Program, act: Ca
     before = one(writer, "SELECT key.revision")
     writer.execute("DELETE a")
     assert idle.get("a") is None
-    writer.execute("ALTER NAMESPACE main SET (history = '7d')")
-    later(idle, 2)
+    writer.execute("ALTER NAMESPACE main SET (history = '30d')")
+    later(idle, 8 * 24)
     act(idle)
     assert one(program(), f"SELECT value FROM main AS OF REVISION {before}") == 1
 
@@ -230,7 +230,7 @@ def test_vacuum_erases_a_namespace_that_cannot_be_restored(program: Program, fol
     connection.execute("DROP NAMESPACE cards")
     connection.execute("VACUUM")
     assert has_secret(folder)
-    later(connection, 2)
+    later(connection, 7 * 24 + 1)
     connection.execute("VACUUM")
     assert not has_secret(folder)
 
