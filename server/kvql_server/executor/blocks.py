@@ -402,15 +402,26 @@ class ReadCommitted(Block):
     async def write(self, call: Call, statement: Statement, finish: Finish) -> Result:
         transaction = self.transaction
         transaction.exchange_reads(Reads())
+        written = {*transaction.writes.writes, *transaction.writes.cleared}
         result = await self._repeat(call, statement, finish)
         reads = transaction.exchange_reads(Reads())
-        for storage, key in reads.keys:
-            if storage == SYSTEM_NAMESPACE and (storage, key) not in self._kept.keys:
-                self._records[key] = await transaction.snapshot.get(storage, key)
+        for (storage, key), revision in reads.keys.items():
+            if storage == SYSTEM_NAMESPACE and self._kept.keys.get((storage, key)) != revision:
+                await self._keep_record(key, written)
         if reads.indexes and self._anchor is None:
             self._anchor = transaction.share()
         self._kept.add(reads)
         return result
+
+    async def _keep_record(self, key: str, written: Collection[str]) -> None:
+        """Remember a record that a statement has read. It replaces an older one if the earlier statements fit it."""
+        old = self._records.get(key) if key.startswith(NAMESPACE) else None
+        new = await self.transaction.snapshot.get(SYSTEM_NAMESPACE, key)
+        if (SYSTEM_NAMESPACE, key) not in self._kept.keys:
+            self._records[key] = new
+        elif old and new and renewing.is_harmless(self.transaction, key, old, new, written, self._kept):
+            self._records[key] = new
+            self._kept.keys[SYSTEM_NAMESPACE, key] = new.revision
 
     async def _attempt(self, call: Call, statement: Statement, finish: Finish, attempts: _Attempts) -> Result | None:
         transaction = self.transaction
@@ -487,6 +498,8 @@ class ReadCommitted(Block):
         if transaction.has_checks and (transaction.checks.deferred or transaction.checks.unvalidated):
             await self.refresh(call.work)
             await self.write(call, _check_deferred, _nothing)
+        if self.locker is not None and self.locker.is_overtaken:
+            await self.locker.give_way(call.work)
         transaction.exchange_reads(self._kept)
         await renewing.renew_now(transaction, call.work, self._records)
 

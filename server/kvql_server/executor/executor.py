@@ -485,6 +485,7 @@ class Executor:
                 transaction.statement_writes = StatementWrites()
             block.reads_comments |= command in ("describe", "show_create")
             takes_locks = writes or call.request.locks_rows or command == "set_constraints"
+            takes_locks |= command is None and steps is not None and steps.writes
             if takes_locks and call.request.mode not in _WRITE_NOTHING and not block.is_alone:
                 result = await block.write(call, statement, _finish)
             else:

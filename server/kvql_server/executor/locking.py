@@ -9,8 +9,10 @@ import math
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.catalog.records import NAMESPACE, Namespace, decode
+from kvql_server.catalog.records import NAMESPACE, Namespace, decode, decode_entry
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Guard, IndexUnchanged, Put
 from kvql_server.engines.index_entries import Index, entries_of, is_null
 from kvql_server.request import lock_modes as modes
@@ -114,9 +116,23 @@ class Locking:
             entry = await self._transaction.snapshot.get(SYSTEM_NAMESPACE, key)
             if entry is None:
                 await self._take((ROW, SYSTEM_NAMESPACE, key), modes.WRITE_KEY)
+                continue
+            record = decode_entry(entry, Namespace)
+            table = (TABLE, record.storage_of(key.removeprefix(NAMESPACE)), None)
+            if self._changes_only_views(key, record):  # this needs only the right to read, so it must stop no writer
+                await self._locker.take(table, modes.ACCESS_SHARE, self._call.work, is_firm=False)
+                await self._locker.take((ROW, SYSTEM_NAMESPACE, key), modes.WRITE, self._call.work, is_firm=False)
             else:
-                storage = decode(entry.value, Namespace).storage_of(key.removeprefix(NAMESPACE))
-                await self._take((TABLE, storage, None), modes.ACCESS_EXCLUSIVE)
+                await self._take(table, modes.ACCESS_EXCLUSIVE)
+
+    def _changes_only_views(self, key: str, before: Namespace) -> bool:
+        write = self._transaction.writes.write(SYSTEM_NAMESPACE, key)
+        if not isinstance(write, Put):
+            return False
+        after = decode(write.value, Namespace)
+        if after == before:  # a view was replaced, or a child has got another foreign key
+            return not self._may_lock_table(before.storage_of(key.removeprefix(NAMESPACE)))
+        return replace(after, readers=before.readers) == before
 
     async def _table(self, storage: str, keys: Collection[str] | None, is_whole: bool) -> None:
         name = (TABLE, storage, None)

@@ -1,12 +1,12 @@
 """Accept newer versions of pairs whose change does not concern a transaction.
 
-These are the record of a table with another comment, and a parent that still has the referenced values. The guard then
-names the new revision, so any further change fails the commit.
+These are the record of a table with another comment or other views, and a parent that still has the referenced values.
+The guard then names the new revision, so any further change fails the commit.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any
 
 from msgspec.structs import replace
@@ -15,6 +15,7 @@ from kvql_server.catalog.records import NAMESPACE, Namespace, decode_entry
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Snapshot
 from kvql_server.request.context import Work
 from kvql_server.transaction import Transaction
+from kvql_server.transaction.moving import Reads
 from kvql_server.transaction.write_set import PAGE_WRITES
 
 Records = Mapping[str, Entry | None]
@@ -42,31 +43,41 @@ async def renew(transaction: Transaction, newest: Snapshot, work: Work, records:
             entry = await newest.get(parent.storage, parent.key)
             if entry and entry.revision != revision and parent.term_of(parent.key, entry.value) == parent.term:
                 reads.parents[parent] = entry.revision
-    if any(key.startswith(NAMESPACE) for key in transaction.writes.of(SYSTEM_NAMESPACE)):
-        return  # a definition can copy anything from another one
+    if _defines(transaction):
+        return
+    written = {*transaction.writes.writes, *transaction.writes.cleared}
     for key in transaction.catalog_keys:
         new = await newest.get(SYSTEM_NAMESPACE, key) if key.startswith(NAMESPACE) else None
         if new is None or new.revision == reads.keys[SYSTEM_NAMESPACE, key]:
             continue
         old = await transaction.snapshot.get(SYSTEM_NAMESPACE, key) if records is None else records.get(key)
-        if old is not None and _is_harmless(transaction, key.removeprefix(NAMESPACE), old, new):
+        if old is not None and is_harmless(transaction, key, old, new, written, reads):
             reads.keys[SYSTEM_NAMESPACE, key] = new.revision
 
 
-def _is_harmless(transaction: Transaction, name: str, old: Entry, new: Entry) -> bool:
+def _defines(transaction: Transaction) -> bool:
+    """Return whether the transaction has written a definition, which can copy anything from another one."""
+    return any(key.startswith(NAMESPACE) for key in transaction.writes.of(SYSTEM_NAMESPACE))
+
+
+def is_harmless(
+    transaction: Transaction, key: str, old: Entry, new: Entry, written: Collection[str], reads: Reads
+) -> bool:
+    """Return whether the statements with these written storages and reads also fit the new record of a table."""
+    if _defines(transaction):
+        return False
     before = decode_entry(old, Namespace)
     after = decode_entry(new, Namespace)
-    storage = before.storage_of(name)
-    is_used = storage in transaction.writes.writes or storage in transaction.writes.cleared
-    is_used = is_used or any(parent.storage == storage for parent in transaction.reads.parents)
+    storage = before.storage_of(key.removeprefix(NAMESPACE))
+    is_used = storage in written or any(parent.storage == storage for parent in reads.parents)
     if transaction.reads_committed and not is_used:
         return all(getattr(before, one) == getattr(after, one) for one in ("storage", "grants", "foreign_keys"))
-    return _without_comments(before) == _without_comments(after)
+    return _essence(before) == _essence(after)
 
 
-def _without_comments(record: Namespace) -> Namespace:
+def _essence(record: Namespace) -> Namespace:
     parts: dict[str, Any] = {
         name: tuple([replace(one, comment="") for one in getattr(record, name)])
         for name in ("fields", "indexes", "constraints")
     }
-    return replace(record, comment="", **parts)
+    return replace(record, comment="", readers=(), **parts)

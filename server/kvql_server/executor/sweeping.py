@@ -12,14 +12,16 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from kvql.errors import Error
-from kvql.full_names import TEMPORARY
+from kvql.full_names import TEMPORARY, is_temporary
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import schemas
 from kvql_server.catalog.auth import Principal
+from kvql_server.catalog.records import NAMESPACE, Namespace, decode
 from kvql_server.catalog.schemas import SchemaRecord
-from kvql_server.engines.base import StoreFull
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Put, StoreFull
 from kvql_server.request.context import Call, Lane
+from kvql_server.request.lock_modes import ACCESS_SHARE, TABLE
 from kvql_server.request.search_path import SWEEP_S
 from kvql_server.statements.admin.schemas import temporary
 from kvql_server.transaction import Transaction
@@ -31,6 +33,11 @@ _LOG: Final = logging.getLogger("kvql.server")
 CONFIRM_US: Final = 3_600 * 1_000_000
 ABANDONED_US: Final = 24 * CONFIRM_US
 """The time without a confirmation after which a session on another machine counts as ended."""
+_RETRY_S: Final = 0.2
+
+
+class _Locked(Exception):
+    """A transaction is changing a table that a temporary view reads. It would fail if the view went now."""
 
 
 async def sweep(executor: Executor) -> bool:
@@ -42,22 +49,38 @@ async def sweep(executor: Executor) -> bool:
         now = transaction.time
     if found or own.open or executor.peers is not None:
         own.due_s = min(own.due_s, time.monotonic() + SWEEP_S)
+    is_postponed = False
     for name, record in found.items():
         if name in own.open and record.seen_at + CONFIRM_US < now:
             statement = _confirm
         elif name not in own.open and (executor.is_alone or _has_ended(record, now)):
-            statement = temporary.discard
+            statement = _discard
         else:
             continue
         call = executor.call(pb.Request(), Lane(), Principal(record.owner, local=True, temporary=name), executor.work())
         try:
             await executor.autocommit(call, statement)
+        except _Locked:
+            is_postponed = True
         except (Error, StoreFull) as e:
             _LOG.warning("the temporary schema %s cannot be changed yet: %s", name, e)
         else:
             own.due_s = 0.0
             return True
+    if is_postponed:
+        own.due_s = min(own.due_s, time.monotonic() + _RETRY_S)
     return False
+
+
+async def _discard(transaction: Transaction, call: Call) -> Result:
+    result = await temporary.discard(transaction, call)
+    for key, write in transaction.writes.of(SYSTEM_NAMESPACE).items():
+        name = key.removeprefix(NAMESPACE)
+        if key.startswith(NAMESPACE) and isinstance(write, Put) and not is_temporary(name):
+            table = (TABLE, decode(write.value, Namespace).storage_of(name), None)
+            if not call.sessions.locks.locker(call.lane).is_free(table, ACCESS_SHARE):
+                raise _Locked
+    return result
 
 
 async def _confirm(transaction: Transaction, call: Call) -> Result:

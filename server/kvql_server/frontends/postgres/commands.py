@@ -147,7 +147,7 @@ async def _lock(portal: Portal, node: ast.Lock) -> str:
     session = portal.session
     if not session.block:
         session.check_block("LOCK TABLE")
-    steps = Steps(partial(lock_tables, node.names, OF_TABLES[node.mode], node.nowait), kind="lock")
+    steps = Steps(partial(lock_tables, node.names, OF_TABLES[node.mode], node.nowait), writes=False, kind="lock")
     one = TextStatement(None, session.flagged(pb.Request()), None)
     for notice in (await session.run(one, await session.new_work(), steps)).notices:
         session.tell(notice)

@@ -70,6 +70,12 @@ AT_BOTH_LEVELS = {
     "a parent has gone": "a: DELETE FROM p WHERE id = 1 | b: INSERT INTO c VALUES (1) => waits"
     " | a: COMMIT => ok, b 23503",
     "a new parent": f"a: {ROW} | c: {NEW} | a: INSERT INTO c VALUES (4) | a: COMMIT",
+    "a view": f"a: {ADD} | c: CREATE VIEW v AS SELECT id FROM p | a: {ADD} | c: DROP VIEW v | a: COMMIT",
+    "two views": "a: CREATE VIEW v AS SELECT id FROM p | b: CREATE VIEW w AS SELECT id FROM p => waits"
+    " | a: COMMIT | b: COMMIT",
+    "a view waits for a migration": "a: ALTER TABLE p ADD x integer | c: CREATE VIEW v AS SELECT id FROM p => waits"
+    " | a: COMMIT",
+    "a second foreign key": f"a: ALTER TABLE c ADD FOREIGN KEY (p) REFERENCES p | c: {ADD} => waits | a: COMMIT",
     "a comment": f"a: {ADD} | c: COMMENT ON COLUMN p.n IS 'x' | a: {ADD} | a: COMMIT",
     "LIMIT guards what it has read": "a: SELECT id FROM p LIMIT 1 | a: SELECT id FROM p ORDER BY id LIMIT 1 | " * 5
     + f"c: {ADD_2} | a: {ADD} | a: COMMIT",
@@ -93,6 +99,11 @@ READ_COMMITTED = {
     "a deferred child may go": "c: INSERT INTO c VALUES (1) | a: SET CONSTRAINTS ALL DEFERRED"
     " | a: DELETE FROM p WHERE id = 1 | c: DELETE FROM c | a: COMMIT",
     "a migration of a child": f"a: {ADD} | c: ALTER TABLE c ADD x integer | a: COMMIT",
+    "a write to a child after its migration": "a: DELETE FROM p WHERE id = 3 | c: ALTER TABLE c ADD x integer"
+    " | a: INSERT INTO c VALUES (1) | a: COMMIT",
+    "DISCARD TEMP undoes no other change": "a: CREATE TEMP VIEW v AS SELECT id FROM p | a: COMMIT | a: BEGIN"
+    " | a: DISCARD TEMP | c: COMMENT ON TABLE p IS 'x' | a: COMMIT => 40001 | a: DISCARD TEMP"
+    " | c: SELECT obj_description('p'::regclass) => x",
     "the level cannot change": f"a: {ROW} | a: SET TRANSACTION ISOLATION LEVEL SERIALIZABLE => 25001",
     "a repeated statement sees new rows": "a: UPDATE p SET n = 1 WHERE id = 1 | a: COMMIT | a: BEGIN"
     " | a: UPDATE p SET n = n + 1 WHERE id < 3 | b: DELETE FROM p WHERE n = 1 RETURNING id => waits"
@@ -263,6 +274,28 @@ def test_a_reader_locks_nothing(server, players):
         play(players, f"a: {ADD} => 1 | a: LOCK TABLE p")
 
 
+def test_the_views_of_a_reader_stop_no_writer(server, players):
+    players.observer.execute('GRANT READ ON NAMESPACE p TO "user"')
+    with connect(server, "user") as reader:
+        reader.execute("CREATE VIEW v AS SELECT id FROM p")
+        reader.execute("BEGIN; CREATE OR REPLACE VIEW v AS SELECT id FROM p; CREATE VIEW w AS SELECT id FROM p")
+        play(players, f"a: {ADD} => 1")
+        reader.execute("COMMIT")
+        assert players.step("a", "COMMIT") == {"a": "COMMIT"}
+
+
+def test_the_end_of_a_temporary_view_fails_no_migration(server, players):
+    ask = partial(outcome, players.observer)
+    with connect(server) as other:
+        pid = other.info.backend_pid
+        other.execute("CREATE TEMP VIEW v AS SELECT n FROM p")
+        play(players, "a: ALTER TABLE p ADD x integer")
+    wait_until(lambda: not ask(f"SELECT 1 FROM pg_stat_activity WHERE pid = {pid}"))
+    ask("DROP TABLE IF EXISTS other")  # this first sweeps the schemas of ended sessions
+    assert players.step("a", "COMMIT") == {"a": "COMMIT"}
+    wait_until(lambda: ask("ALTER TABLE p DROP n") == "ALTER TABLE")
+
+
 def test_locks_count_as_memory(players):
     def used() -> int:
         return next(row[9] for row in players.observer.execute("SHOW SESSIONS") if row[1] == ADMIN)
@@ -275,7 +308,7 @@ def test_locks_count_as_memory(players):
     assert used() < before + 10_000
 
 
-@pytest.mark.parametrize("road", ["statement", "run", "redis", "chain", "prepared"])
+@pytest.mark.parametrize("road", ["statement", "run", "redis", "chain", "block", "prepared"])
 def test_every_road_waits_for_the_holder(server, players, road):
     store = redis.Redis("localhost", server.redis_port, username=ADMIN, password=PASSWORD)
     store.set("n", 1)
@@ -286,6 +319,7 @@ def test_every_road_waits_for_the_holder(server, players, road):
             "run": partial(other.executemany, "UPSERT ? ?", [*[(f"k{n}", n) for n in range(600)], ("n", 11)]),
             "redis": partial(store.set, "n", 11),
             "chain": lambda: store.pipeline(transaction=False).incr("m").incr("n").incr("m").incr("m").execute(),
+            "block": lambda: [store.execute_command(one) for one in ("KVQL BEGIN", "INCR n", "KVQL COMMIT")],
             "prepared": partial(session.execute, "UPDATE main SET value = 11 WHERE key = %s", ["n"]),
         }[road]
         for _ in range(12 if road == "prepared" else 0):
