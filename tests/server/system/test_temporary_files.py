@@ -62,7 +62,7 @@ def test_a_user_with_little_memory_gets_answers(server: Server) -> None:
         with server.connect(user="eve", password=PASSWORD) as eve:
             for query in QUERIES:
                 assert eve.execute(query.format("generate_series(1, 8000) AS n")).fetchall() == [(32_004_000,)]
-            assert min(row[-1] for row in admin.execute("SHOW SESSIONS")) >= 0
+            assert min(row[-2] for row in admin.execute("SHOW SESSIONS")) >= 0
 
 
 def test_the_event_loop_neither_writes_nor_reads(monkeypatch: pytest.MonkeyPatch) -> None:
