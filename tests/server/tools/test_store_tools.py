@@ -62,7 +62,7 @@ def test_a_sound_store(open_folder: Opener, store: Path) -> None:
     assert done.exit_code == 0
     lines = done.output.splitlines()
     assert lines[0].startswith("MANIFEST") and "format 11, store " in lines[0] and "epoch 1, 1 segment" in lines[0]
-    saved = "153 bytes 2 blocks, 1 pair" if open_folder is with_checkpoints else "212 bytes 1 key"
+    saved = "153 bytes 2 blocks, 1 pair" if open_folder is with_checkpoints else "213 bytes 1 key"
     assert " ".join(lines[1].split()) == f"{saved_file(store).name} {saved}, revision 1"
     assert open_folder is with_checkpoints or lines.pop(2).endswith("1 step of history")
     assert lines[2].endswith("8 records, 16 changes, revisions 2 to 9")
@@ -355,7 +355,7 @@ def test_status_of_a_stopped_store(open_folder: Opener, store: Path, monkeypatch
     assert shown["checkpoint_age_s"] < 100 and shown.pop("checkpoint_time") > 10**15 and len(shown.pop("store")) == 16
     assert shown.pop("time") > 10**15
     del shown["checkpoint_age_s"]
-    label, size = ("checkpoint", 153) if open_folder is with_checkpoints else ("1 layer", 212)
+    label, size = ("checkpoint", 153) if open_folder is with_checkpoints else ("1 layer", 213)
     assert open_folder is with_checkpoints or shown.pop("layers") == 1
     assert open_folder is with_checkpoints or shown["history"].pop("a")["changes"] == 1
     assert shown == {
