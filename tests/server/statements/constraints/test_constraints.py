@@ -122,7 +122,7 @@ def test_the_shell_undoes_a_cascade(db: Any) -> None:
         statement = db._client.parse_one(text)
         undo = undoing(db._client, statement, db._client.run(statement))
         assert undo is not None and run(db, "SELECT team FROM fans") != [(2,)]
-        db.executescript(undo.text)
+        db.executescript(undo)
         assert (state(db), run(db, "SELECT team FROM fans")) == (before, [(2,)])
 
 
