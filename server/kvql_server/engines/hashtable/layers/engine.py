@@ -402,7 +402,7 @@ class LayeredEngine(HashTableEngine):
         """Begin an erasure, or go on with it, and write about ``size`` bytes. If ``waits``, the caller needs it now."""
         self._check_whole()
         is_asked = waits or self._owes_erasure
-        begins = is_asked or not self._has_erasure
+        begins = is_asked or size == _ALL or not self._has_erasure  # more may have ended since it began
         if begins and (is_asked or self._has_unkept_expiry()):
             while self._store.wheel.earliest <= self._clock.now() and self.expire_due():
                 pass
@@ -432,6 +432,7 @@ class LayeredEngine(HashTableEngine):
         if saves:
             self._save(erases=True)
         if had_layers:
+            self._keep_room_to_merge()
             now = max(self._history_time(), self._stack.time)
             self._merger.begin_erasure(self._stack, now, with_catalog=with_catalog, everything=everything)
 
@@ -475,6 +476,12 @@ class LayeredEngine(HashTableEngine):
             self._merge(max(size - 2 * saved, size // 4))  # the history of the save has about its size
         else:
             self._step(self._merger.counting_job(self._stack), 0)
+        self._keep_room_to_merge()
+
+    def _keep_room_to_merge(self) -> None:
+        """Let history give way to merges. Without them, dead rows would fill the disk."""
+        if (missing := self._merger.missing_bytes(self._stack)) > 0:
+            self._keeper.space.give_way(missing)
 
     def _save(self, *, erases: bool) -> None:
         """Write layers, and remove the log before them. If it ``erases``, also remove the spare log files."""

@@ -148,6 +148,13 @@ class Merger:
         missing = needed - self._space(stack)
         return NoRoom(missing) if missing > 0 else None
 
+    def missing_bytes(self, stack: Stack) -> int:
+        """Return the space that is missing to rewrite any layer with dead rows, while writes go on."""
+        sizes = [
+            usage.live for layer, usage in stack.usage.items() if layer.name in stack.outdated and not layer.is_old
+        ]
+        return max(sizes, default=0) * 3 // 2 - self._space(stack)
+
     def purge_lack(self, stack: Stack) -> NoRoom | None:
         """Do the same for the layers that purged namespaces share with others, and report that erasure waits."""
         purged = set(self._store.abandoned)

@@ -118,6 +118,18 @@ def test_a_value_that_a_merge_has_moved_leaves_its_old_layer_too():
     assert not store.contains("moved secret")
 
 
+def test_closing_erases_what_has_ended_since_an_erasure_began():
+    store = Aging(as_program)
+    store.change(*[Put("a", key, "new") for key in KEYS[:1000:100]])
+    store.clock.advance(HOUR_S)
+    store.engine.tick()
+    assert store.engine._has_erasure
+    commit(store.engine, Put("a", "k1900", "new"))
+    store.clock.advance(2 * HOUR_S)
+    store.engine.close_now()
+    assert not store.contains("first k1900")
+
+
 def test_steps_are_bounded_and_keep_up_with_scattered_changes():
     store, rng = Aging(as_program), random.Random(0)
     size, written = sum(store.layers.values()), 0

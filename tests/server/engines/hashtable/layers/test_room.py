@@ -188,6 +188,17 @@ def test_scattered_changes_go_on_in_a_store_that_fills_most_of_its_disk(half):
     assert not says_it_waits(half.folder)
 
 
+@pytest.mark.long
+def test_history_leaves_room_for_merges(half):
+    half.convert()
+    half.engine.keep_history("large", 10**12, 1 << 30)
+    rng = random.Random(0)
+    for _ in range(40):
+        half.commit(*[base.Put("large", key, rng.randbytes(len(VALUE))) for key in rng.sample(half.keys, 4)])
+        half.tend(4)
+    assert half.engine._stack.bytes < 14 * MIB
+
+
 def test_a_store_that_an_interrupted_merge_has_filled_opens(half, monkeypatch):
     monkeypatch.setattr(half.engine, "_prepare_close", lambda: None)
     half.engine.close_now()
