@@ -193,6 +193,8 @@ class PartRows:
         return list(map(read.__getitem__, (rows + (counts[blocks].cumsum() - ends[blocks])[index]).tolist()))
 
     def numbers(self, name: str) -> Array:
+        if name == "revision" and self._layer.stamp is not None:
+            return np.full(self.size, self._layer.stamp.revision, np.int64)
 
         def read() -> tuple[Array, int]:
             blocks = [self._layer.decoded(offset, _decode_metadata) for offset in self._offsets()[:-1]]

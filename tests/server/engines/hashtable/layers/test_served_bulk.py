@@ -9,7 +9,10 @@ import pytest
 from kvql_server.engines import base
 from kvql_server.engines.base import Delete, Put, Transaction
 from kvql_server.engines.bulk import Bulk, SortedWrites
+from kvql_server.engines.columns.segments import Cache
 from kvql_server.engines.disk import log
+from kvql_server.engines.hashtable.layers.columns import PartRows
+from kvql_server.engines.hashtable.layers.levels import slices_of
 from kvql_server.engines.index_entries import Definition, Search, entries_of
 from kvql_server.engines.interests import Interest
 from kvql_server.system.clock import ManualClock
@@ -101,6 +104,15 @@ async def test_it_gets_its_revision_and_time_at_the_end(sync):
         engine.close_now()
         assert not examine(disk, "/store").findings
         engine = opened(disk, clock, sync)
+    engine.close_now()
+
+
+async def test_scans_on_columns_see_its_revision():
+    """The revision of a row tells which columns its table had."""
+    engine = filled(Disk(), ManualClock())
+    revision = await commit_bulk(engine, lambda: commit(engine, Put("b", "other", 2)))
+    segments = [PartRows(one, Cache()) for one in slices_of(engine._stack.parts("a"))]
+    assert {number for one in segments for number in one.numbers("revision").tolist()} == {revision}
     engine.close_now()
 
 
