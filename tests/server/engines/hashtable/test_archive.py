@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import logging
 import random
 from contextlib import closing
@@ -316,6 +317,30 @@ def test_damaged_history_is_reported_and_a_repair_drops_it(damage: str, tmp_path
     engine = opened(as_program, tmp_path, clock)
     assert oldest(engine) == volume.last and step(state_at(engine, last)) == present
     assert len(step(history_of(engine))) == last - volume.last + 1
+    engine.close_now()
+
+
+def test_a_lack_of_descriptors_loses_no_history(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    engine = opened(as_program, tmp_path, clock := ManualClock())
+    commit(engine, Put("a", "k", 1), Put("b", "k", 1))
+    add_layer(engine)
+    engine.keep_history("b", 1, base.BY_DISK)  # so the volume of the other namespace must leave their shared file
+    clock.advance(600)
+    files = type(engine._folder.files)
+    open_file = files.open
+
+    def refusing(self: Any, path: str) -> Any:
+        if path.endswith(".kvh"):
+            raise OSError(errno.EMFILE, "Too many open files")
+        return open_file(self, path)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(files, "open", refusing)
+        tend(engine, clock)
+    clock.advance(60)
+    tend(engine, clock)
+    assert [one.namespace for one in engine._folder.manifest.history if one.volumes] == ["a"]
+    assert oldest(engine) == 0
     engine.close_now()
 
 

@@ -69,7 +69,8 @@ class Keeper:
     def has_large_sweep(self) -> bool:
         """Whether the next save must copy the pairs of a large TRUNCATE. A later program should not wait for this."""
         saved = self.folder.manifest.revision
-        sweeps = (sweep for journal in self.store.journals.values() for sweep in journal.sweeps)
+        journals = list(self.store.journals.values())  # the worker asks, too, while requests create namespaces
+        sweeps = (sweep for journal in journals for sweep in journal.sweeps)
         return any(sweep.revision > saved and sweep.bytes >= _SWEPT_BYTES for sweep in sweeps)
 
     def unsaved(self, after: int, now: int) -> Unsaved:

@@ -5,6 +5,7 @@ No file stays open between two reads, so an idle program holds no removed file.
 
 from __future__ import annotations
 
+import errno
 import os
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
@@ -98,7 +99,7 @@ _IS_REMOVAL: Final = bytes(kind >= DELETED for kind in range(256))
 
 
 def read_bytes(files: Reader, folder: str, listed: manifest.Volume, offset: int, length: int) -> bytes:
-    """Read a part of a volume. Raises FileNotFoundError, :class:`GivenUp` or :class:`Damaged`."""
+    """Read a part of a volume. Raises FileNotFoundError, :class:`GivenUp`, :class:`Damaged` or ``DiskFailed``."""
     path = os.path.join(folder, listed.file)
     try:
         with closing(files.open(path)) as file:
@@ -111,6 +112,8 @@ def read_bytes(files: Reader, folder: str, listed: manifest.Volume, offset: int,
     except FileNotFoundError:
         raise
     except OSError as e:
+        if e.errno in (errno.EMFILE, errno.ENFILE, errno.ENOMEM):  # this passes, and upkeep drops damaged history
+            raise base.DiskFailed(f"cannot read {path}: {e.strerror}") from None
         raise Damaged(path, listed.offset + offset, f"it cannot be read ({e.strerror})") from None
 
 
