@@ -881,6 +881,8 @@ class Transaction(Moving):
 
     async def _head(self, work: Work, time: int = 0) -> base.Transaction:
         """Return the commit without its writes."""
+        if work.yields:
+            self._guard_altered()
         guards: list[Guard] = []
         for page in self._guards():
             guards += page
@@ -888,11 +890,13 @@ class Transaction(Moving):
         writes = self.writes
         return base.Transaction(guards, (), self.user, writes.comment, self.idempotency_key, time, writes.recorded)
 
-    async def _commit_pages(self, work: Work) -> base.CommitOutcome:
-        # Other commits can come between the checks of this one, and a new index would misread their layout.
+    def _guard_altered(self) -> None:
+        """Other commits can come between the checks of this one, and a new index would misread their layout."""
         altered = {name for name, one in conversions_of(self._snapshot).items() if not one.is_committed}
         indexed = {guard.namespace for guard in self.uses.guards if type(guard) is base.NoDuplicates} if altered else ()
         self._ranges |= {(storage, "", None) for storage in altered.intersection(indexed)}
+
+    async def _commit_pages(self, work: Work) -> base.CommitOutcome:
         transaction = await self._head(work)
         self.close()
 

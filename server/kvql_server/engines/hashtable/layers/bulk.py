@@ -150,10 +150,12 @@ class BulkLayer:
         """Return the indexes whose entries the layer gets. Others are built when a query needs them."""
         removed = {write.key for write in self.bulk.transaction.writes if type(write) is Delete}
         chosen: dict[str, Index] = {}
-        for index in sorted(self.store.indexes.of(writes.namespace).values(), key=lambda one: one.unique):
+        # a program that has opened the store again no longer lists the new indexes
+        built = [index for index in self.bulk.built if index.namespace == writes.namespace]
+        for index in sorted([*self.store.indexes.of(writes.namespace).values(), *built], key=lambda one: one.unique):
             is_dropped = dropping(index.namespace, index.definition) in removed
             is_needed = index.enforced or not writes.is_small or section_name(index) in self.stack.sections
-            if (index.is_kept or index in self.bulk.built) and is_needed and not is_dropped:
+            if (index.is_kept or index in built) and is_needed and not is_dropped:
                 chosen[section_name(index)] = index
         return list(chosen.values())
 
@@ -170,10 +172,12 @@ class _Namespace:
         self._section = Section(name, stack.totals(name), False)
         self._untouched = self._section.totals.pairs
         """The number of old pairs that no write has replaced or removed."""
-        self._indexes = [
-            IndexChanges(index, stack, Sorter(layer.temporary), layer.meta.time, is_cleared=writes.is_cleared)
-            for index in layer.indexes_of(writes)
-        ]
+        self._indexes: list[IndexChanges] = []
+        for index in layer.indexes_of(writes):
+            # the stored entries of a new unique index are those of a plain one, so they may have duplicates
+            is_whole = writes.is_cleared or (index.unique and index in layer.bulk.built)
+            sorter = Sorter(layer.temporary)
+            self._indexes.append(IndexChanges(index, stack, sorter, layer.meta.time, is_whole=is_whole))
 
     def write(self) -> list[Section]:
         layer = self._layer

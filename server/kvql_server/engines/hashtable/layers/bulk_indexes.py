@@ -43,10 +43,10 @@ class Twins(Exception):
 class IndexChanges:
     """The entries that the writes add to an index, and those that they remove."""
 
-    def __init__(self, index: Index, stack: Stack, sorter: Sorter, now: int, *, is_cleared: bool) -> None:
+    def __init__(self, index: Index, stack: Stack, sorter: Sorter, now: int, *, is_whole: bool) -> None:
         name = section_name(index)
         self.index = index
-        self.is_whole = is_cleared or name not in stack.sections
+        self.is_whole = is_whole or name not in stack.sections
         """Whether all entries are written, also those of the pairs that stay as they are."""
         self.section = Section(name, NO_PAIRS if self.is_whole else stack.totals(name), self.is_whole)
         self._stack = stack
