@@ -15,6 +15,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from kvql.errors import Error
+from kvql.full_names import is_temporary
 from kvql.values import Json, from_micros, parse_past, timestamp_text, to_micros
 from kvql_server.catalog.records import (
     DROPPED,
@@ -169,6 +170,8 @@ class _Earlier:
             storage = record.storage_of(name)
             if record.view is None and self._is_purged(storage):
                 del system[key]
+                continue
+            if is_temporary(name):  # it stays empty, and is removed as after a crash
                 continue
             self.storages.append(storage)
             if key != NAMESPACE + storage:

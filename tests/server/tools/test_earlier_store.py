@@ -13,6 +13,7 @@ import kvql
 from tests.hash_tables import back_up
 from tests.server.timed import TimedStore
 from tests.server.tools.test_store_tools import run, touched
+from tests.servers import Server
 
 SHOP = """
     CREATE TABLE people (id serial PRIMARY KEY, name text UNIQUE, city text);
@@ -123,3 +124,23 @@ def test_an_old_backup_is_read_with_its_history_and_does_not_change(tmp_path: Pa
     assert touched(backup) == before
     with kvql.connect(str(backup), autocommit=True) as restored, pytest.raises(kvql.Error, match="has been compacted"):
         restored.execute(asked)
+
+
+@pytest.mark.long
+def test_a_server_starts_on_the_earlier_state_of_a_running_one(tmp_path: Path) -> None:
+    server = Server(tmp_path).start()
+    try:
+        with server.connect() as shop:
+            shop.executescript(f"CREATE USER early PASSWORD 'a long password'; CREATE TEMP TABLE t (n int); {SHOP}")
+            people, revision = rows(shop, "SELECT * FROM people"), revision_of(shop)
+            shop.executescript(f"CREATE USER late PASSWORD 'a long password'; INSERT INTO t VALUES (1); {ACCIDENTS}")
+            done = run("backup", server.data, tmp_path / "copy", "--as-of", revision)
+            assert done.exit_code == 0, done.output
+        server.stop()
+        server.data.rename(tmp_path / "lost")
+        (tmp_path / "copy").rename(server.data)
+        with server.start().connect() as copy:
+            assert rows(copy, "SELECT * FROM people") == people
+            assert {row[0] for row in rows(copy, "SHOW USERS")} & {"early", "late"} == {"early"}
+    finally:
+        server.stop()
