@@ -355,3 +355,27 @@ def test_a_new_manifest_has_the_history_if_its_spare_copy_is_there(lost: list[st
     engine = opened(as_program, tmp_path, clock)
     assert oldest(engine) == (last if "HISTORY" in lost else 0)
     engine.close_now()
+
+
+def test_a_failed_read_costs_no_history(tmp_path: Path) -> None:
+    engine = opened(as_program, tmp_path, clock := ManualClock())
+    first = commit(engine, Put("a", "k", 1))
+    clock.advance(3000)
+    commit(engine, Put("a", "k", 2))
+    add_layer(engine)
+    clock.advance(1000)
+    read_at = OsFile.read_at
+
+    def failing(file: OsFile, length: int, offset: int) -> bytes:
+        if read_at(file, 7, 0) == b"KVQLhis":
+            raise OSError(errno.EIO, "Input/output error")
+        return read_at(file, length, offset)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(OsFile, "read_at", failing)
+        tend(engine, clock)
+    assert engine.status()["checkpoint_error"] is not None
+    engine.close_now()
+    engine = opened(as_program, tmp_path, clock)
+    assert step(state_at(engine, first)) == {"k": (1, first, 1)}
+    engine.close_now()

@@ -71,7 +71,9 @@ class Edit:
         return self._archive.volume(self._of(name), listed).between()
 
     def _lose(self, name: str, revision: int, time: int, error: Exception) -> None:
-        """Let a history begin after steps that cannot be read."""
+        """Let a history begin after damaged steps. After an error of the disk, fail instead: it may not last."""
+        if isinstance(error.__cause__, OSError):
+            raise error
         if not isinstance(error, GivenUp):
             logger(__name__).error("the history of namespace %s up to revision %d is lost: %s", name, revision, error)
         self.raise_floor(name, revision, time)

@@ -112,9 +112,9 @@ def read_bytes(files: Reader, folder: str, listed: manifest.Volume, offset: int,
     except FileNotFoundError:
         raise
     except OSError as e:
-        if e.errno in (errno.EMFILE, errno.ENFILE, errno.ENOMEM):  # this passes, and upkeep drops damaged history
+        if e.errno in (errno.EMFILE, errno.ENFILE, errno.ENOMEM):  # the file is not the cause
             raise base.DiskFailed(f"cannot read {path}: {e.strerror}") from None
-        raise Damaged(path, listed.offset + offset, f"it cannot be read ({e.strerror})") from None
+        raise Damaged(path, listed.offset + offset, f"it cannot be read ({e.strerror})") from e
 
 
 class Volume:
