@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from decimal import Decimal
 from typing import Any, Final
 
@@ -62,7 +62,8 @@ def _pieces(column: Sequence[Any], depth: int) -> Sequence[Any]:
         _encode([one for one in column if type(one) is not str])
     ):
         return column
-    nested = map(plain, column)
+    # the values for a declared column are decoded JSON already
+    nested: Iterable[Any] = (one if type(one) in (list, dict) else plain(one) for one in column)
     for _ in range(depth):  # so the limit for nesting applies
         nested = map(list, zip(nested))
     return [msgspec.Raw(Json.dump(one).text[depth:-depth]) for one in nested]

@@ -142,6 +142,31 @@ def test_batches_are_ordinary_commits(con, commits):
     assert not commits
 
 
+@pytest.mark.parametrize(
+    ("kind", "text"),
+    [
+        ("int[]", "{1,NULL}"),
+        ("float[]", "{1e30,0.5}"),
+        ("jsonb", '{"a": [1.50, "é"], "b": {}}'),
+        ("json", '{"b":  1e2}'),
+        ("numeric(5, 2)", "2"),
+        ("float", "Infinity"),
+        ("interval", "1 mon"),
+        ("bytea", "ab"),
+    ],
+)
+def test_a_backfill_of_many_rows_stores_what_one_of_few_does(monkeypatch, kind, text):
+    found = []
+    for many in (2, 10**9):
+        monkeypatch.setattr(assignments, "_MANY", many)
+        with kvql.connect(":memory:", autocommit=True) as con:
+            con.execute(f"CREATE TABLE t (a {kind}, b {kind})")
+            con.execute(f"INSERT INTO t (b) SELECT '{text}'::{kind} FROM generate_series(1, 3)")
+            con.execute("UPDATE t SET a = b")
+            found.append(con.execute("SELECT value::text FROM t WHERE a IS NOT NULL").fetchall())
+    assert found[0] == found[1] != []
+
+
 BULK_PROGRAM = """
 import sys, kvql
 from kvql_server.transaction import write_set
