@@ -184,6 +184,8 @@ def expected(statement: str, given: Given, state: str) -> str | None:
         return "42501"
     if needs == OWNER:
         return "3F000"
+    if statement == "ShowHistory" and (state == "dropped" or (state == "renamed" and (given.gateway or not rank))):
+        return "3F000"  # an administrator still finds the commits under this name
     if state in ("dropped", "renamed"):
         return "42501" if given.gateway and statement in CREATE else None
     if state == "of ann" and given.gateway and statement == "Alter":

@@ -158,7 +158,8 @@ async def wrong_answers(world: World, given: Given, state: str, answers: Answers
             got, message = await world.send(world.ann, way, statement)
             if got != (usual if wanted is None else wanted) and not (got == usual and usual in NOT_HERE):
                 wrong.append(f"{statement} by {way}: {got} {message}, not {wanted or usual or 'success'}")
-            if COMMANDS[COMMAND_OF[statement]].explain and got not in NOT_HERE:
+            # CHECK ACCESS refuses RESTORE REVISION (rule 16.18)
+            if COMMANDS[COMMAND_OF[statement]].explain and got not in NOT_HERE and statement != "RestoreRevision":
                 [(allowed, *_, why)] = (await world.run("root", f"CHECK ACCESS AS ann {EXAMPLES[statement]}")).rows
                 if allowed == (got in ABOUT_RIGHTS):
                     wrong.append(f"CHECK ACCESS AS ann {EXAMPLES[statement]}: {allowed}, {why}, and it gives {got}")
@@ -175,7 +176,8 @@ async def test_rights(given: str, answers: Answers) -> None:
             assert not wrong, f"the namespace is {state}\n" + "\n".join(wrong)
     if given == "nothing":  # an example that fails for everybody would test no right
         valid = {statement for (_, statement, _), (sqlstate, _) in answers.items() if not sqlstate}
-        assert set(EXAMPLES) - valid == {"CancelSession", "Release"}  # there is no such session or savepoint
+        # there is no such session, savepoint or revision
+        assert set(EXAMPLES) - valid == {"CancelSession", "Release", "RestoreRevision"}
 
 
 async def nothing() -> AsyncIterator[pb.ClientBatch]:

@@ -47,6 +47,7 @@ class _Meta(msgspec.Struct, frozen=True, gc=False):
     time: int
     user: str
     comment: str
+    statements: str = ""
 
 
 class OracleSnapshot(base.Snapshot):
@@ -277,7 +278,7 @@ class Oracle:
             if (duplicate := self.indexes.duplicate(transaction.writes, now)) is not None:
                 outcomes.append(duplicate)
                 continue
-            meta = _Meta(now, transaction.user, transaction.comment)
+            meta = _Meta(now, transaction.user, transaction.comment, transaction.statements)
             self._apply(transaction.writes, meta, expired=False)
             outcomes.append(self._revision)
         self._watchers.durable(self._revision)
@@ -428,7 +429,7 @@ class Oracle:
             "memory_bytes": self.pair_bytes,
             "open_snapshots": sum(self._open.values()),
             "history": {
-                name: journal.figures(self._clock.now(), self._revision)
+                name: journal.figures(self._clock.now(), self._revision) | {"period": journal.keep_us, "disk_bytes": 0}
                 for name, journal in self._journals.items()
                 if journal.keep_us and name != base.SYSTEM_NAMESPACE
             },
