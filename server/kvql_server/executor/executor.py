@@ -339,7 +339,7 @@ class Executor:
         if kind != "transaction":
             return bool(self.locks.lockers and kind and COMMANDS[kind].writes and self.locks.has_others(lane))
         command, transaction = request.transaction, lane.transaction
-        if command.immediate or (transaction is not None and self.locks.has_others(lane)):
+        if command.immediate or (command.action == pb.TransactionCommand.COMMIT and self._commit_may_wait(lane)):
             return True
         if command.action == pb.TransactionCommand.ROLLBACK_TO:
             return True
@@ -351,6 +351,12 @@ class Executor:
                 return True
             waits = ends and transaction is not None and transaction.reads_ranges
         return waits and self.engine.expire_due()
+
+    def _commit_may_wait(self, lane: Lane) -> bool:
+        """Return whether a COMMIT may wait for a lock that has passed its own, or for a deferred parent."""
+        if lane.transaction is None or lane.locker is None or not self.locks.has_others(lane):
+            return False
+        return lane.locker.is_overtaken or (lane.transaction.reads_committed and lane.transaction.has_checks)
 
     async def dispatch(self, call: Call, command: str | None, steps: Steps | None) -> Result:
         transaction = call.lane.transaction
