@@ -274,6 +274,8 @@ class Conversation:
 
     def receive(self, batch: pb.ServerBatch) -> None:
         self.silent_s = 0.0
+        if batch.waiting_lanes:
+            self._stop_awaiting(set(batch.waiting_lanes))
         for response in batch.responses:
             exchange = self._flight.get(response.id)
             if exchange is None:
@@ -305,6 +307,14 @@ class Conversation:
                     self._note_transaction(exchange.request, response)
                 elif exchange.kind == "alter_user" and self._is_committed(exchange.request, response):
                     self.user_altered(exchange.request.alter_user)
+
+    def _stop_awaiting(self, lanes: set[int]) -> None:
+        """Count the requests of these lanes as slow, because they wait for a lock that a later request may release."""
+        for exchange in self._flight.values():
+            if exchange.quick and exchange.request.lane in lanes:
+                exchange.quick = False
+                self._slow_lanes[exchange.request.lane] += 1
+                self._awaited.discard(exchange.request.id)
 
     def _is_committed(self, request: pb.Request, response: pb.Response) -> bool:
         return response.HasField("done") and request.lane not in self._transactions

@@ -610,19 +610,27 @@ class ServerBatch(_message.Message):
 
     RESPONSES_FIELD_NUMBER: _builtins.int
     RENEW_TOKEN_FIELD_NUMBER: _builtins.int
+    WAITING_LANES_FIELD_NUMBER: _builtins.int
     renew_token: _builtins.bool
     """The key that signed the access token was replaced. Send a new token within a second, or the session ends."""
     @_builtins.property
     def responses(self) -> _containers.RepeatedCompositeFieldContainer[Global___Response]: ...
+    @_builtins.property
+    def waiting_lanes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """Lanes in which a request has begun to wait for a lock. Do not hold back other lanes until it is answered: one of
+        them may have to commit first.
+        """
+
     def __init__(
         self,
         *,
         responses: _abc.Iterable[Global___Response] | None = ...,
         renew_token: _builtins.bool = ...,
+        waiting_lanes: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["renew_token", b"renew_token", "responses", b"responses"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["renew_token", b"renew_token", "responses", b"responses", "waiting_lanes", b"waiting_lanes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -17,7 +17,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Guard, IndexUnchanged, Pu
 from kvql_server.engines.index_entries import Index, entries_of, is_null
 from kvql_server.request import lock_modes as modes
 from kvql_server.request.context import Call
-from kvql_server.request.lock_modes import ROW, TABLE, TERM, Name
+from kvql_server.request.lock_modes import ROW, TABLE, TERM, Name, term_lock
 from kvql_server.request.locks import AskedRows, Locker
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.write_set import PAGE_WRITES
@@ -182,10 +182,6 @@ class Locking:
                 await self._call.work.turn()
                 if name[1] == storage:
                     await self._take(name, modes.OUTCOME)
-
-
-def term_lock(storage: str, index: Index, term: str) -> Name:
-    return TERM, storage, (index.name, entries_of(term)[0])
 
 
 async def lock_alone(transaction: Transaction, call: Call, before_wait: Callable[[], None]) -> bool:

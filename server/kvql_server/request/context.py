@@ -76,6 +76,7 @@ class Work:
         "on_cancel",
         "on_commit",
         "on_result",
+        "on_wait",
         "page_limit_s",
         "pairs_expected",
         "pairs_read",
@@ -109,6 +110,8 @@ class Work:
         self.on_result: Callable[[Transaction], Awaitable[None]] | None = None
         """A function that gets the transaction of a statement that has run and commits nothing. A cursor learns from it
         which rights its rows need."""
+        self.on_wait: Callable[[], None] | None = None
+        """A function that is called when the request begins to wait for a lock."""
         self.request: pb.Request | None = None
         """The statement that is being carried out, or None if the request still waits. A request with a text can
         contain several statements."""

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from typing import Any, Final, TypeAlias
 
+from kvql_server.engines.index_entries import Index, entries_of
+
 Name: TypeAlias = tuple[str, str, Any]
 """The kind of a lock, its storage, and the key, term or numbers."""
 TABLE: Final = "table"
@@ -77,3 +79,7 @@ CONFLICTS: Final = {
     WRITE_KEY: _ALL,
     OUTCOME: WRITE | WRITE_KEY,
 }
+
+
+def term_lock(storage: str, index: Index, term: str) -> Name:
+    return TERM, storage, (index.name, entries_of(term)[0])

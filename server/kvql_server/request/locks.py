@@ -84,14 +84,14 @@ class LockTable:
         """Return whether a write of this lane may have to wait."""
         return len(self.lockers) > (lane.locker in self.lockers)
 
-    def stops(self, lane: Lane, storage: str, keys: Iterable[str], *, has_unique: bool = False) -> bool:
+    def stops(self, lane: Lane, storage: str, keys: Iterable[str], terms: Iterable[Name] = ()) -> bool:
         """Return whether writes that take no locks may meet one. They must then be carried out one by one."""
         table = (TABLE, storage, None)
         if table not in self.holders and table not in self.queues:
             return False
         is_free = self.locker(lane).is_free
         are_free = is_free(table, ROW_EXCLUSIVE) and all(is_free((ROW, storage, key), WRITE_KEY) for key in keys)
-        return has_unique or not are_free
+        return not (are_free and all(is_free(term, WRITE_KEY) for term in terms))
 
     async def await_unlocked(self, work: Work) -> None:
         """Wait for the commits that began before the caller's locks, and may still change its rows."""
@@ -257,6 +257,8 @@ class Locker:
         table = self.table
         if self.before_wait is not None:
             self.before_wait()
+        if work.on_wait is not None:
+            work.on_wait()
         queue = table.queues.setdefault(wait.name, [])
         queue.append(wait)
         table.lockers.add(self)

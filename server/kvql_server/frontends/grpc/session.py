@@ -16,6 +16,7 @@ import contextlib
 import time
 from collections import deque
 from collections.abc import Iterable
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import grpc
@@ -277,11 +278,17 @@ class Session(OpenSession):
             state.refused(request)
             return
         work.share(self._scheduler, self.account)
+        work.on_wait = partial(self._tell_waiting, request.lane)
         self._works[request.id] = work
         self._unfinished.queue(request.id)
         state.waiting.append((request, work))
         if state.task is None:
             state.task = asyncio.create_task(self._run_lane(state))
+
+    def _tell_waiting(self, lane: int) -> None:
+        self._filling.waiting_lanes.append(lane)
+        self._filled(ANSWER_BYTES)
+        self._wake_writer.set()
 
     def _may_await_own_lock(self, request: pb.Request) -> bool:
         """Return whether a running lane could take a lock while this request reads a file. The request then needs a

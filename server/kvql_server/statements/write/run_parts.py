@@ -7,8 +7,9 @@ a part also stores how many statements are done. So the repeated request goes on
 from __future__ import annotations
 
 import copy
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import nullcontext
+from typing import Any
 
 from kvql import errors
 from kvql.errors import Error
@@ -73,10 +74,9 @@ async def _write_part(call: Call, key: Key | None, run: Run, done: Progress) -> 
     batch = await checked(call, part)
     if (files := file_reading(call.engine)) is not None and len(batch.failures) < part.count:
         await files.fetch_run(batch.storage, part.keys, part.values)
-    if call.lane.account is not None and (locks := call.sessions.locks).lockers and len(batch.failures) < part.count:
-        has_unique = call.engine.indexes.has_unique(batch.storage)
-        if locks.stops(call.lane, batch.storage, part.keys, has_unique=has_unique):
-            raise Locked(done)
+    locks = None if call.lane.account is None or len(batch.failures) >= part.count else call.sessions.locks
+    if locks and locks.lockers and locks.stops(call.lane, batch.storage, part.keys, _terms(call, batch.storage, part)):
+        raise Locked(done)
     blocking = nullcontext() if files is None else files.blocking()
     if key is None:
         with blocking:
@@ -89,6 +89,16 @@ async def _write_part(call: Call, key: Key | None, run: Run, done: Progress) -> 
         # if the user has no memory for the result, raise the error before anything is written
         key.put(newest.result, call.clock.now())
         return await _write(key, run, batch, newest)
+
+
+def _terms(call: Call, storage: str, part: Run) -> Iterator[tuple[str, str, Any]]:
+    """Yield the names of the locks on the unique values of some writes."""
+    from kvql_server.request.lock_modes import term_lock
+
+    for index in call.engine.indexes.named(storage).values():
+        for key, value in zip(part.keys, part.values, strict=True) if index.unique else ():
+            if term := index.definition.term(key, value):
+                yield term_lock(storage, index, term)
 
 
 async def _write_shared(call: Call, key: Key | None, run: Run, done: Progress) -> tuple[Progress, Error | None]:

@@ -334,6 +334,21 @@ def test_every_road_waits_for_the_holder(server, players, road):
         assert int(holder.get("n")) == 11
 
 
+def test_a_run_waits_only_for_its_own_unique_values(server, players):
+    players.observer.execute("CREATE NAMESPACE other; CREATE UNIQUE INDEX ON other (seat)")
+    with server.connect("other") as holder, server.connect("other") as loader, ThreadPoolExecutor(1) as pool:
+        holder.execute("BEGIN")
+        holder.execute("PUT held ?", [{"seat": 1}])
+        loader.executemany("PUT ? ?", [("a", {"seat": 2}), ("b", 3)])
+        with pytest.raises(kvql.Error) as caught:
+            loader.executemany("PUT ? (1 / ?)", [("x", 1), ("y", 0)])
+        assert caught.value.sqlstate == "22012"
+        sent = pool.submit(loader.executemany, "PUT ? ?", [("c", {"seat": 4}), ("d", {"seat": 1})])
+        wait_until(lambda: status(players, "lock_waiters"))
+        holder.commit()
+        assert sent.exception().sqlstate == "23505"
+
+
 async def test_a_wait_does_not_stop_the_other_lanes_of_its_connection(server, players):
     options = {"password": PASSWORD, "ca": server.ca, "autocommit": True, "isolation": "read committed"}
     async with kvql.aio.connect(server.url, **options) as con:
@@ -343,7 +358,11 @@ async def test_a_wait_does_not_stop_the_other_lanes_of_its_connection(server, pl
                 await tx.execute(ROW)
                 await tx.execute("INSERT INTO p (id) VALUES (1) ON CONFLICT (id) DO UPDATE SET n = p.n + 1")
 
-        await asyncio.gather(*[add() for _ in range(8)])
+        async with con.transaction() as holder:
+            await holder.execute(f"{ROW} FOR UPDATE")
+            added = asyncio.gather(*[add() for _ in range(8)])
+            await asyncio.to_thread(wait_until, lambda: status(players, "lock_waiters") == 8)
+        await added
     assert outcome(players.observer, ROW) == [(8,)]
 
 
