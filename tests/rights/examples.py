@@ -178,6 +178,8 @@ STATES: Final = {
 def expected(statement: str, given: Given, state: str) -> str | None:
     """Return the SQLSTATE with which an example fails for ann, or None if she gets the answer of an administrator."""
     needs, rank = policy(statement), given.rank
+    if given.gateway and statement in ("CreateSchema", "CreateType"):
+        return "42501"  # they need the right to create namespaces
     if rank == RANKS["ADMINISTRATOR"] or not needs:
         return None
     if needs == "ADMINISTRATOR":

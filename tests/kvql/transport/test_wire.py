@@ -211,7 +211,8 @@ def test_clients_that_stop_reading_are_not_logged_as_errors(shared: Server) -> N
                 rows.close()
             assert con.execute("GET k1").fetchone() is not None
     log = shared.logs[-1].read_text().removeprefix(before)
-    assert not [line for line in log.splitlines() if " INFO kvql.audit " not in line], log[-3000:]
+    usual = (" INFO kvql.audit ", " INFO kvql_server.engines.")  # upkeep may save the load meanwhile
+    assert not [line for line in log.splitlines() if not any(one in line for one in usual)], log[-3000:]
 
 
 @pytest.mark.long
