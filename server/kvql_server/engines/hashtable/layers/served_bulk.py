@@ -108,10 +108,14 @@ class BulkServing(LayeredEngine):
         self._store.threads.start(run)
         try:
             await self._worker_ended()
-        except BaseException:
+        except asyncio.CancelledError:
             self._is_abandoned = True
-            self._finish_job()
+            await self._worker_ended()
             raise
+        finally:
+            if self._store.threads.is_busy:  # it must not outlive its files, even after a second interruption
+                self._is_abandoned = True
+                self._finish_job()
         return result.result()
 
     async def _worker_ended(self) -> None:
