@@ -47,7 +47,7 @@ def _cpu_s(process: int) -> float:
     while True:
         children = Path(f"/proc/{process}/task/{process}/children").read_text().split()
         try:
-            ticks = sum(int(one) for each in (process, *children) for one in _stat(each)[11:15])
+            ticks = sum(int(one) for each in (str(process), *children) for one in _stat(each)[11:15])
         except OSError:  # a child has just ended
             continue
         return ticks / os.sysconf("SC_CLK_TCK")

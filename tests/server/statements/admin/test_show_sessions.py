@@ -67,7 +67,7 @@ def test_administrators_see_all_sessions_and_others_their_own(
     (row,) = shown(admin)
     assert row.address in ("127.0.0.1", "::1")
     assert abs(datetime.datetime.now(datetime.UTC) - row.since) < datetime.timedelta(seconds=WAIT_S)
-    assert row[4:] == (None, None, None, 0, 0, row.user_memory)
+    assert row[4:] == (None, None, None, 0, 0, row.user_memory, None)
     assert shown(wires["user"])[0][:2] == (row.session, "user")
     assert shown(wires["other"]) == []
     assert [one.user for one in shown(wires["other"], "other")] == ["other"]  # the call that asks
