@@ -111,6 +111,16 @@ def scrubbing(engine: Engine) -> Scrubbing | None:
     return cast(Scrubbing, engine) if hasattr(engine, "scrub") else None
 
 
+class Sampling(Protocol):
+    def sample_ranges(self, namespace: str, count: int, least: int) -> list[tuple[str, str]]:
+        """Return up to ``count`` short ranges of keys from all parts of a namespace, in order. Return none if the files
+        have fewer than ``least`` of its pairs. This reads files, and any thread may call it."""
+
+
+def sampling(engine: Engine) -> Sampling | None:
+    return cast(Sampling, engine) if hasattr(engine, "sample_ranges") else None
+
+
 class FileReading(Protocol):
     """Reads files in threads. A commit never waits for them: it blocks if it needs a pair from a file."""
 

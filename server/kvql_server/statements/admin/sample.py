@@ -15,12 +15,16 @@ from typing import Any, Final
 
 from kvql.names import RESERVED, VALUE
 from kvql.values import Json, display, literal, type_of
+from kvql_server.engines import management
 from kvql_server.request.context import Call
 from kvql_server.transaction import Transaction
 
 PAIRS_MAX: Final = 1000
 BYTES_MAX: Final = 1 << 20
 """The maximum size of all JSON texts in a sample, except for its first value."""
+SCANNED_MAX: Final = 10_000
+"""If a namespace has more pairs, and most are in files, the sample comes from ``_BLOCKS`` blocks of these."""
+_BLOCKS: Final = 100
 FIELDS_MAX: Final = 100
 _USUAL_MAX: Final = 4
 """How many of the most frequent values are listed for a field."""
@@ -40,7 +44,9 @@ async def contents(transaction: Transaction, call: Call, namespace: str) -> list
     count = await transaction.count(namespace, call.work.turn)  # this also guards the pairs of the sample
     # a foreign store returns its pairs in no particular order, so the first ones are a sample
     among = count if transaction.abilities.sorts_keys else min(count, PAIRS_MAX)
-    values = await _sample(transaction, call, namespace, among)
+    values = await _from_blocks(transaction, call, namespace, count) or await _sample(
+        transaction, call, namespace, among
+    )
     if not values:
         return []
     sampled = "" if len(values) == count else f", described by a sample of {len(values)}"
@@ -51,6 +57,27 @@ async def contents(transaction: Transaction, call: Call, namespace: str) -> list
     # a thread computes this, because the values may be large
     fields = await call.work.aside(_fields, values)
     return [*rows, *(("values", name, text) for name, text in fields)]
+
+
+async def _from_blocks(transaction: Transaction, call: Call, namespace: str, count: int) -> list[Any]:
+    """Return some values from each of a few blocks, or none if all pairs must be read for a sample."""
+    files = management.sampling(call.engine)
+    if files is None or count <= SCANNED_MAX or transaction.reach(namespace) is not None:
+        return []
+    ranges = await call.work.aside(files.sample_ranges, transaction.storage(namespace), _BLOCKS, count * 3 // 4)
+    chance = Random(count)
+    chance.shuffle(ranges)  # the limit of bytes may end the sample early
+    values: dict[str, Any] = {}
+    size = 0
+    for start, end in ranges:
+        await call.work.turn()
+        pairs = list(await anext(transaction.look(namespace, start, end), ()))
+        for key, entry in chance.sample(pairs, min(len(pairs), PAIRS_MAX // _BLOCKS)):
+            size += len(entry.value.text) if type(entry.value) is Json else 0
+            values[key] = entry.value
+        if size > BYTES_MAX:
+            break
+    return [values[key] for key in sorted(values)]
 
 
 async def _sample(transaction: Transaction, call: Call, namespace: str, count: int) -> list[Any]:

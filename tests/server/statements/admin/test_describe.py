@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from kvql_server.engines.disk.os_files import OsFile
 from kvql_server.statements.admin.sample import BYTES_MAX, FIELDS_MAX, PAIRS_MAX, described
 
 import kvql
@@ -118,3 +119,16 @@ def test_how_far_back_the_history_reaches(store: Any) -> None:
     store.execute("DROP NAMESPACE shop PURGE")
     store.execute("PUT a 0")
     assert oldest(store) == "the creation of the namespace"
+
+
+@pytest.mark.long
+def test_describe_reads_few_blocks_from_all_parts(tmp_path, monkeypatch):
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        value = "json_build_object('early', n <= 10000, 'text', repeat('x', 200))"
+        con.execute(f"INSERT INTO docs SELECT lpad(n::text, 6, '0'), {value} FROM generate_series(1, 40000) n")
+    read, read_at = [], OsFile.read_at
+    monkeypatch.setattr(OsFile, "read_at", lambda file, size, offset: read.append(size) or read_at(file, size, offset))
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        shown = {row[1]: row[2] for row in con.execute("DESCRIBE docs") if row[0] == "values"}
+    assert shown["early"] == "boolean in 100 %: FALSE 75 %, TRUE 25 %"
+    assert 0 < sum(read) < 40_000 * 200 / 3

@@ -27,6 +27,7 @@ from kvql_server.engines.hashtable.follower import Follower
 from kvql_server.engines.hashtable.layers import room, saving, stored_index
 from kvql_server.engines.hashtable.layers.erasure import Deadlines
 from kvql_server.engines.hashtable.layers.file import Damaged
+from kvql_server.engines.hashtable.layers.levels import spread_blocks
 from kvql_server.engines.hashtable.layers.resident import default_budget
 from kvql_server.engines.hashtable.layers.stack import LOOK_UP_PAIRS, Stack
 from kvql_server.engines.hashtable.store import Store
@@ -333,6 +334,10 @@ class LayeredEngine(HashTableEngine):
 
     def status(self) -> dict[str, Any]:
         return super().status() | {"erasure_waits": self._room.erasure_waits}
+
+    def sample_ranges(self, namespace: str, count: int, least: int) -> list[tuple[str, str]]:
+        stack = self._stack
+        return spread_blocks(stack.parts(namespace), count) if stack.totals(namespace).pairs >= least else []
 
     # ── erasing ───────────────────────────────────────────────────────────────────────────────────────────────
 

@@ -147,6 +147,13 @@ class Level:
             for at in range(max(0, bisect_right(firsts, start) - 1), high)[order]:
                 yield number, offsets[at], offsets[at + 1] - offsets[at]
 
+    def block_at(self, number: int, share: float) -> tuple[str, str]:
+        """Return the range of keys of the block that lies at a share of a slice, from 0 up to 1."""
+        one = self.slices[number]
+        firsts = self._listed(number)[0]
+        at = int(share * len(firsts))
+        return max(firsts[at], one.first), firsts[at + 1] if at + 1 < len(firsts) else one.end
+
     def bytes_within(self, start: str, end: str | None) -> int:
         """Estimate the bytes of the keys in [start, end)."""
         size = 0
@@ -193,3 +200,17 @@ def stacked(levels: Levels, slices: Sequence[Slice], *, is_index: bool) -> list[
 
 def slices_of(levels: Levels) -> list[Slice]:
     return [one for level in levels for one in level.slices]
+
+
+def spread_blocks(levels: Levels, count: int) -> list[tuple[str, str]]:
+    """Return the ranges of keys of up to ``count`` blocks, evenly spread over all stored keys."""
+    step = sum([one.keys for one in slices_of(levels)]) / count
+    ranges = set()
+    position = step / 2
+    for level in levels:
+        for number, one in enumerate(level.slices):
+            while position < one.keys:
+                ranges.add(level.block_at(number, position / one.keys))
+                position += step
+            position -= one.keys
+    return sorted(ranges)
