@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from bench import (
+    aged,
     catalog,
     cluster,
     columns,
@@ -85,6 +86,7 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
         "from process start to PING.",
     ),
     "memory": (local.memory, "resident memory after reopening and loading the namespace; redis after loading."),
+    "aged": (partial(aged.measure, 100_000), f"100,000 rows of {aged.METHOD}"),
     "long_history": (long_history.measure, long_history.METHOD),
     "history": (
         history.measure,
