@@ -194,8 +194,11 @@ class MeanwhileFile:
 def a_checkpoint_in_steps(engine: HashTableEngine) -> Iterator[None]:
     """Yield between the steps of two rewrites of all files, and commit at each step."""
     threads = engine._store.threads
+    threads.rest = 0
     for _ in range(2):
-        threads.start(engine._erase_first if isinstance(engine, ServedEngine) else engine._write_checkpoint)
+        threads.start(
+            engine._erasure(everything=True) if isinstance(engine, ServedEngine) else engine._write_checkpoint
+        )
         while threads.is_busy:
             if threads._calls:
                 commit(engine, Put("a", "hot", 1))
