@@ -156,7 +156,10 @@ class Both:
             asyncio.ensure_future(self.watch(self.model, self.seen[1])),
         ]
         await self.start_large()
-        for _ in range(steps):
+        # a large commit can end while a read waits for files, so a server may need more steps to meet enough of them
+        for step in range(3 * steps):
+            if step >= steps and self.met > 100:
+                break
             if self.under_way is not None and not self.under_way.done():
                 self.met += 1
             action = self.rng.random()
