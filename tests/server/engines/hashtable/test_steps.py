@@ -63,7 +63,8 @@ def test_the_order_of_the_system_calls(open_folder: Opener, tmp_path: Path) -> N
         if found is None:
             continue
         call, descriptor, path = found.groups()
-        if call == "pwrite64" and not path.endswith(("LOCK", "SHARED")):
+        # no opening reads HISTORY, the spare copy of MANIFEST
+        if call == "pwrite64" and not path.endswith(("LOCK", "SHARED", "HISTORY")):
             written.add(path)
         elif call in ("fdatasync", "fsync"):
             written.discard(path)
