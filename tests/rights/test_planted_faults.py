@@ -79,7 +79,7 @@ FAULTS: Final = (
     ),
     Fault(
         "a prefix does not apply to COUNT", "transaction", "Transaction.count",
-        "if self.reach(namespace) is not None:", "if False:", random_statements,
+        "if self.reach(namespace) is not None or", "if", random_statements,
     ),
     Fault(
         "a prefix does not apply to AS OF", "sql.history.as_of", "AsOf.__init__",

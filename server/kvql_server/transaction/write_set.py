@@ -428,8 +428,11 @@ class WriteSet:
         """Undo all writes that the transaction has made after ``mark``. The mark can be used again. Other requests can
         run at each ``yield``."""
         while len(self._log) > mark.position:
-            for _ in range(min(PAGE_WRITES, len(self._log) - mark.position)):
-                self._undo(self._log.pop())
+            undone = 0
+            while undone < PAGE_WRITES and len(self._log) > mark.position:
+                last = self._log.pop()
+                self._undo(last)
+                undone += len(last.keys) if isinstance(last, _Added) else 1
             yield
         _, self._count, self.bytes, self.comment, self.statements, self.modes = mark
 
