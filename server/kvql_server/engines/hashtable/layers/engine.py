@@ -65,6 +65,8 @@ _HISTORY_STEP_BYTES: Final = 1 << 20
 _MANY_WRITES: Final = 256
 _LOAD_COMMITS: Final = 1024
 _LOAD_WRITE_BYTES: Final = 256 << 10
+_LOAD_WRITES: Final = 512
+"""A commit of so many bytes or writes is part of a load, as each page of IMPORT is."""
 _STEP_LOG_BYTES: Final = 128 << 10
 """Except in a load, upkeep runs after so many bytes of log. So merges keep pace with writes of large values."""
 _ALL: Final = 2**62
@@ -125,6 +127,8 @@ class LayeredEngine(HashTableEngine):
     async def commit_many(
         self, transactions: Sequence[base.Transaction], relied: Sequence[base.Guard] = ()
     ) -> list[base.CommitOutcome]:
+        for transaction in transactions:
+            self._has_loaded |= len(transaction.writes) >= _LOAD_WRITES
         # read old entries and unique indexes first, because damage in the middle of a commit would stop the engine
         tables = self._store.tables
         for transaction in transactions if self._resident.stack.layers else ():
