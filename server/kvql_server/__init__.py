@@ -13,7 +13,8 @@ LATER = """
     kvql_server.sql.functions.encodings kvql_server.sql.functions.enums kvql_server.sql.functions.general
     kvql_server.sql.functions.hashes kvql_server.sql.functions.jsonpath kvql_server.sql.functions.numbers
     kvql_server.sql.functions.rows kvql_server.sql.functions.sequences kvql_server.sql.functions.session
-    kvql_server.sql.functions.templates kvql_server.sql.functions.windows kvql_server.sql.operators.bounds
+    kvql_server.sql.functions.templates kvql_server.sql.functions.windows kvql_server.sql.history.texts.definitions
+    kvql_server.sql.history.texts.printer kvql_server.sql.history.texts.writes kvql_server.sql.operators.bounds
     kvql_server.sql.operators.grouping_sets kvql_server.sql.operators.inputs kvql_server.sql.operators.spilling
     kvql_server.sql.operators.summary kvql_server.sql.planning.exact_values kvql_server.sql.planning.extremes
     kvql_server.sql.planning.literals kvql_server.sql.planning.narrowing kvql_server.sql.planning.records
@@ -33,13 +34,14 @@ LATER = """
     kvql_server.statements.constraints.rules kvql_server.statements.constraints.screen
     kvql_server.statements.constraints.violations kvql_server.statements.lists kvql_server.statements.prepared.kept
     kvql_server.statements.prepared.sql kvql_server.statements.read.assertions kvql_server.statements.read.described
-    kvql_server.statements.read.watch kvql_server.statements.write.arbiters
-    kvql_server.statements.write.conflict_queries kvql_server.statements.write.in_with
-    kvql_server.statements.write.members kvql_server.statements.write.merge kvql_server.statements.write.old_values
-    kvql_server.statements.write.restore kvql_server.statements.write.run_parts kvql_server.statements.write.sequences
-    kvql_server.statements.write.update_delete kvql_server.system.gateway_reports kvql_server.system.temporary
-    kvql_server.transaction.bulk_writes kvql_server.transaction.checks kvql_server.transaction.own_index
-    kvql_server.transaction.partial_scans kvql_server.transaction.spilled kvql_server.transaction.spilled_index
-    kvql_server.transaction.spilled_reading tempfile
+    kvql_server.statements.read.watch kvql_server.statements.timeline.statement kvql_server.statements.undoing.statement
+    kvql_server.statements.write.arbiters kvql_server.statements.write.conflict_queries
+    kvql_server.statements.write.in_with kvql_server.statements.write.members kvql_server.statements.write.merge
+    kvql_server.statements.write.old_values kvql_server.statements.write.restore kvql_server.statements.write.run_parts
+    kvql_server.statements.write.sequences kvql_server.statements.write.update_delete kvql_server.system.config
+    kvql_server.system.gateway_reports kvql_server.system.temporary kvql_server.transaction.bulk_writes
+    kvql_server.transaction.checks kvql_server.transaction.own_index kvql_server.transaction.partial_scans
+    kvql_server.transaction.spilled kvql_server.transaction.spilled_index kvql_server.transaction.spilled_reading
+    tempfile
 """
 """The modules that ``kvql.imports.load_all`` loads."""

@@ -26,7 +26,7 @@ from tests.server.busy import BusyStore
 from tests.server.with_indexes import forced
 from tests.servers import ADMIN, PASSWORD, WAIT_S, Server
 
-SHOWS_INDEXES = re.compile("EXPLAIN|DESCRIBE|pg_indexes", re.IGNORECASE)
+SHOWS_INDEXES = re.compile("EXPLAIN|DESCRIBE|pg_indexes|SHOW CREATE", re.IGNORECASE)
 OF_OTHER_ROWS = re.compile("^NOTICE: .* would have another result as a time\nHINT: .*\n", re.MULTILINE)
 """A notice about a pair that does not match, which an index does not read."""
 OF_SKIPPED_FIELDS = re.compile("^NOTICE: no row has a field .*\n", re.MULTILINE)
@@ -186,7 +186,8 @@ def test_golden_scripts_answer_as_without_indexes(path: Path, tmp_path: Path) ->
         with kvql.connect(str(folder), autocommit=True) as first:
             made = harness.through_api(script, lambda _: kvql.Connection(first._client.sibling(), autocommit=True))
         shown = [(block.statement, without_other_rows(block)) for block in made]
-        return [one for one in shown if not SHOWS_INDEXES.search(one[0])]
+        # the preview of an undo lists the indexes that come back with a column
+        return [one for one in shown if not SHOWS_INDEXES.search(one[0]) and " comes back" not in one[1]]
 
     expected = blocks(tmp_path / "pairs")
     names = COMPARED.findall(script.text)
