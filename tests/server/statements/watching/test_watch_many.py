@@ -153,10 +153,12 @@ def test_a_watch_that_does_not_read_costs_no_memory(server: Server) -> None:
     async def main() -> None:
         url = f"kvql://admin@localhost:{server.port}/shop"
         async with kvql.aio.connect(url, password="correct-horse-1", ca=str(server.ca)) as writer:
+            await load(writer, 1, 1)
+            await writer.execute("ALTER NAMESPACE shop SET (history_bytes = 16777216)")
             await load(writer, 1_000, COMMITS // 1_000)
             before = resident_bytes(server)
             wire = Wire(server)
-            call = wire.stub.Watch(request(watch=pb.WatchCommand()), metadata=wire.metadata())
+            call = wire.stub.Watch(request(watch=pb.WatchCommand()), metadata=wire.metadata(), timeout=240)
             next(call)
             await load(writer, 1_000, COMMITS // 1_000)
             grown = resident_bytes(server) - before
