@@ -494,9 +494,9 @@ def expected(can: Possible) -> str | None:
     words = list(dict.fromkeys(words))
     if not words:
         return "expected the end of the statement" if can.end else None
-    if len(words) > _KEYWORDS_MAX and not can.notions:
-        return None
-    if len(words) > _WORDS_MAX and can.notions:
+    if len(words) > _WORDS_MAX and "SESSIONS" not in words:  # after SHOW, users want the whole list
+        if not can.notions:
+            return None
         words = [_ARTICLES[n] for n in can.notions]
     *most, last = words
     if not most:
@@ -505,8 +505,6 @@ def expected(can: Possible) -> str | None:
 
 
 _WORDS_MAX: Final = 9
-_KEYWORDS_MAX: Final = 10
-"""So many can follow SHOW."""
 _RARE: Final = frozenset(
     {
         "AT TIME ZONE", "CHARACTER VARYING", "CROSS", "EXCEPT", "FETCH", "FULL", "INNER", "INTERSECT", "JOIN",
