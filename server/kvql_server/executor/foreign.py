@@ -33,6 +33,7 @@ _REQUEST: Final = {
     "queries",
     "language",
     "inputs",
+    "exact_values",
 }
 _SELECT: Final = {
     "namespace", "from_session", "projections", "where", "distinct", "group_by", "group_all", "having", "order_by",

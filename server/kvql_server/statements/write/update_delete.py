@@ -109,7 +109,8 @@ class Change:
             keys, olds, rows = zip(*page, strict=True)
             transaction.writes.weigh(_OLD_ENTRY_BYTES * len(page))
             if assignments is None:
-                transaction.writes.weigh(run_bytes((), [old.value for old in olds]))
+                if transaction.abilities.commits_bulk:
+                    transaction.writes.weigh(run_bytes((), [old.value for old in olds]))
                 async for piece in work.pieces(list(keys)):
                     transaction.delete_many(namespace, piece, is_checked)
                 await self.returning.add(page)
