@@ -105,12 +105,13 @@ async def _in_order(
 ) -> AsyncIterator[Page]:
     """Yield pairs in the order of an index until there are enough rows, and perhaps some others. Raise ``TooFar`` if
     too many pairs do not satisfy the condition."""
-    rounds = Rounds(lookup.search, lookup.tied, rows.wanted, lambda: rows.count)
     if (others := await _others(transaction, namespace, lookup)) is None:
         raise TooFar
-    rounds.seen.update(others)
     async for page in _pages(transaction, namespace, path, [*dict.fromkeys(others)]):
         yield page
+    # these include the transaction's own writes, which may belong anywhere in the order, so their rows do not count
+    rounds = Rounds(lookup.search, lookup.tied, rows.wanted + rows.count, lambda: rows.count)
+    rounds.seen.update(others)
     while len(rounds.seen) <= rows.most and (found := await transaction.find(namespace, rounds.search)) is not None:
         for keys in rounds.keys(found):
             async for page in _pages(transaction, namespace, path, keys):
