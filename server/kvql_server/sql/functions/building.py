@@ -128,6 +128,7 @@ define_json(_JSONB_BUILD_OBJECT)
 def _row(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     record = SQL_TYPES["record"]._replace(fields=tuple(map(sql_of, operands)))
     fields = [as_item(builder, item) if contains_json(sql_of(item)) else for_json(builder, item) for item in operands]
+    builder.is_special |= contains_json(record)  # vectors would convert a constant's null a second time
     return marked(plain(fields), record)
 
 
