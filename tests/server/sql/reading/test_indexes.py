@@ -29,7 +29,7 @@ from tests.servers import ADMIN, PASSWORD, WAIT_S, Server
 SHOWS_INDEXES = re.compile("EXPLAIN|DESCRIBE|pg_indexes|SHOW CREATE", re.IGNORECASE)
 OF_OTHER_ROWS = re.compile("^NOTICE: .* would have another result as a time\nHINT: .*\n", re.MULTILINE)
 """A notice about a pair that does not match, which an index does not read."""
-OF_SKIPPED_FIELDS = re.compile("^NOTICE: no row has a field .*\n", re.MULTILINE)
+OF_SKIPPED_FIELDS = re.compile("^NOTICE: no row has a field .*\n(?:HINT: .*\n)?", re.MULTILINE)
 """After OR, only the pairs that fail the first condition are asked for a field."""
 COMPARED = re.compile(r"\b([a-z]\w*(?:\.[a-z]\w*)*) *(?:[<>=^]|IN|LIKE|BETWEEN)", re.IGNORECASE)
 WRITERS = 64
