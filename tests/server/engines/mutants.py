@@ -336,6 +336,7 @@ MUTANTS: Final = (
     Mutant(
         "a checkpoint forgets what expired and what was deleted", "hashtable.checkpoint_history", "encode_steps",
         "(_EXPIRED if step.expired else 0)", "0",
+        "etcd",
     ),
     Mutant(
         "a checkpoint leaves out users, namespaces and outcomes", "hashtable.checkpoint_job", "Job.__init__",
