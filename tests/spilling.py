@@ -8,9 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server import transaction
 from kvql_server.engines.hashtable.layers import sorting
-from kvql_server.transaction import batches, bulk_writes, index_use, spilled, write_set
+from kvql_server.transaction import batches, bulk_writes, index_use, spilled, write_set, writing
 
 SERVER_PREFIX = ("env", f"PYTHONPATH={Path(__file__).parents[1]}", sys.executable, "-m", "tests.spilling")
 """For ``Server.prefix``: runs the server with the same small sizes."""
@@ -30,7 +29,7 @@ def spill_early(monkeypatch: pytest.MonkeyPatch, size: int) -> list[int]:
     monkeypatch.setattr(bulk_writes, "commit", noted)
     monkeypatch.setattr(bulk_writes, "SMALL_WRITES", 2)
     monkeypatch.setattr(write_set, "SPILL_BYTES", size)
-    monkeypatch.setattr(transaction, "SCRATCH_KEYS", 20)
+    monkeypatch.setattr(writing, "SCRATCH_KEYS", 20)
     monkeypatch.setattr(index_use, "UNBUILT_WRITES", 50)
     monkeypatch.setattr(spilled, "BATCH_KEYS", 50)
     monkeypatch.setattr(batches, "BLOCK_KEYS", 7)

@@ -7,7 +7,6 @@ from datetime import UTC, datetime
 from decimal import Decimal
 
 import pytest
-from kvql_server import transaction
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.request.context import Work
 from kvql_server.system.temporary import Quota, TemporaryFile
@@ -113,7 +112,7 @@ def play(stored, seed, rounds):
 @pytest.mark.parametrize("seed", range(4))
 def test_random_transactions_in_a_program(tmp_path, monkeypatch, seed):
     commits = spill_early(monkeypatch, 5000)
-    monkeypatch.setattr(transaction, "READS_MAX", 100)
+    monkeypatch.setattr("kvql_server.transaction.writing.READS_MAX", 100)
     with kvql.connect(tmp_path, autocommit=True) as con:
         play(con, seed, 6)
     assert len(commits) > 3
@@ -297,7 +296,7 @@ def test_a_commit_in_between_is_noticed(tmp_path, monkeypatch, reads_max, other,
     with kvql.connect(tmp_path, autocommit=True) as con, kvql.connect(tmp_path) as loader:
         con.executescript(SCHEMA)
         commits = spill_early(monkeypatch, 2000)
-        monkeypatch.setattr(transaction, "READS_MAX", reads_max)
+        monkeypatch.setattr("kvql_server.transaction.writing.READS_MAX", reads_max)
         loader.execute("INSERT INTO orders (id, shop, ref) SELECT i, 1, 'r' || i FROM generate_series(300, 399) i")
         con.execute(other)
         ended = outcome(loader, "COMMIT")
