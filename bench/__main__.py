@@ -37,10 +37,10 @@ from bench import (
     redis_clients,
     shards,
     short,
+    snapshots,
     start,
     tables,
     timeline,
-    together,
     turns,
     undo,
     watching,
@@ -51,8 +51,6 @@ from bench.measure import Figure
 LOADED = "durable (sync = always) over TLS, process start included; redis AOF everysec, plain TCP."
 ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
     "load": (load.measure, LOADED),
-    "load200k": (partial(load.integers, 200_000), LOADED),
-    "load1m": (partial(load.integers, 1_000_000), LOADED),
     "import": (
         imports.measure,
         "six columns, whole processes, a durable store in a folder (EXPORT includes opening it); the last row is "
@@ -80,11 +78,6 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
         "elapsed time, one key in one folder; sqlite3 with WAL and `synchronous = FULL`. Slow syncs favour KVQL.",
     ),
     "folders": (folders.measure, folders.METHOD),
-    "reopen": (
-        local.reopen,
-        "folder to first answer of a program, which loads no pairs, without the start of Python and the imports; redis "
-        "from process start to PING.",
-    ),
     "memory": (local.memory, "resident memory after reopening and loading the namespace; redis after loading."),
     "aged": (partial(aged.measure, 100_000), f"100,000 rows of {aged.METHOD}"),
     "long_history": (long_history.measure, long_history.METHOD),
@@ -93,19 +86,13 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
         "resident memory of the store in process; keys and values of the present not counted.",
     ),
     "timeline": (timeline.measure, timeline.METHOD),
-    "checkpoint": (together.checkpoint, "durable over TLS; below 1: how many times longer it takes meanwhile."),
-    "snapshots": (together.snapshots, "over TLS; below 1: how many times longer it takes meanwhile."),
+    "snapshots": (snapshots.measure, "over TLS; below 1: how many times longer it takes meanwhile."),
     "count": (
         queries.count,
         "over TLS with authorisation; sqlite3 in process, from a file; redis plain TCP. "
         "Warm: the median of seven queries leaves out the first, which makes the column or adds the updates to it.",
     ),
-    "queries": (
-        lambda: columns.measure() + indexes.measure() + queries.count_in_process(),
-        "CPU time of the asking thread, for indexes and integers of the whole process; on a server: time until the "
-        "answer, over TLS. DuckDB has one thread. "
-        "A query is warm, unless its line has *for the first time* or *first after*.",
-    ),
+    "queries": (columns.measure, columns.METHOD),
     "families": (families.measure, families.METHOD),
     "indexes": (indexes.measure, "CPU time, all in one process; SQLite has indexes on the same fields."),
     "prefix": (

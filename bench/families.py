@@ -277,7 +277,7 @@ def _sizes(
 
 def measure() -> list[Figure]:
     with tempfile.TemporaryDirectory() as name:
-        figures, right = _sizes(Path(name), [100_000, 1_000_000], QUERIES, 5, first=True, cliffs=True)
+        figures, right = _sizes(Path(name), [100_000], QUERIES, 5, first=True, cliffs=True)
     if not right:
         raise SystemExit("some queries failed or gave different answers")
     return figures

@@ -11,10 +11,7 @@ import sys
 
 from bench.measure import Figure
 
-RATES = (1_000, 5_000, 20_000)
-UPDATES_MAX = 4_000_000
-"""The maximum number of updates in one measurement: a little more than an hour at the slowest rate. At faster rates,
-the memory for an hour is computed from the bytes for each change."""
+RATE = 1_000
 UNBOUNDED = 1 << 40
 DEFAULT = 64 << 20
 
@@ -67,19 +64,12 @@ def _update(rate: int, updates: int, bound: int) -> tuple[int, int, int, float]:
 
 
 def measure() -> list[Figure]:
-    """For each rate, measure an hour of updates of 8-byte integers without a limit, and then with the default limit."""
-    out: list[Figure] = []
-    for rate in RATES:
-        hour = rate * 3600
-        updates = min(hour, UPDATES_MAX)
-        grown, changes, said, _ = _update(rate, updates, UNBOUNDED)
-        how = "measured" if updates == hour else f"from {updates:,} changes"
-        name = f"an hour at {rate:,} updates/s without a bound ({how}; status says {said / changes:.0f} B a change)"
-        out.append(Figure(name, grown / changes * hour / 2**20, "MiB"))
-        grown, _, _, reach = _update(rate, min(updates, 2_000_000), DEFAULT)
-        out.append(
-            Figure(
-                f"the same with history_bytes = 64 MiB, the default: reaches back {reach:,.0f} s", grown / 2**20, "MiB"
-            )
-        )
-    return out
+    """Measure an hour of updates of 8-byte integers without a limit, and then with the default limit."""
+    grown, changes, said, _ = _update(RATE, RATE * 3600, UNBOUNDED)
+    bounded, _, _, reach = _update(RATE, RATE * 3600, DEFAULT)
+    return [
+        Figure(f"an hour at {RATE:,} updates a second, without a limit", grown / 2**20, "MiB"),
+        Figure("… one change, as `status` counts it", said / changes, "B"),
+        Figure("the same with the default limit of 64 MiB", bounded / 2**20, "MiB"),
+        Figure("… how far the history then reaches", reach, "s"),
+    ]

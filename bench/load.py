@@ -1,14 +1,12 @@
-"""ROW=load, load200k, load1m: measure ``kvql run`` with a script of PUTs, including the start of the process."""
+"""ROW=load: measure ``kvql run`` with a script of PUTs, including the start of the process."""
 
 from __future__ import annotations
 
-import runpy
 import subprocess
 import tempfile
 from collections.abc import Iterable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 from bench import peers
 from bench.measure import Figure, compare, seconds
@@ -17,16 +15,13 @@ from tests.servers import Server
 
 ROUNDS = 3
 NAMESPACE = "bench"
-EXAMPLE = Path(__file__).parents[1] / "examples" / "make_unicode.py"
 
 
 def measure() -> list[Figure]:
-    """Measure the time to load a script with all named Unicode characters. The values are texts."""
-    example: dict[str, Any] = runpy.run_path(str(EXAMPLE))
-    return _measure(list(example["pairs"]()), example["script"](NAMESPACE))
+    return _integers(200_000) + _integers(1_000_000)
 
 
-def integers(count: int) -> list[Figure]:
+def _integers(count: int) -> list[Figure]:
     """Measure the time to load a script with lines ``PUT keyN N;``. The values are integers."""
     lines = (f"PUT key{n} {n};\n" for n in range(count))
     return _measure([(f"key{n}", str(n)) for n in range(count)], _with_use(lines))

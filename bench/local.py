@@ -1,4 +1,4 @@
-"""ROW=processes, reopen, memory: measure a store in the same process, without a network."""
+"""ROW=processes, memory: measure a store in the same process, without a network."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ import os
 import subprocess
 import sys
 import tempfile
-import time
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -56,7 +55,7 @@ def processes() -> list[Figure]:
     return [compare("durable increments by 4 processes", "operations/s", rounds, more_is_better=True)]
 
 
-# These scripts open stores. They run in separate processes, so that only their memory and start time are measured.
+# These scripts open stores. They run in separate processes, so that only their memory is measured.
 FILL = """
 import sys, kvql
 with kvql.connect(sys.argv[1], autocommit=True) as con:
@@ -64,18 +63,16 @@ with kvql.connect(sys.argv[1], autocommit=True) as con:
     con.executemany("PUT ? ?", pairs)
 """
 OPEN = """
-import sys, time, json, kvql, gc
+import sys, json, kvql, gc
 import kvql_server.frontends.local, kvql_server.engines.hashtable
 base = [l for l in open("/proc/self/status") if l.startswith("VmRSS")][0].split()[1]
-start = time.perf_counter()
 con = kvql.connect(sys.argv[1], autocommit=True)
 (found,) = con.execute("GET key000000001").fetchall()
-took = time.perf_counter() - start
 store = con._client._transport._store._shared.engine._store
 store.want(store.tables["main"], whole=True)
 rss = [l for l in open("/proc/self/status") if l.startswith("VmRSS")][0].split()[1]
 ((count,),) = con.execute("COUNT").fetchall()
-print(json.dumps([took, (int(rss) - int(base)) * 1024, count]))
+print(json.dumps([(int(rss) - int(base)) * 1024, count]))
 con.close()
 """
 
@@ -84,16 +81,16 @@ def _fill(folder: Path, kind: str) -> None:
     subprocess.run([sys.executable, "-c", FILL, str(folder), str(PAIRS), kind], check=True)
 
 
-def _open(folder: Path) -> tuple[float, int]:
-    """Open a store. Return the seconds until the first answer, and the bytes of memory used."""
+def _open(folder: Path) -> int:
+    """Open a store. Return the bytes of memory that its loaded pairs use."""
     done = subprocess.run([sys.executable, "-c", OPEN, str(folder)], check=True, capture_output=True, text=True)
-    took, size, count = json.loads(done.stdout)
+    size, count = json.loads(done.stdout)
     assert count == PAIRS, count
-    return took, size
+    return int(size)
 
 
 def _redis_filled(folder: Path, kind: str) -> int:
-    """Fill a redis, save it in ``folder``, and return the bytes of memory that its pairs use."""
+    """Fill a redis, and return the bytes of memory that its pairs use."""
     with peers.redis(folder, "--save", "", "--appendonly", "no") as server:
         before = server.rss_bytes()
         values = (str(i) if kind == "int" else f"{i:0100d}" for i in range(PAIRS))
@@ -101,27 +98,7 @@ def _redis_filled(folder: Path, kind: str) -> int:
         file.write_bytes(b"".join(peers.resp((f"key{i:09d}", v) for i, v in enumerate(values))))
         server.pipe(file)
         file.unlink()
-        size = server.rss_bytes() - before
-        server.client().save()
-    return size
-
-
-def _redis_loading(folder: Path) -> float:
-    start = time.perf_counter()
-    with peers.redis(folder, "--save", "", "--appendonly", "no") as server:
-        assert server.client().dbsize() == PAIRS
-        return time.perf_counter() - start
-
-
-def reopen() -> list[Figure]:
-    """Compare the time from the start to the first answer, with a million pairs on disk."""
-    with tempfile.TemporaryDirectory() as name:
-        ours, theirs = Path(name) / "ours", Path(name) / "theirs"
-        theirs.mkdir()
-        _fill(ours, "int")
-        _redis_filled(theirs, "int")
-        rounds = [{"kvql": _open(ours)[0], "redis (RDB)": _redis_loading(theirs)} for _ in range(3)]
-    return [compare("reopen 1,000,000 pairs", "s", rounds, more_is_better=False)]
+        return server.rss_bytes() - before
 
 
 def memory() -> list[Figure]:
@@ -132,6 +109,6 @@ def memory() -> list[Figure]:
             ours, theirs = Path(folder) / "ours", Path(folder) / "theirs"
             theirs.mkdir()
             _fill(ours, kind)
-            sizes = {"kvql": _open(ours)[1] / PAIRS, "redis": _redis_filled(theirs, kind) / PAIRS}
+            sizes = {"kvql": _open(ours) / PAIRS, "redis": _redis_filled(theirs, kind) / PAIRS}
         out.append(compare(f"memory a pair, {name}", "B", [sizes], more_is_better=False))
     return out

@@ -1,7 +1,4 @@
-"""ROW=count, prefix, where, stream: measure queries by value and by prefix, with long conditions, and of all pairs.
-
-ROW=queries also uses :func:`count_in_process`.
-"""
+"""ROW=count, prefix, where, stream: queries by value and by prefix, with long conditions, and of all pairs."""
 
 from __future__ import annotations
 
@@ -19,7 +16,7 @@ from typing import Any
 
 import kvql
 from bench import peers
-from bench.measure import Figure, compare, cpu_us, seconds
+from bench.measure import Figure, compare, seconds
 from tests.servers import Server
 
 PAIRS = 1_000_000
@@ -105,32 +102,6 @@ def count() -> list[Figure]:
         with database:
             database.executemany("UPDATE kv SET v = ? WHERE k = ?", ((i, f"key{i:07d}") for i in changed))
         out.append(measure(f"{title}, after {UPDATES:,} random updates"))
-        database.close()
-    return out
-
-
-def count_in_process() -> list[Figure]:
-    """Measure the CPU time of the same count in this process, against the newest SQLite."""
-    import apsw
-
-    def time_ms(database: Any, question: str, limit: int) -> float:
-        return cpu_us(lambda: database.execute(question, [limit]).fetchall()) / 1000
-
-    out = []
-    changed = random.Random(2).choices(range(PAIRS), k=UPDATES)
-    with tempfile.TemporaryDirectory() as name, kvql.connect(Path(name) / "store", autocommit=True) as connection:
-        database = apsw.Connection(str(Path(name) / "peer.db"))
-        database.execute("PRAGMA cache_size = -2000000; CREATE TABLE kv(k TEXT PRIMARY KEY, v) WITHOUT ROWID")
-        for title, numbers in {"": shuffled(PAIRS), f", after {UPDATES:,} updates": changed}.items():
-            pairs = [(f"key{i:07d}", i) for i in numbers]
-            connection.executemany("UPSERT ? ?", pairs)
-            with database:
-                database.executemany("INSERT OR REPLACE INTO kv VALUES(?, ?)", pairs)
-            rounds = [
-                {"kvql": time_ms(connection, _OURS, limit), "sqlite": time_ms(database, _THEIRS, limit)}
-                for limit in range(PAIRS // 2, PAIRS // 2 + ROUNDS)
-            ]
-            out.append(compare(f"count over {PAIRS:,} integers, warm{title}", "ms", rounds, more_is_better=False))
         database.close()
     return out
 

@@ -1,11 +1,10 @@
-"""ROW=checkpoint, snapshots: measure how checkpoints and old snapshots slow down other requests."""
+"""ROW=snapshots: measure how old snapshots slow down other requests."""
 
 from __future__ import annotations
 
 import statistics
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -21,9 +20,9 @@ ROUNDS = 3
 
 
 @contextmanager
-def _loaded(*arguments: str) -> Iterator[Server]:
+def _loaded() -> Iterator[Server]:
     with TemporaryDirectory() as name:
-        server = Server(Path(name), arguments=arguments).start()
+        server = Server(Path(name)).start()
         try:
             with server.connect("bench") as connection:
                 connection.executemany("PUT ? ?", ((f"key{i:07d}", i) for i in range(PAIRS)))
@@ -43,41 +42,12 @@ def _times_us(work: Callable[[int], Any], until: Callable[[], bool]) -> list[flo
     return times
 
 
-def _p99(times: list[float]) -> float:
-    return statistics.quantiles(times, n=100)[98] if len(times) >= 100 else max(times)
-
-
 def _for_seconds() -> Callable[[], bool]:
     end = time.monotonic() + SECONDS
     return lambda: time.monotonic() > end
 
 
-def checkpoint() -> list[Figure]:
-    """Measure single commits while VACUUM rewrites a million pairs, and without it."""
-    rounds: list[dict[str, float]] = []
-    with (
-        _loaded() as server,
-        server.connect("bench") as connection,
-        server.connect() as admin,
-        ThreadPoolExecutor() as pool,
-    ):
-
-        def write(i: int) -> None:
-            connection.execute("UPSERT ? ?", [f"key{i % PAIRS:07d}", i])
-
-        for _ in range(ROUNDS):
-            quiet = _times_us(write, _for_seconds())
-            vacuum = pool.submit(admin.execute, "VACUUM")
-            busy = _times_us(write, vacuum.done)
-            rounds.append({"kvql": _p99(busy), "without": _p99(quiet)})
-    return [
-        compare(
-            f"one commit at a time, p99, during a checkpoint of {PAIRS:,} pairs", "µs", rounds, more_is_better=False
-        )
-    ]
-
-
-def snapshots() -> list[Figure]:
+def measure() -> list[Figure]:
     """Measure reads and writes while ten transactions keep old snapshots open."""
     reads: list[dict[str, float]] = []
     writes: list[dict[str, float]] = []
