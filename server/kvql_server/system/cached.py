@@ -13,11 +13,14 @@ T = TypeVar("T")
 
 
 class cached(Generic[T]):
-    """Stores the result of a method as an attribute of the object. Only one thread may use the object at a time."""
+    """Stores the result of a method as an attribute of the object.
+
+    Several threads may run the method at the same time. All of them get the result that was stored first.
+    """
 
     def __init__(self, method: Callable[[Any], T]) -> None:
         self._method = method
 
     def __get__(self, instance: object, owner: type | None = None) -> T:
-        value = vars(instance)[self._method.__name__] = self._method(instance)
+        value: T = vars(instance).setdefault(self._method.__name__, self._method(instance))
         return value

@@ -340,6 +340,8 @@ class LocalSession:
         if has_turn and (commits or is_firm) and shared.sharing is not None:
             self._hold(shared.sharing, work, waits)
             has_turn = shared.turn.renew(lane)
+            if not has_turn:  # another transaction has taken the turn meanwhile, and needs WRITE to end
+                shared.release()
         if not has_turn:
             if transaction is not None:
                 lane.block.is_alone = False

@@ -68,6 +68,25 @@ def test_threads_wait_for_each_other(path, two, never_idle, isolation, statement
     assert two[1].execute(ROW).fetchone() == (30,)
 
 
+def test_threads_that_begin_at_once_share_one_turn(two, monkeypatch):
+    one, other = two
+    create = write_turn.WriteTurn.__init__
+
+    def overtaken(turn, sharing) -> None:
+        monkeypatch.undo()
+        with ThreadPoolExecutor(1) as pool:
+            pool.submit(other.execute, "BEGIN IMMEDIATE").result()
+        create(turn, sharing)
+
+    monkeypatch.setattr(write_turn.WriteTurn, "__init__", overtaken)
+    one.execute("BEGIN")
+    one.execute(ROW)
+    assert "another connection" in refusal(one.execute, f"{ROW} FOR UPDATE NOWAIT").message
+    other.execute("COMMIT")
+    one.rollback()
+    one.execute(f"{ROW} FOR UPDATE NOWAIT")
+
+
 async def test_tasks_wait_for_each_other(path, never_idle):
     async with kvql.aio.connect(path, autocommit=True) as con:
 
