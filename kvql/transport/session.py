@@ -245,6 +245,7 @@ class Conversation:
         return batch
 
     def _load(self, batch: pb.ClientBatch) -> None:
+        batch.sends_during_waits = True
         for shared in self._single_keys.take(BATCH_BYTES_MAX, self._ids) if self._single_keys.waiting else ():
             if self.repeats.on:
                 self.repeats.give(shared, inside=False)

@@ -567,8 +567,13 @@ class ClientBatch(_message.Message):
     DISCARD_FIELD_NUMBER: _builtins.int
     ERROR_SEEN_FIELD_NUMBER: _builtins.int
     REQUESTS_FIELD_NUMBER: _builtins.int
+    SENDS_DURING_WAITS_FIELD_NUMBER: _builtins.int
     access_token: _builtins.str
     """A new access token of the same user. Without one, the session ends when its token expires."""
+    sends_during_waits: _builtins.bool
+    """The client goes on sending while a request waits for a lock; see ServerBatch.waiting_lanes. Until a session has set
+    this, its requests do not wait for plain writes while another of its lanes has a transaction.
+    """
     @_builtins.property
     def cancel(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """Ids of requests to cancel; they fail with 57014. Requests that are already complete are not affected."""
@@ -593,10 +598,11 @@ class ClientBatch(_message.Message):
         discard: _abc.Iterable[_builtins.int] | None = ...,
         error_seen: _abc.Iterable[_builtins.int] | None = ...,
         requests: _abc.Iterable[Global___Request] | None = ...,
+        sends_during_waits: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access_token", b"access_token", "cancel", b"cancel", "discard", b"discard", "error_seen", b"error_seen", "requests", b"requests"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access_token", b"access_token", "cancel", b"cancel", "discard", b"discard", "error_seen", b"error_seen", "requests", b"requests", "sends_during_waits", b"sends_during_waits"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -110,8 +110,9 @@ class Work:
         self.on_result: Callable[[Transaction], Awaitable[None]] | None = None
         """A function that gets the transaction of a statement that has run and commits nothing. A cursor learns from it
         which rights its rows need."""
-        self.on_wait: Callable[[], None] | None = None
-        """A function that is called when the request begins to wait for a lock."""
+        self.on_wait: Callable[[], bool] | None = None
+        """A function that is called when the request begins to wait for a lock. It returns False if the request
+        should wait only for firm locks."""
         self.request: pb.Request | None = None
         """The statement that is being carried out, or None if the request still waits. A request with a text can
         contain several statements."""

@@ -257,8 +257,8 @@ class Locker:
         table = self.table
         if self.before_wait is not None:
             self.before_wait()
-        if work.on_wait is not None:
-            work.on_wait()
+        if work.on_wait is not None and not work.on_wait():
+            wait.passes_advice = wait.passes_queue = True
         queue = table.queues.setdefault(wait.name, [])
         queue.append(wait)
         table.lockers.add(self)

@@ -101,6 +101,7 @@ class Session(OpenSession):
         self._room = asyncio.Event()
         self._room.set()
         self._closing = False
+        self._sends_during_waits = False
         self._sending = False
         self._task: asyncio.Task[Any] | None = None
         self._end_error: Error | None = None
@@ -218,6 +219,7 @@ class Session(OpenSession):
             self._authenticate_again(batch.access_token)
         else:
             self._service.tokens.check(self.claims)
+        self._sends_during_waits = self._sends_during_waits or batch.sends_during_waits
         if self._works:
             stop(self._works, batch)
         for number in batch.error_seen:
@@ -285,10 +287,14 @@ class Session(OpenSession):
         if state.task is None:
             state.task = asyncio.create_task(self._run_lane(state))
 
-    def _tell_waiting(self, lane: int) -> None:
+    def _tell_waiting(self, lane: int) -> bool:
+        """Return False if the wait could stop another transaction: an older client would hold back its COMMIT."""
+        if not self._sends_during_waits:
+            return not any(state.may_keep_locks for number, state in self._lanes.items() if number != lane)
         self._filling.waiting_lanes.append(lane)
         self._filled(ANSWER_BYTES)
         self._wake_writer.set()
+        return True
 
     def _may_await_own_lock(self, request: pb.Request) -> bool:
         """Return whether a running lane could take a lock while this request reads a file. The request then needs a

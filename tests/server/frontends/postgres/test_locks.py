@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import re
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -14,6 +15,7 @@ import pytest
 import redis
 
 import kvql
+from kvql.transport.session import Conversation
 from tests.postgres.players import WAITS, Players, outcome
 from tests.server.frontends.postgres.port import connect, started
 from tests.servers import ADMIN, PASSWORD, WAIT_S, wait_until
@@ -364,6 +366,26 @@ async def test_a_wait_does_not_stop_the_other_lanes_of_its_connection(server, pl
             await asyncio.to_thread(wait_until, lambda: status(players, "lock_waiters") == 8)
         await added
     assert outcome(players.observer, ROW) == [(8,)]
+
+
+async def test_an_older_client_does_not_wait_for_its_own_lanes(server, players, monkeypatch):
+    load = Conversation._load
+
+    def load_as_before(conversation, batch) -> None:
+        load(conversation, batch)
+        batch.ClearField("sends_during_waits")
+
+    monkeypatch.setattr(Conversation, "_load", load_as_before)
+    upsert = "INSERT INTO p (id) VALUES (1) ON CONFLICT (id) DO UPDATE SET n = p.n + 1"
+    async with kvql.aio.connect(server.url, password=PASSWORD, ca=server.ca, autocommit=True) as con:
+        with pytest.raises(kvql.Error, match="could not serialize"):
+            async with con.transaction() as holder:
+                await holder.execute(upsert)
+                written = asyncio.create_task(con.execute(upsert), context=contextvars.Context())
+                while not written.done():
+                    assert not status(players, "lock_waiters")
+                    await asyncio.sleep(0.01)
+    assert outcome(players.observer, ROW) == [(1,)]
 
 
 def test_by_default_an_idle_writer_stops_nobody_and_loses_to_a_lock(con, other):
