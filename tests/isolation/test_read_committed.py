@@ -6,9 +6,10 @@ import random
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, nullcontext
 
 import pytest
+from kvql_server.executor.blocks import ReadCommitted
 from kvql_server.frontends.local.write_turn import WriteTurn
 
 import kvql
@@ -69,6 +70,26 @@ def test_guards_alone_keep_the_data_right(tmp_path, monkeypatch):
                 clients.remove(client)
         assert cons[0].execute("SELECT sum(n) FROM sums").fetchall() == [(seen["added"],)]
     assert seen.keys() == {"added", "23503", "23505", "40001"}
+
+
+@pytest.mark.parametrize(("change", "children"), [("n = 1", 1), ("name = 'b'", 0)])
+def test_a_parent_may_change_until_the_last_step_of_a_commit(monkeypatch, tmp_path, change, children):
+    async def before_commit(block, call) -> None:
+        await original(block, call)
+        other.execute(f"UPDATE p SET {change}")
+
+    original = ReadCommitted.before_commit
+    monkeypatch.setattr(WriteTurn, "is_free", lambda *_, **__: True)
+    with kvql.connect(tmp_path, isolation="read committed") as con, kvql.connect(tmp_path, autocommit=True) as other:
+        other.executescript(f"{TABLES} INSERT INTO p VALUES (1, 'a', 0);")
+        con.execute("INSERT INTO d (name) VALUES ('a')")
+        monkeypatch.setattr(ReadCommitted, "before_commit", before_commit)
+        with nullcontext() if children else pytest.raises(kvql.Error, match="could not serialize"):
+            con.commit()
+        assert other.execute(f"SELECT count(*), (SELECT count(*) FROM d) FROM p WHERE {change}").fetchone() == (
+            1,
+            children,
+        )
 
 
 @pytest.mark.long

@@ -105,6 +105,10 @@ class Block(ABC):
     """Whether a statement has shown the comments of a table, so that COMMENT ON is a conflict."""
     is_alone = False
     """In process: whether the transaction has the write turn and the newest snapshot, so that nothing can be stale."""
+    first: SharedSnapshot | None = None
+    """The snapshot that a serializable transaction has left without a wait or an explicit lock."""
+    must_fail = False
+    """Whether a statement has succeeded only on ``first``, so that COMMIT must fail."""
     should_move = False
     """Whether the next statement should see the newest commits, because the transaction has got an explicit lock."""
 
@@ -149,6 +153,9 @@ class Block(ABC):
                 waits = self._waits
                 call.work.saw(self.transaction.revision)
                 if (result := await self._attempt(call, statement, finish, attempts)) is not None:
+                    if self.first is None and not (attempts.has_waited or call.request.locks_rows):
+                        self.first = attempts.left
+                        attempts.left = None
                     return result
                 if locker is not None:
                     locker.release_tentative(locks)
@@ -296,6 +303,8 @@ class Serializable(Block):
         except Error as e:
             if await self._is_premature(e, call, attempts):
                 return None
+            if self._may_be_new(e, call, attempts) and (old := await self._as_first(call, statement, finish, attempts)):
+                return old
             raise
         written = transaction.writes.keys_since(attempts.mark)
         ranges = transaction.reads.ranges
@@ -345,6 +354,35 @@ class Serializable(Block):
         attempts.vain = _VAIN_MAX
         return True
 
+    def _may_be_new(self, error: Error, call: Call, attempts: _Attempts) -> bool:
+        """Return whether the move of an earlier statement may have caused a constraint to fail."""
+        if self.first is None or not error.sqlstate.startswith("23") or attempts.has_waited or call.request.locks_rows:
+            return False
+        reads = self._kept.keys | self.transaction.reads.keys
+        records = [
+            at for (storage, key), at in reads.items() if storage == SYSTEM_NAMESPACE and key.startswith(NAMESPACE)
+        ]
+        return max(records, default=0) <= self.first.snapshot.revision  # otherwise the writes do not fit that snapshot
+
+    async def _as_first(self, call: Call, statement: Statement, finish: Finish, attempts: _Attempts) -> Result | None:
+        """Run a failed statement on the first snapshot. If it succeeds there, programs expect 40001 from COMMIT."""
+        assert self.first is not None
+        transaction = self.transaction
+        reads = transaction.reads
+        await attempts.undo(call.work)
+        self.first.hold()
+        newer = transaction.move(self.first)
+        try:
+            result = await statement(transaction, call)
+            await finish(transaction, call, result)
+        except Error:
+            return None
+        finally:
+            transaction.move(newer).release()
+            transaction.exchange_reads(reads)
+        self._is_doomed = self.must_fail = True
+        return result
+
     async def _guard_asked(self, asked: AskedRows, attempts: _Attempts, work: Work) -> None:
         """SKIP LOCKED asks for any free rows, so the others in its table may change."""
         skipping = {storage for storage, _, wait in asked.keys if wait == pb.RowLock.SKIP_LOCKED}
@@ -371,6 +409,12 @@ class Serializable(Block):
             await self.locker.give_way(call.work)
         if not (self.is_alone or self.reads_comments):
             await renewing.renew_now(self.transaction, call.work)
+
+    def end(self) -> None:
+        super().end()
+        if self.first is not None:
+            self.first.release()
+            self.first = None
 
 
 class ReadCommitted(Block):

@@ -16,7 +16,6 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Snapshot
 from kvql_server.request.context import Work
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.moving import Reads
-from kvql_server.transaction.write_set import PAGE_WRITES
 
 Records = Mapping[str, Entry | None]
 """For READ COMMITTED: the records of the catalog as the transaction's writes have read them."""
@@ -34,15 +33,8 @@ async def renew_now(transaction: Transaction, work: Work, records: Records | Non
 
 
 async def renew(transaction: Transaction, newest: Snapshot, work: Work, records: Records | None = None) -> None:
-    newest = transaction.with_columns(newest)
+    await transaction.renew_parents(newest, work.turn)
     reads = transaction.reads
-    for number, (parent, revision) in enumerate(reads.parents.items(), 1):
-        if not number % PAGE_WRITES:  # during a pause, a parent can change again
-            await work.turn()
-        if parent.term_of is not None:
-            entry = await newest.get(parent.storage, parent.key)
-            if entry and entry.revision != revision and parent.term_of(parent.key, entry.value) == parent.term:
-                reads.parents[parent] = entry.revision
     if _defines(transaction):
         return
     written = {*transaction.writes.writes, *transaction.writes.cleared}

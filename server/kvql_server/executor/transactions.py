@@ -20,7 +20,7 @@ from kvql_server.request.idempotency import Key, fence, refused_inside
 from kvql_server.sql.history import retention
 from kvql_server.system.accounts import Held
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.conflicts import conflict_error
+from kvql_server.transaction.conflicts import changed_error, conflict_error
 
 NONE_OPEN: Final = Notice("there is no transaction in progress", sqlstate=errors.NO_TRANSACTION)
 TRANSACTION_BYTES: Final = 4096
@@ -144,7 +144,10 @@ async def _commit(call: Call) -> Result:
         await time_slices.expiry(call)
     has_writes = bool(transaction.writes)
     catalog = list(transaction.writes.of(SYSTEM_NAMESPACE).values())
+    is_writing = False
     try:
+        if call.lane.block.must_fail:
+            raise changed_error("rows that a constraint depends on changed", transaction)
         if has_writes:
             await call.lane.block.before_commit(call)
         if transaction.has_checks and (transaction.checks.deferred or transaction.checks.unvalidated):
@@ -160,9 +163,14 @@ async def _commit(call: Call) -> Result:
                 call.work.saw(known.revision)
                 return known
             key.remember(transaction, Result())
+        is_writing = True
         outcome = await transaction.commit(space=call.space, work=call.work)
         if key is not None and not isinstance(outcome, Conflict):
             key.committed()
+    except errors.Error as e:
+        if e.sqlstate == errors.KEY_EXISTS and is_writing and not transaction.reads_committed:
+            await _prefer_conflict(transaction, call)
+        raise
     finally:
         call.lane.rollback()
     if isinstance(outcome, Conflict):
@@ -179,6 +187,14 @@ async def _commit(call: Call) -> Result:
 
         await dropped.finish_purge(call)
     return Result(revision=outcome, committed=outcome if has_writes else 0)
+
+
+async def _prefer_conflict(transaction: Transaction, call: Call) -> None:
+    """Raise 40001 for a racing duplicate if other rows that the transaction has used have changed, too.
+
+    Programs repeat such a transaction, and then meet the duplicate at its statement."""
+    if await transaction.has_overlooked_changes(call.work.pause):
+        raise changed_error("another transaction wrote the same unique value", transaction) from None
 
 
 def _is_of(guard: Guard, key: Key) -> bool:

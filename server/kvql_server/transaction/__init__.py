@@ -130,6 +130,8 @@ class Transaction(Writing):
             await files.fetch(writes)
         if space is not None:
             await space.admit(writes)
+        if self._parents and self.reads_committed:
+            await self._renew_parents_last()
         transaction = base.Transaction(
             list(chain.from_iterable(self._guards())),
             writes,

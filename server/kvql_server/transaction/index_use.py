@@ -70,11 +70,13 @@ async def pages_of(items: Iterable[T], turn: base.Pause, size: int = PAGE_WRITES
 class _Uses:
     """The uses of indexes by one transaction."""
 
-    __slots__ = ("built", "check", "claimed", "guards", "own", "scanned", "unchecked")
+    __slots__ = ("built", "check", "claimed", "guards", "own", "partly_read", "scanned", "unchecked")
 
     def __init__(self, check: Check) -> None:
         self.guards: dict[IndexUnchanged | NoDuplicates, None] = {}
         """The conditions for the commit that depend on indexes."""
+        self.partly_read: set[str] = set()
+        """The storages of which a query with LIMIT has guarded only the first rows."""
         self.built: list[Index] = []
         """The indexes that this transaction creates."""
         self.unchecked: dict[str, MutableMapping[str, None]] = {}
@@ -298,6 +300,8 @@ class IndexUse:
             self.uses.guards |= {
                 IndexUnchanged(storage, search.name, *one, self.revision, readable): None for one in found.read(search)
             }
+            if search.order != "all":
+                self.uses.partly_read.add(storage)
         return found
 
     def complete(self, namespace: str, search: Search) -> Iterator[Fetch | None]:

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple, Self
 from msgspec import Struct
 
 from kvql_server.engines import base
-from kvql_server.engines.base import Guard, IndexUnchanged, NoDuplicates, Unchanged
+from kvql_server.engines.base import Guard, IndexUnchanged, NoDuplicates, RangeUnchanged, Unchanged
 from kvql_server.transaction.converted import conversions_of, converted
 from kvql_server.transaction.index_use import IndexUse
 from kvql_server.transaction.interfaces import SharedSnapshot
@@ -19,6 +19,7 @@ from kvql_server.transaction.write_set import PAGE_WRITES
 
 PARENTS_MAX: Final = 50_000
 """The number of parents above which a transaction guards their whole tables."""
+_RENEWALS_MAX: Final = 8
 
 
 class Parent(NamedTuple):
@@ -57,6 +58,7 @@ class Moving(IndexUse):
     _parents: dict[Parent, int]
     _shared: SharedSnapshot | None
     _guards: Callable[[], Iterator[list[Guard]]]
+    _first_revision: int
     is_block: bool
     reads_committed: bool
     share: Callable[[], SharedSnapshot]
@@ -92,6 +94,37 @@ class Moving(IndexUse):
         parents = iter(self._parents.items())
         while page := list(islice(parents, PAGE_WRITES)):
             yield [Unchanged(parent.storage, parent.key, revision) for parent, revision in page]
+
+    async def renew_parents(self, newest: base.Snapshot, turn: base.Pause) -> None:
+        """Accept the newest versions of the parents that still have the referenced values."""
+        newest = self.with_columns(newest)
+        for number, (parent, revision) in enumerate(self._parents.items(), 1):
+            if not number % PAGE_WRITES:
+                await turn()
+            if parent.term_of is not None:
+                entry = await newest.get(parent.storage, parent.key)
+                if entry and entry.revision != revision and parent.term_of(parent.key, entry.value) == parent.term:
+                    self._parents[parent] = entry.revision
+
+    async def _renew_parents_last(self) -> None:
+        """Renew the parents right before the commit. Others can change them while this or an earlier step waits."""
+        seen = self._current_at
+        for _ in range(_RENEWALS_MAX):
+            with closing(self._engine.snapshot()) as newest:
+                if newest.revision == seen:
+                    return
+                seen = newest.revision
+                await self.renew_parents(newest, base.at_once)
+
+    async def has_overlooked_changes(self, turn: base.Pause) -> bool:
+        """Return whether a move or a narrow guard has let the transaction ignore a change to something that it used."""
+        first = self._first_revision
+        if self.revision != first or any(revision > first for revision in self._reads.values()):
+            return True
+        guards = [RangeUnchanged(storage, "", None, first) for storage in self.uses.partly_read]
+        guards += [RangeUnchanged(one.storage, one.key, one.key + "\0", first) for one in self._parents]
+        pages = (guards[at : at + PAGE_WRITES] for at in range(0, len(guards), PAGE_WRITES))
+        return not await self.holds(turn, pages)
 
     async def holds(self, turn: base.Pause, pages: Iterable[Sequence[Guard]] | None = None) -> bool:
         """Return whether guards hold for the newest commits. By default, these are the guards of the reads."""

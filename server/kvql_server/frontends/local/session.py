@@ -386,7 +386,7 @@ class LocalSession:
             block.should_move = True
             step(block.refresh(work))
         with closing(self._shared.engine.snapshot()) as newest:
-            block.is_alone = newest.revision == block.transaction.revision
+            block.is_alone = newest.revision == block.transaction.revision and block.first is None
 
     @property
     def _is_read_only(self) -> bool:

@@ -125,6 +125,40 @@ def test_a_move_causes_no_new_result_where_there_was_no_conflict(two):
     assert refusal(one.commit).sqlstate == "40001"
 
 
+@pytest.mark.parametrize("moving", [ADD, f"{ADD} AND n = 0"])
+def test_a_move_causes_no_error_in_a_later_statement(two, moving):
+    one, other = two
+    one.execute("SELECT 1")
+    other.execute(ADD)
+    other.execute("INSERT INTO t VALUES (3, 0)")
+    one.execute(moving)
+    one.execute("SAVEPOINT s")
+    assert refusal(one.execute, "INSERT INTO t VALUES (2, 7)").sqlstate == "23505"
+    one.execute("ROLLBACK TO s")
+    one.execute("INSERT INTO t VALUES (3, 7)")
+    assert refusal(one.commit).sqlstate == "40001"
+    assert other.execute("SELECT sum(n) FROM t").fetchone() == (1,)
+
+
+@pytest.mark.parametrize(
+    ("use", "change", "sqlstate"),
+    [
+        ("INSERT INTO u VALUES (3, 'b', 1)", ADD, "40001"),
+        ("INSERT INTO u VALUES (3, 'b', 2)", ADD, "23505"),
+        ("SELECT n FROM t ORDER BY id DESC LIMIT 1", ADD, "40001"),
+        (ROW, "COMMENT ON TABLE t IS 'new'", "40001"),
+    ],
+)
+def test_a_narrow_guard_turns_no_conflict_into_a_duplicate(two, use, change, sqlstate):
+    one, other = two
+    other.execute("CREATE TABLE u (id integer PRIMARY KEY, name text UNIQUE, t integer REFERENCES t)")
+    one.execute(use)
+    one.execute("INSERT INTO u VALUES (1, 'a', NULL)")
+    other.execute(change)
+    other.execute("INSERT INTO u VALUES (2, 'a', NULL)")
+    assert refusal(one.commit).sqlstate == sqlstate
+
+
 def test_an_explicit_lock_lasts(two, monkeypatch):
     monkeypatch.setattr(write_turn, "WAIT_S", 0.02)
     monkeypatch.setattr(write_turn, "IDLE_NS", 1)
