@@ -223,6 +223,14 @@ class TypeName(Node):
     name: str
     arguments: tuple[int, ...] = ()
 
+    def begins_with_type(self) -> bool:
+        """Return whether the name has a schema that is named like a built-in type."""
+        if "." not in self.name:
+            return False
+        from kvql.values.sql_types import SQL_TYPES
+
+        return self.name.partition(".")[0] in SQL_TYPES
+
 
 @node
 class Cast(Node):

@@ -92,6 +92,8 @@ def _print(node: ast.Expression) -> tuple[Level, str]:
             text = expression(operand, Level.UNARY)
             return Level.UNARY, f"{operator} {text}" if text[0] in "+-" else f"{operator}{text}"
         case ast.Cast(operand=operand, type=type_name):
+            if type_name.begins_with_type():  # after ::, the dot would begin a field
+                return Level.POSTFIX, f"CAST({expression(operand)} AS {type_text(type_name)})"
             return Level.POSTFIX, f"{_base(operand)}::{type_text(type_name)}"
         case ast.Index(operand=ast.Column(parts=(word,)), index=index) if word.upper() == "ARRAY":
             return Level.POSTFIX, f'"{word}"[{expression(index)}]'

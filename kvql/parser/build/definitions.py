@@ -169,6 +169,7 @@ def create_index(
     method: Name | None,
     columns: tuple[tuple[Expression, bool], ...],
     included: object,
+    nulls_distinct: object,
     storage: tuple[ast.Option, ...],
     where: Expression | None,
     *,

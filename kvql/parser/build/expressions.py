@@ -116,6 +116,8 @@ def postfix(operand: Expression, steps: list[Step], *, span: Span) -> Expression
                 message = "only the schemas pg_catalog and public can stand before a function"
                 raise errors.error(errors.SYNTAX, message, hint="write function(value)", span=so_far)
             node = changed(argument, span=so_far)
+        elif kind and type(argument.name) is TypeOrField:
+            node = Field(cast(node, argument.name.type, span=so_far), argument.name.field, span=so_far)
         elif kind:
             node = cast(node, argument, span=so_far)
     return node
@@ -131,7 +133,8 @@ def _longer(node: Column, steps: list[Step], start: int) -> tuple[Column, list[S
 
 
 def cast(operand: Expression, type: TypeName, *, span: Span) -> Cast:
-    return Cast(as_array(operand) if type.name[-1] == "]" else operand, type, span=span)
+    is_array = type.name[-1] == "]" and not isinstance(type.name, ArrayOrLabel)
+    return Cast(as_array(operand) if is_array else operand, type, span=span)
 
 
 # ── arrays and rows ───────────────────────────────────────────────────────────────────────────────────────────────
@@ -287,7 +290,31 @@ def case(
     return Case(operand, tuple(whens), otherwise, span=span)
 
 
+class TypeOrField(str):
+    """A name such as ``text.a``, whose schema is named like a built-in type. After ``::``, ``a`` is a field."""
+
+    type: TypeName
+    field: str
+
+
+class ArrayOrLabel(str):
+    """The name of a type that ends with the word ARRAY. At the end of a result column, the word is its label."""
+
+    item: TypeName
+    word: str
+
+
 def type_(name: str, precision: str = "", scale: str = "", *, span: Span) -> TypeName:
+    node = plain_type(name, precision, scale, span=span)
+    if precision or not node.begins_with_type():
+        return node
+    both = TypeOrField(node.name)
+    both.type = TypeName(node.name.partition(".")[0], span=span)
+    both.field = parts_in(name, folds=False)[-1]
+    return TypeName(both, span=span)
+
+
+def plain_type(name: str, precision: str = "", scale: str = "", *, span: Span) -> TypeName:
     sizes = [size for size in (precision, scale) if size]
     if any(len(size) > 9 for size in sizes):
         raise errors.error(errors.OVERFLOW, "the argument of a type is too large", span=span)
@@ -321,6 +348,13 @@ def fixed(value: Any, *, span: Span) -> Any:
 
 def type_array(item: TypeName, *, span: Span) -> TypeName:
     return TypeName(item.name + "[]", item.arguments, span=span)
+
+
+def array_of(item: TypeName, word: str, *, span: Span) -> TypeName:
+    both = ArrayOrLabel(item.name + "[]")
+    both.item = item
+    both.word = word
+    return TypeName(both, item.arguments, span=span)
 
 
 BUILDERS: Final[dict[str, Any]] = {

@@ -65,8 +65,35 @@ def other_chain(first: ast.Expression, rest: list[Any], *, span: Span) -> ast.Ex
     return first
 
 
+def select_into(
+    distinct: Any,
+    items: tuple[ast.Item, ...],
+    new_table: ast.Name,
+    source: ast.FromItem | None,
+    where: ast.Expression | None,
+    group: tuple[ast.Expression, ...],
+    having: ast.Expression | None,
+    windows: tuple[ast.NamedWindow, ...],
+    *,
+    span: Span,
+) -> tuple[ast.Name, ast.Select]:
+    return new_table, queries.simple_select(distinct, items, source, where, group, having, windows, None, span=span)
+
+
+def table_of_query(
+    query: tuple[ast.Name, ast.Select], order: tuple[ast.Order, ...], limits: Any, *, span: Span
+) -> ast.CreateNamespace:
+    """Read ``SELECT … INTO t`` as ``CREATE TABLE t AS SELECT …``."""
+    name, select = query
+    return ast.CreateNamespace(name, table=True, select=queries.ordered(select, order, limits, span=span), span=span)
+
+
 def array(word: str, items: tuple[ast.Expression, ...], *, span: Span) -> ast.Array:
     return ast.Array(items, span=span)
+
+
+def array_of(item: ast.TypeName, word: str, *, span: Span) -> ast.TypeName:
+    return expressions.type_array(item, span=span)
 
 
 def interval_in(string: str, unit: str, digits: str = "", *, span: Span) -> ast.Cast:
@@ -134,6 +161,7 @@ BUILDERS: Final[dict[str, Builder]] = {
     **{name: partial(_word_or_parameter, build.BUILDERS[name]) for name in ("word", "bare_value")},
     **{f"{name}_only": partial(_only, build.BUILDERS[name]) for name in ("table", "update", "delete")},
     "table_or_file": queries.table,  # a dot follows the name of a schema
+    "type": expressions.plain_type,
     "float": literals.decimal,
     "any_timestamp": partial(zoned_timestamp, False),
     "any_interval": partial(literals.typed_text, "interval"),

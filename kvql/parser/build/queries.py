@@ -8,9 +8,9 @@ from typing import Any, Final
 from kvql import ast, errors
 from kvql.ast import Expression, FromItem, Item, Joined, JoinStep, Name, Order, Select, Source, Star
 from kvql.names import exact, in_quotes, is_data_file
-from kvql.node import changed, found, maker
+from kvql.node import Node, changed, found, maker, replaced
 from kvql.parser.build.calls import with_arrays
-from kvql.parser.build.expressions import SCHEMAS, bare_word, fixed
+from kvql.parser.build.expressions import SCHEMAS, ArrayOrLabel, bare_word, fixed
 from kvql.span import Span
 
 _item: Final = maker(Item)
@@ -70,6 +70,28 @@ _MISTAKES: Final = {
     **{word: f"{word} cannot stand here" for word in ("ALL", "DISTINCT", "NOT", "SELECT")},
 }
 """The keywords that are not read as a field if a name follows, each with the likely mistake."""
+
+
+def unlabelled(expression: Expression, *, span: Span) -> Item:
+    """Make an item from an expression alone. In ``x::int array``, the last word is a label after all."""
+    last = _last_type(expression, span.end)
+    if last is None or not isinstance(name := last.name, ArrayOrLabel):
+        return _item(expression, None, span)
+    label = Name(name.word, span=Span(span.end - len(name.word), span.end))
+    return _item(replaced(expression, ast.TypeName, lambda one: name.item if one is last else one), label, span)
+
+
+def _last_type(expression: Expression, end: int) -> ast.TypeName | None:
+    """Return the type of the cast that ends at ``end``, if there is one."""
+    waiting: list[Any] = [] if type(expression) is ast.Column else [expression]
+    for one in waiting:  # the list grows
+        if type(one) is tuple:
+            waiting += one
+        elif isinstance(one, Node) and (one.span is None or one.span.end == end):
+            if type(one) is ast.TypeName and one.span is not None:
+                return one
+            waiting += [getattr(one, name) for name in one._fields]
+    return None
 
 
 def labelled(expression: Expression, label: Name, *, span: Span) -> Item:

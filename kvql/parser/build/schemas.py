@@ -65,6 +65,10 @@ def rename_value(label: ast.Operand, other: ast.Operand, *, span: Span) -> Alter
 # ── temporary tables ──────────────────────────────────────────────────────────────────────────────────────────────
 
 
+def temporary_name(new_name: Name, *, span: Span) -> Name:
+    return _temporary(new_name)
+
+
 def _temporary(name: Name) -> Name:
     """Read ``TEMPORARY TABLE t`` as ``TABLE pg_temp.t``, which means the same."""
     if isinstance(name.text, InPublic) or schema_of(name.text) not in (PUBLIC, TEMPORARY):
