@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.full_names import full_name, schema_of
 from kvql.values import Json
 from kvql_server.catalog import records
 from kvql_server.catalog.records import CASCADE, NAMESPACE, NO_ACTION, RESTRICT, SET_DEFAULT, Constraint, Index
@@ -291,7 +292,8 @@ class _Checker:
         checks, modes = self._checks, self._transaction.writes.modes
         if constraint is None or not self._may_defer:
             return False
-        is_deferred = modes.get(constraint.name, modes.get("", constraint.deferred))
+        name = full_name(schema_of(table.name), constraint.name)
+        is_deferred = modes.get(name, modes.get("", constraint.deferred))
         if not (constraint.deferrable and is_deferred) and not (self._keys_off and constraint.parent):
             return False
         checks.deferred.setdefault((table.name, constraint, table.record.fields), {}).setdefault(what, detail)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from kvql import errors
+from kvql.full_names import full_name, schema_of
 from kvql.result import Notice, Result
 from kvql_server.request.context import Call
 from kvql_server.statements.constraints import checking
@@ -15,27 +16,29 @@ async def set_constraints(transaction: Transaction, call: Call) -> Result:
         call.lane.keys_off = command.deferred
         checks.keys_off |= command.deferred  # what a transaction has deferred stays so
         return Result()
-    for name in command.names:
-        await _check_name(transaction, call, name)
+    names = [full for name in command.names for full in await _full_names(transaction, call, name)]
     if not transaction.is_block:
         message = "SET CONSTRAINTS can only be used in transaction blocks"
         return Result(notices=[Notice(message, sqlstate=errors.NO_TRANSACTION)])
     transaction.writes.modes = (transaction.writes.modes if command.names else {}) | dict.fromkeys(
-        command.names or [""], command.deferred
+        names or [""], command.deferred
     )
     await checking.check_deferred(transaction, call.work.turn, is_commit=False)
     return Result()
 
 
-async def _check_name(transaction: Transaction, call: Call, name: str) -> None:
+async def _full_names(transaction: Transaction, call: Call, name: str) -> list[str]:
+    """Return the constraints that a name means, each with the schema of its table."""
     with transaction.looking():
         found = [
-            one
+            (full, one)
             for table, record in await call.access.catalog.namespaces(transaction)
             for one in record.constraints
-            if one.name == name and await call.access.find(transaction, call.principal, table)
+            if name in (one.name, full := full_name(schema_of(table), one.name))
+            and await call.access.find(transaction, call.principal, table)
         ]
     if not found:
         raise errors.error(errors.NO_SUCH_OBJECT, f'constraint "{name}" does not exist')
-    if call.request.set_constraints.deferred and not all(one.deferrable for one in found):
+    if call.request.set_constraints.deferred and not all(one.deferrable for _, one in found):
         raise errors.error(errors.WRONG_OBJECT, f'constraint "{name}" is not deferrable')
+    return [full for full, _ in found]

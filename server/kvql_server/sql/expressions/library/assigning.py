@@ -157,7 +157,8 @@ def _fitted(value: Any, name: str, length: int, rules: Rules) -> Any:
     if type(value) is not str:
         return value and arrays.array_of_values([_fitted(i, name, length, rules) for i in arrays.items_of(value) or ()])
     if len(value.rstrip(" ") if rules.dialect.trims_excess_spaces else value) > length:
-        message = f"value too long for type {name.removesuffix('[]')}({length})"
+        title = named(name).title if rules.dialect.prints_standard_sql else name
+        message = f"value too long for type {title.removesuffix('[]')}({length})"
         raise errors.error(errors.TOO_LONG, message, hint=f"it has {len(value):,} characters")
     return value[:length]
 
