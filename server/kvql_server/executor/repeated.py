@@ -17,6 +17,7 @@ from kvql_server.executor import prepared
 from kvql_server.executor.direct import Newest, commit
 from kvql_server.executor.executor import Executor, Steps
 from kvql_server.request.context import Call, Lane
+from kvql_server.sql import resolving
 from kvql_server.statements.prepared.kept import SLOW_S, Statement, shape_of
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.direct import CHARACTERS, Opened, Reader, Relied
@@ -108,10 +109,13 @@ class Repeated:
             result = await prepared.repeat(executor.kept, transaction, call, self._shape, self._filled(values))
             if result is not None:
                 return result
-            call.request = call.statement = template.bind(values)
+            await self._bind(transaction, call, values)
             return await executor.statement(template.command)(transaction, call)
 
         return Steps(statement, 1, template.writes)
+
+    async def _bind(self, transaction: Transaction, call: Call, values: list[Any]) -> None:
+        call.request = call.statement = self._template.bind(values)
 
     def _reader(self, principal: Principal, now_s: float) -> Reader | None:
         if self._account is not None and self._account.pace is not None:
@@ -138,3 +142,36 @@ class Repeated:
         for at, value in zip(self._template.changing, values, strict=True):
             holes[at] = value
         return holes
+
+
+class OnPath(Repeated):
+    """The same for a session with a search path. The executor resolves the names for ``steps``. ``read`` and ``update``
+    use these names until the path or the catalog changes."""
+
+    def __init__(self, executor: Executor, newest: Newest, template: Template, request: pb.Request, lane: Lane) -> None:
+        super().__init__(executor, newest, template, request, lane)
+        self._lane = lane
+        self._resolved_for: object = None
+
+    def steps(self, values: list[Any]) -> Steps:
+        usual = super().steps(values)
+        io = self._newest.reader(monotonic()) if self._lane.transaction is None else None
+        state = None if io is None else self._state(io)
+
+        async def statement(transaction: Transaction, call: Call) -> Result:
+            self._shape, _ = shape_of(call.request, call.lane.namespace)
+            self._resolved_for = state
+            return await usual.function(transaction, call)
+
+        return Steps(statement, 1, usual.writes)
+
+    async def _bind(self, transaction: Transaction, call: Call, values: list[Any]) -> None:
+        await super()._bind(transaction, call, values)
+        await resolving.resolve(transaction, call)
+
+    def _reader(self, principal: Principal, now_s: float) -> Reader | None:
+        io = super()._reader(principal, now_s)
+        return io if io is not None and self._state(io) == self._resolved_for else None
+
+    def _state(self, io: Reader) -> object:
+        return io.epoch, self._lane.path.schemas

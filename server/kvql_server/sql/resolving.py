@@ -56,6 +56,15 @@ def with_public(node: Any) -> Any:
     return changed(node, **{name: with_public(getattr(node, name)) for name in node._fields})
 
 
+def changes_constants(request: pb.Request) -> bool:
+    """Return whether a request may have names among its constants, as in ``nextval('ids')``."""
+    return any(_uses_sequences(one) for one in messages_in(request) if type(one) is pb.Expression)
+
+
+def _uses_sequences(expression: pb.Expression) -> bool:
+    return not _OF_SEQUENCES.isdisjoint(map(str.lower, expression.names))
+
+
 async def resolve(transaction: Transaction, call: Call) -> None:
     """Give a call a resolved copy of its request."""
     request = copy(call.request)
@@ -234,7 +243,7 @@ class Resolver:
                     node.step.arity = 0
         if any("_populate_record" in name for name in expression.names):
             await self._row_type(expression)
-        if _OF_SEQUENCES.isdisjoint(map(str.lower, expression.names)):
+        if not _uses_sequences(expression):
             return
         constants = list(decode_values(expression.constants, intervals=True))
         for node in list(nodes_of(expression)):

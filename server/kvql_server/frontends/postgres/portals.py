@@ -72,6 +72,8 @@ class Portal:
     async def start(self, *, is_cursor: bool = False) -> Result:
         """Run the statement. ``is_cursor`` means that later messages may ask for its rows."""
         session, statement, length = self.session, self.statement, self.statement.length + self._bytes // 16
+        if any(self.formats):
+            statement = statement.with_oids(self.formats)
         repeated = statement.repeated(session, self.arguments) if self._bytes <= _SHORT_BYTES else None
         values = None if repeated is None else repeated.template.values(self.arguments)
         if repeated is None or values is None or is_cursor or (result := repeated.read(session, values)) is None:

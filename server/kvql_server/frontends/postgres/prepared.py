@@ -16,6 +16,7 @@ from kvql.commands import COMMANDS
 from kvql.compiler import Parameters, compile_statement
 from kvql.dialects import POSTGRES
 from kvql.errors import Error
+from kvql.node import changed
 from kvql.node import found as nodes_in
 from kvql.values.sql_types import BY_OID, SqlType, named
 from kvql_server.catalog import schemas
@@ -27,8 +28,9 @@ from kvql_server.frontends.postgres import values, wire
 from kvql_server.frontends.postgres.repeating import Repeated
 from kvql_server.frontends.postgres.rows import Columns, Shape
 from kvql_server.frontends.shared.text import INLINE_MAX, STATEMENTS_MAX, TextStatement, located
-from kvql_server.sql.describing import seen
+from kvql_server.sql.describing import Column, seen
 from kvql_server.sql.expressions.library.environment import Rules
+from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.resolving import Resolver, with_public
 from kvql_server.statements.read.described import describe
 from kvql_server.transaction import Transaction
@@ -200,9 +202,9 @@ class Prepared:
 
     def repeated(self, session: Session, arguments: Sequence[Any]) -> Repeated | None:
         """Return the faster way for these arguments, if the statement has run often enough."""
-        if session.path.is_active:
+        if session.path.temporary:
             return None
-        key = session.rules, session.lane.namespace, *map(type, arguments)
+        key = session.rules, session.lane.namespace, session.path.is_active, *map(type, arguments)
         if key not in self._repeated and self.is_planned and len(self._repeated) < _VARIANTS_MAX:
             self._runs += 1
             if self._runs > _RUNS_MIN and self.length <= 2 * INLINE_MAX:
@@ -246,6 +248,21 @@ class Prepared:
         made._place = self._place
         return made
 
+    def with_oids(self, formats: tuple[int, ...]) -> Prepared:
+        """Return the statement to run for these formats. A ``regclass`` is a name as text, but an OID in binary."""
+        node, columns = self.node, self.columns or ()
+        if not isinstance(node, ast.Select) or not any(map(_names_objects, columns)):
+            return self
+        names = tuple([ast.Name(f"column{at}") for at in range(len(columns))])
+        items = []
+        for name, column, is_binary in zip(names, columns, wire.each_format(formats, len(columns)), strict=True):
+            value: ast.Expression = ast.Column((name.text,))
+            if is_binary and _names_objects(column):
+                value = ast.Cast(value, ast.TypeName("oid[]" if column.type.element else "oid"))
+            items.append(ast.Item(value, ast.Name(column.name)))
+        source = ast.Derived(changed(node, with_=None), ast.Name("result"), names)
+        return Prepared(self.text, ast.Select(tuple(items), source=source, with_=node.with_, span=node.span))
+
     def promising(self, columns: Columns) -> Prepared:
         """Return a copy whose result must have these columns, because the client was told so."""
         made = copy(self)
@@ -263,6 +280,10 @@ def _check_stored_dates(definition: ast.Statement) -> None:
         if isinstance(literal.value, str) and _YEAR_LAST.match(literal.value):
             message = "with DateStyle DMY, a definition supports only dates that begin with the year"
             raise errors.error(errors.NOT_SUPPORTED, message, hint="write it like '2026-02-01'", span=literal.span)
+
+
+def _names_objects(column: Column) -> bool:
+    return class_of(column.type.element or column.type).names_objects
 
 
 def _place(session: Session) -> object:

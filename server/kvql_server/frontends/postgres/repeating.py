@@ -11,6 +11,7 @@ from kvql.result import Result
 from kvql_server.engines.base import EngineError
 from kvql_server.executor import Steps, repeated
 from kvql_server.frontends.shared.text import TextStatement
+from kvql_server.sql import resolving
 
 if TYPE_CHECKING:
     from kvql_server.frontends.postgres.session import Session
@@ -24,19 +25,18 @@ class Repeated:
     def __init__(self, session: Session, template: Template, first: TextStatement) -> None:
         self.template = template
         self.first = first
-        self._requests = repeated.Repeated(
-            session.executor, session.connection.server.newest, template, first.request, session.lane
-        )
+        kind = repeated.OnPath if session.path.is_active else repeated.Repeated
+        self._requests = kind(session.executor, session.connection.server.newest, template, first.request, session.lane)
 
     @classmethod
     def of(cls, session: Session, one: TextStatement, arguments: Sequence[Any]) -> Repeated | None:
         node, request = one.statement, one.request
         if node is None or request.WhichOneof("command") not in _COMMANDS or getattr(node, "batch_size", None):
             return None
-        if request.resolves:
+        if request.resolves or (session.path.is_active and resolving.changes_constants(request)):
             return None
         try:
-            template = Template(node, arguments)
+            template = Template(resolving.with_public(node) if session.path.is_active else node, arguments)
         except Error:
             return None
         session.flagged(template.request).language = request.language
