@@ -91,7 +91,7 @@ class Dialect:
     copies_keys: bool = True
     """``COPY table TO`` writes the key of each pair, even if the table has a primary key."""
     prefers_catalog: bool = False
-    """A table of the catalog hides a namespace with its name, which an older release may have created."""
+    """The reserved tables of the catalog, and its statistics, hide namespaces with their names."""
     has_row_security_setting: bool = False
     """With ``row_security = off``, a query fails if rights hide rows from it."""
 

@@ -222,6 +222,7 @@ FUNCTIONS: tuple[tuple[str, str, int, int | None, bool], ...] = (
     ('pg_conversion_is_visible', 'scalar', 1, 1, False),
     ('pg_current_xact_id', 'scalar', 0, 0, False),
     ('pg_database_size', 'scalar', 1, 1, False),
+    ('pg_describe_object', 'scalar', 3, 3, False),
     ('pg_encoding_to_char', 'scalar', 1, 1, False),
     ('pg_function_is_visible', 'scalar', 1, 1, False),
     ('pg_get_constraintdef', 'scalar', 1, 2, False),

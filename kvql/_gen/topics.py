@@ -252,6 +252,7 @@ TOPICS: tuple[tuple[str, tuple[str, ...], str, str, tuple[str, ...]], ...] = (
     ('function', ('pg_cancel_backend',), 'pg_cancel_backend(pid)', 'Cancels the statement of a session. FALSE if you see no such one.', ()),
     ('function', ('pg_database_size',), 'pg_database_size(name)', 'The sum of pg_table_size for all tables. Also called pg_tablespace_size.', ()),
     ('function', ('pg_tablespace_size',), 'pg_tablespace_size(name)', 'Another name for pg_database_size.', ()),
+    ('function', ('pg_describe_object',), 'pg_describe_object(catalog, oid, column)', 'The kind and the name of an object in pg_depend, or NULL.', ()),
     ('function', ('pg_encoding_to_char',), 'pg_encoding_to_char(n)', 'The name of an encoding.', ('SELECT pg_encoding_to_char(6) → UTF8 TEXT',)),
     ('function', ('pg_function_is_visible',), 'pg_function_is_visible(oid)', 'Always TRUE, because all such objects are in pg_catalog. Also called pg_collation_is_visible, pg_conversion_is_visible, pg_opclass_is_visible, pg_operator_is_visible, pg_opfamily_is_visible, pg_statistics_obj_is_visible, pg_ts_config_is_visible, pg_ts_dict_is_visible, pg_ts_parser_is_visible and pg_ts_template_is_visible.', ()),
     ('function', ('pg_collation_is_visible',), 'pg_collation_is_visible(oid)', 'Another name for pg_function_is_visible.', ()),

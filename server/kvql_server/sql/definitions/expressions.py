@@ -164,6 +164,8 @@ class Expressions:
         return written if written.lower() in RESERVED else self.part(exact(written))
 
     def merged(self, references: Merged, place: Place) -> ast.Expression:
+        for one in references:
+            one.source.used.add(one.column)
         columns = [self._reference(one, place) for one in references]
         if len(columns) == 1:
             return columns[0]

@@ -179,10 +179,23 @@ class Printer:
         ``has_names``, the columns get the names that they have in the view."""
         view = self.record.view
         assert view is not None
-        widths = zip(view.reads, view.widths, strict=True)
-        tables = tuple([(name, Table(records[name].fields, width)) for name, width in widths if name in records])
         names = tuple([one.name for one in self.record.fields]) if has_names else ()
-        return self._commented(_query(view, tables, names, self.reader))
+        return self._commented(_query(view, _tables_of(view, records), names, self.reader))
+
+    def view_columns(self, records: Mapping[str, Namespace]) -> list[tuple[str, str]]:
+        """Return the columns that the view reads, each after the name of its table."""
+        view = self.record.view
+        assert view is not None
+        found: set[tuple[str, str]] = set()
+
+        def rewrite(expressions: Expressions) -> ast.Select:
+            queries = Queries(expressions, dict(_tables_of(view, records)))
+            select = queries.view(_select_of(view), [one.name for one in self.record.fields])
+            found.update([(table, column) for table, source in queries.read for column in source.used])
+            return select
+
+        _printed(dialect_of_view(view), self.reader, rewrite)
+        return sorted(found)
 
 
 _BOOLEAN = named("boolean")
@@ -234,12 +247,21 @@ def _index_condition(stored: str, table: _Columns, source: Dialect, reader: Read
 @lru_cache(maxsize=256)
 def _query(view: View, tables: tuple[tuple[str, Table], ...], names: tuple[str, ...], reader: Reader) -> _Text:
     def rewrite(expressions: Expressions) -> ast.Select:
-        [select] = parse(view.text)  # ``unparse`` has written it, so it follows KVQL's grammar in each dialect
-        if not isinstance(select, ast.Select):
-            raise ValueError(view.text)
-        return Queries(expressions, dict(tables)).view(select, names)
+        return Queries(expressions, dict(tables)).view(_select_of(view), names)
 
     return _printed(dialect_of_view(view), reader, rewrite)
+
+
+def _select_of(view: View) -> ast.Select:
+    [select] = parse(view.text)  # ``unparse`` has written it, so it follows KVQL's grammar in each dialect
+    if not isinstance(select, ast.Select):
+        raise ValueError(view.text)
+    return select
+
+
+def _tables_of(view: View, records: Mapping[str, Namespace]) -> tuple[tuple[str, Table], ...]:
+    widths = zip(view.reads, view.widths, strict=True)
+    return tuple([(name, Table(records[name].fields, width)) for name, width in widths if name in records])
 
 
 def _spelt(constant: ast.Literal) -> ast.Literal:

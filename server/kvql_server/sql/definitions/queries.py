@@ -53,6 +53,8 @@ class Queries:
         self._translation = expressions.translation
         self._tables = tables
         self._unnamed = 0
+        self.read: list[tuple[str, Source]] = []
+        """The sources that are tables, each after the name of its table."""
         is_narrowed = any(one.width < len(one.fields) for one in tables.values())
         self._replaces_aliases = expressions.is_translated or is_narrowed
 
@@ -299,7 +301,9 @@ class Queries:
             is_catalog = schema in ("pg_catalog", "information_schema")
             source = _of_columns(node.alias or ast.Name(own if is_catalog else name), None)
             return node.namespace if is_catalog else self._expressions.name(name), source
-        return self._expressions.relation(name), Source.of_table((node.alias or node.namespace).text, *table)
+        source = Source.of_table((node.alias or node.namespace).text, *table)
+        self.read.append((name, source))
+        return self._expressions.relation(name), source
 
     def _function(self, node: ast.TableFunction, place: Place) -> tuple[ast.TableFunction, Source]:
         call = with_operands(node.call, lambda one: self._expressions.rewritten(one, place))

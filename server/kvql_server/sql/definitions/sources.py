@@ -29,6 +29,8 @@ class Source:
     """Whether the table has got further columns since the view was created."""
     item: str = ""
     """For a function with one column: the name that PostgreSQL also accepts for this column."""
+    used: set[str] = field(default_factory=set)
+    """The columns that the definition has named so far, also with ``*``."""
 
     @classmethod
     def of_table(cls, name: str, fields: Sequence[Field], width: int | None = None) -> Source:
@@ -151,6 +153,8 @@ class Sources:
         merged: list[tuple[str, Merged]] = []
         for name in shared:
             own, other = self.find([name]), right.find([name])
+            for one in (*own, *other):
+                one.source.used.add(one.column)
             merged.append((name, {"RIGHT": other, "FULL": own + other}.get(kind, own)))
         by_name = {name.lower(): column for name, column in merged}
         others = [one for one in (*self.columns, *right.columns) if one[0].lower() not in by_name]

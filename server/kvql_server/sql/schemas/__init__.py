@@ -19,6 +19,7 @@ from kvql_server.sql.schemas import (
     functions,
     keeping,
     language,
+    operators,
     pg_catalog,
     privileges,
     standard,
@@ -29,7 +30,18 @@ from kvql_server.sql.schemas.layouts import LAYOUTS
 from kvql_server.sql.schemas.objects import ROWS, Schema, each_statement
 from kvql_server.transaction import Transaction
 
-_SUBJECTS: Final = (activity, built_in, functions, language, pg_catalog, privileges, standard, statistics, user_defined)
+_SUBJECTS: Final = (
+    activity,
+    built_in,
+    functions,
+    language,
+    operators,
+    pg_catalog,
+    privileges,
+    standard,
+    statistics,
+    user_defined,
+)
 """The modules that define rows and functions when they are imported."""
 _OF_SEQUENCE: Final = (Field("last_value", "bigint"), Field("log_cnt", "bigint"), Field("is_called", "boolean"))
 _WITH_COLUMNS: Final = ("pg_attribute", "information_schema.columns")
@@ -59,7 +71,7 @@ async def opened(transaction: Transaction, call: Call, name: str) -> tuple[Seque
     if layout is None:
         return None
     schema = await load(transaction, call)
-    if name in schema.tables and not call.dialect.prefers_catalog:
+    if schema.hides_catalog(name):
         return None
     name = _usual(name)
     if name in _WITH_COLUMNS and call.dialect.types_documents:

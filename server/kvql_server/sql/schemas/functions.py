@@ -39,7 +39,19 @@ from kvql_server.sql.expressions.library.signatures import (
 from kvql_server.sql.functions.texts import quote_ident
 from kvql_server.sql.schemas import activity
 from kvql_server.sql.schemas.built_in import PSEUDO_TYPES, UTF8, parameters_of, procedure_names, signatures
-from kvql_server.sql.schemas.objects import SCHEMAS, Relation, Schema
+from kvql_server.sql.schemas.language import EXTENSION_NAMES
+from kvql_server.sql.schemas.layouts import LAYOUTS
+from kvql_server.sql.schemas.objects import (
+    BUILT_IN,
+    DATABASE_OID,
+    INDEX,
+    SCHEMAS,
+    SEQUENCE,
+    TABLE,
+    VIEW,
+    Relation,
+    Schema,
+)
 from kvql_server.sql.session_settings import DATABASE
 
 _help: Final = partial(Help, "catalog")
@@ -73,6 +85,8 @@ def _searched(call: Call, written: list[str]) -> list[str]:
 
 def _class_oid(call: Call, text: str) -> int | None:
     *homes, name = _parts(call, text)
+    if not homes and name in LAYOUTS and _schema(call).hides_catalog(name):
+        homes = [PUBLIC]
     return next((one.oid for home in _searched(call, homes) if (one := _schema(call).named.get((home, name)))), None)
 
 
@@ -364,6 +378,50 @@ _define(
     "col_description",
     [Signature([_OID, INTEGER], "text", column_comment)],
     _help("col_description(oid, n)", "The comment on column n of a table."),
+)
+
+
+_NOUNS: Final = {TABLE: "table", VIEW: "view", INDEX: "index", SEQUENCE: "sequence"}
+_NAMED: Final[dict[str, tuple[str, Callable[[Call, int], str | None]]]] = {
+    "pg_type": ("type", _type_name),
+    "pg_proc": ("function", _procedure_name),
+    "pg_namespace": ("schema", lambda call, oid: _schema_names(call).get(oid)),
+    "pg_authid": ("role", lambda call, oid: _schema(call).role_names.get(oid)),
+    "pg_database": ("database", lambda _, oid: DATABASE if oid == DATABASE_OID else None),
+    "pg_extension": ("extension", lambda _, oid: EXTENSION_NAMES.get(oid)),
+}
+
+
+def _relation_title(call: Call, one: Relation, at: int = 0) -> str | None:
+    title = f"{_NOUNS[one.kind]} {_class_name(call, one.oid)}"
+    if not at:
+        return title
+    return f"column {one.fields[at - 1].name} of {title}" if 0 < at <= len(one.fields) else None
+
+
+def object_title(call: Call, catalog: int, oid: int, at: int) -> str | None:
+    schema = _schema(call)
+    kind = BUILT_IN[catalog].name if catalog in BUILT_IN else ""
+    if kind in _NAMED:
+        noun, name_of = _NAMED[kind]
+        return (name := name_of(call, oid)) and f"{noun} {name}"
+    if kind == "pg_class" and (one := schema.relation(oid)):
+        return _relation_title(call, one, at)
+    if kind == "pg_constraint" and (found := schema.constraints.get(oid)):
+        return f"constraint {found.record.name} on {_relation_title(call, found.table)}"
+    for table in schema.tables.values():
+        if kind == "pg_rewrite" and table.kind == VIEW and schema.oid("rule", table.oid) == oid:
+            return f"rule _RETURN on {_relation_title(call, table)}"
+        for column in range(1, len(table.fields) + 1) if kind == "pg_attrdef" else ():
+            if schema.oid("default", table.oid, column) == oid:
+                return f"default value for {_relation_title(call, table, column)}"
+    return None
+
+
+_define(
+    "pg_describe_object",
+    [Signature([_OID, _OID, INTEGER], "text", object_title)],
+    _help("pg_describe_object(catalog, oid, column)", "The kind and the name of an object in `pg_depend`, or NULL."),
 )
 
 

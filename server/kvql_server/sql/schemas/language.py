@@ -1,32 +1,27 @@
-"""List the parts of the language in the catalog: routines, operators, casts, extensions and time zones."""
+"""List the parts of the language in the catalog: routines, extensions, time zones and limits."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
 from datetime import datetime, timedelta
-from itertools import permutations, product
 from typing import Any, Final
 
+from kvql import __version__
 from kvql.extensions import EXTENSIONS
 from kvql.full_names import PG_CATALOG
 from kvql.functions import Kind, Volatility
 from kvql.values import spellings, zones
-from kvql.values.sql_types import BY_OID, SQL_TYPES, SqlType
 from kvql_server.catalog.auth import LOCAL_USER
-from kvql_server.sql.expressions.library import functions
+from kvql_server.model.rules import USER_NAME_LENGTH_MAX
+from kvql_server.sql.planning.opening import SOURCES_MAX
 from kvql_server.sql.schemas.built_in import signatures
 from kvql_server.sql.schemas.objects import FIRST_USER, SCHEMAS, Rows, Schema, rows_of
 from kvql_server.sql.schemas.procedures import Procedure
 from kvql_server.sql.schemas.standard import names_of, type_columns, yes_no
+from kvql_server.sql.session_settings import DATABASE
 
 _HOME: Final = SCHEMAS[PG_CATALOG]
-_FIRST_OPERATOR: Final = 9000
-_FIRST_CAST: Final = 10_100
-_FIRST_EXTENSION: Final = 14_000
-_NUMBERS: Final = ("int2", "int4", "int8", "numeric", "float4", "float8")
-_FAMILIES: Final = (_NUMBERS, ("date", "timestamp", "timestamptz"), ("bpchar", "varchar", "text"), ("cidr", "inet"))
-"""In each family, a type is converted implicitly to the later ones, and by assignment to the earlier ones."""
+EXTENSION_NAMES: Final = dict(enumerate(EXTENSIONS, 14_000))
 
 
 def _routine(oid: int, one: Procedure) -> dict[str, Any]:
@@ -66,41 +61,10 @@ def _aggregates(_: Schema) -> Rows:
     )
 
 
-def _binary_operators() -> Iterator[tuple[str, SqlType, SqlType, SqlType]]:
-    for sql, sign in product(BY_OID.values(), ("=", "<>", "<", "<=", ">", ">=")):
-        if sql.category in "BDINST":
-            yield sign, sql, sql, SQL_TYPES["bool"]
-    for sql, sign in product([SQL_TYPES[name] for name in _NUMBERS], "+-*/"):
-        yield sign, sql, sql, sql
-    for function in functions.every():
-        for signature in () if any(map(str.isalpha, function.name)) else function.signatures:
-            one = Procedure(function, signature)
-            if len(types := one.parameter_types) == 2:
-                yield function.name, types[0], types[1], one.result_type
-
-
-@rows_of("pg_operator")
-def _operators(_: Schema) -> Rows:
-    for oid, (sign, left, right, result) in enumerate(dict.fromkeys(_binary_operators()), _FIRST_OPERATOR):
-        yield {
-            "oid": oid, "oprname": sign, "oprnamespace": _HOME, "oprowner": FIRST_USER, "oprkind": "b",
-            "oprleft": left.oid, "oprright": right.oid, "oprresult": result.oid,
-        }  # fmt: skip
-
-
-@rows_of("pg_cast")
-def _casts(_: Schema) -> Rows:
-    pairs = [(family, *pair) for family in _FAMILIES for pair in permutations(family, 2)]
-    for oid, (family, source, target) in enumerate(pairs, _FIRST_CAST):
-        yield {
-            "oid": oid, "castsource": SQL_TYPES[source].oid, "casttarget": SQL_TYPES[target].oid, "castmethod": "i",
-            "castcontext": "i" if family.index(source) < family.index(target) else "a",
-        }  # fmt: skip
-
-
 @rows_of("pg_extension", "pg_available_extensions", "pg_available_extension_versions")
 def _extensions(_: Schema) -> Rows:
-    for oid, (name, one) in enumerate(EXTENSIONS.items(), _FIRST_EXTENSION):
+    for oid, name in EXTENSION_NAMES.items():
+        one = EXTENSIONS[name]
         yield {
             "oid": oid, "extname": name, "extowner": FIRST_USER, "extnamespace": _HOME,
             "name": name, "comment": one.comment, "schema": PG_CATALOG,
@@ -121,3 +85,22 @@ def _abbreviations(_: Schema) -> Rows:
     for name, hours in spellings.OFFSETS.items():
         is_summer = name in ("bst", "cest", "eest") or name.endswith("dt")
         yield {"abbrev": name.upper(), "utc_offset": timedelta(hours=hours), "is_dst": is_summer}
+
+
+@rows_of("information_schema.sql_implementation_info")
+def _implementation(_: Schema) -> Rows:
+    texts = (
+        ("2", "DATA SOURCE NAME", DATABASE),
+        ("17", "DBMS NAME", "KVQL"),
+        ("18", "DBMS VERSION", __version__),
+        ("10003", "CATALOG NAME", "Y"),
+        ("10004", "COLLATING SEQUENCE", "C"),
+    )
+    for number, name, text in texts:
+        yield {"implementation_info_id": number, "implementation_info_name": name, "character_value": text}
+
+
+@rows_of("information_schema.sql_sizing")
+def _limits(_: Schema) -> Rows:
+    yield {"sizing_id": 106, "sizing_name": "MAXIMUM TABLES IN SELECT", "supported_value": SOURCES_MAX}
+    yield {"sizing_id": 107, "sizing_name": "MAXIMUM USER NAME LENGTH", "supported_value": USER_NAME_LENGTH_MAX}

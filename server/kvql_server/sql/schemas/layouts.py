@@ -43,3 +43,16 @@ def _layout(oid: str, *columns: str) -> Layout:
 LAYOUTS: Final = {
     name: _layout(*rest) for name, *rest in map(str.split, _DECLARED.replace("\n ", "").strip().splitlines())
 }
+
+_RESERVED: Final = """
+    pg_am pg_amop pg_amproc pg_attrdef pg_attribute pg_auth_members pg_cast pg_class pg_collation pg_constraint
+    pg_conversion pg_database pg_default_acl pg_depend pg_description pg_enum pg_event_trigger pg_extension
+    pg_foreign_data_wrapper pg_foreign_server pg_foreign_table pg_index pg_indexes pg_inherits pg_init_privs pg_language
+    pg_largeobject_metadata pg_matviews pg_namespace pg_opclass pg_operator pg_opfamily pg_partitioned_table pg_policy
+    pg_proc pg_publication pg_publication_namespace pg_publication_rel pg_range pg_rewrite pg_roles pg_seclabels
+    pg_sequence pg_sequences pg_settings pg_shdescription pg_stat_user_tables pg_statistic_ext pg_subscription pg_tables
+    pg_tablespace pg_transform pg_trigger pg_ts_config pg_ts_dict pg_ts_parser pg_ts_template pg_type pg_user pg_views
+    sqlite_master sqlite_schema
+"""
+RESERVED: Final = frozenset(_RESERVED.split())
+"""The names that no new namespace can have. Never add one: released programs may use all others."""

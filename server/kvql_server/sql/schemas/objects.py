@@ -27,7 +27,7 @@ from kvql_server.sql.definitions.printing import Printer
 from kvql_server.sql.definitions.spelling import QUALIFIED, Spelling
 from kvql_server.sql.expressions.library.operand_types import OperandType
 from kvql_server.sql.operators.listings import Listing
-from kvql_server.sql.schemas.layouts import LAYOUTS
+from kvql_server.sql.schemas.layouts import LAYOUTS, RESERVED
 from kvql_server.sql.session_settings import SessionSettings, settings_of
 from kvql_server.transaction import Transaction
 
@@ -227,6 +227,13 @@ class Schema:
 
     def relation(self, oid: int) -> Relation | None:
         return self.relations.get(oid) or BUILT_IN.get(oid)
+
+    def hides_catalog(self, name: str) -> bool:
+        """Return whether a name means an object of ``public``, even if the catalog has a table with this name."""
+        if self.dialect.prefers_catalog and (name.lower() in RESERVED or name.startswith(("pg_stat_", "pg_statio_"))):
+            return False
+        own = self.named.get((PUBLIC, name))
+        return own is not None and own.kind != INDEX
 
     def printer(self, table: Relation) -> Printer:
         """Return the printer for the definitions of a table, which follows the rules of the statement."""

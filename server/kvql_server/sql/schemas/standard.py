@@ -163,6 +163,14 @@ def _tables_of_views(schema: Schema) -> Rows:
             yield names_of(view.schema, view=view.name) | names_of(schema_of(name), table=own_name(name))
 
 
+@rows_of("information_schema.view_column_usage")
+def _columns_of_views(schema: Schema) -> Rows:
+    for view in [one for one in schema.tables.values() if one.kind == VIEW]:
+        for name, column in schema.printer(view).view_columns(schema.records(view)):
+            table = names_of(schema_of(name), table=own_name(name))
+            yield names_of(view.schema, view=view.name) | table | {"column_name": column}
+
+
 @rows_of("information_schema.column_column_usage")
 def _columns_of_formulas(schema: Schema) -> Rows:
     for table in schema.tables.values():

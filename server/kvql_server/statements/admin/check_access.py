@@ -62,7 +62,8 @@ async def check(transaction: Transaction, call: Call) -> Result:
     rows: list[tuple[Any, ...]] = []
     for needs in all_needs:  # the list grows
         await call.work.turn()
-        if needs.is_source and is_of_catalog(needs.namespace) and schemas.exists(needs.namespace):
+        is_listed = needs.is_source and is_of_catalog(needs.namespace) and schemas.exists(needs.namespace)
+        if is_listed and not (await schemas.load(transaction, call)).hides_catalog(needs.namespace):
             rows.append((True, NAMES[READ], needs.namespace, "everybody may read the catalog"))
             continue
         rules.check_known(needs.namespace)

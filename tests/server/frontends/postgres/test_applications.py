@@ -140,3 +140,84 @@ def test_kept_rows_follow_savepoints_and_data(con: Any) -> None:
         assert column(con, "SELECT reltuples FROM pg_class WHERE relname = 'counted'") == [count]
         assert column(con, "SELECT last_value FROM pg_sequences WHERE sequencename = 'counted_n_seq'") == [count]
     assert column(con, "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()") == [True]
+
+
+def test_a_table_may_be_named_like_a_later_table_of_the_catalog(con: Any) -> None:
+    with con.transaction(force_rollback=True):
+        con.execute("CREATE TABLE pg_stats (n int); INSERT INTO pg_stats VALUES (7)")
+        assert column(con, "SELECT n FROM pg_stats") == [7]
+        assert column(con, "SELECT attname FROM pg_attribute WHERE attrelid = 'pg_stats'::regclass") == ["n"]
+        assert column(con, "SELECT null_frac FROM pg_catalog.pg_stats") == []
+
+
+def test_a_cast_has_postgresqls_meaning_also_in_a_view(con: Any) -> None:
+    con.execute("CREATE SCHEMA date; CREATE TYPE date.part AS ENUM ('day')")
+    con.execute("CREATE VIEW parts AS SELECT 'day'::date.part AS part, '{1}'::int ARRAY FROM (SELECT 1) AS one")
+    for query in ("SELECT * FROM parts", *column(con, "SELECT pg_get_viewdef('parts')")):
+        assert con.execute(query).fetchall() == [("day", [1])]
+
+
+def test_a_constraint_is_deferred_only_in_its_schema(con: Any) -> None:
+    for home in ("east", "west"):
+        con.execute(f"CREATE SCHEMA {home}")
+        con.execute(f"CREATE TABLE {home}.t (id int PRIMARY KEY, up int CONSTRAINT up REFERENCES {home}.t DEFERRABLE)")
+    with con.transaction(force_rollback=True):
+        con.execute('SET CONSTRAINTS "east"."up" DEFERRED; INSERT INTO east.t VALUES (1, 2)')
+        for statement in ("INSERT INTO west.t VALUES (1, 2)", "SET CONSTRAINTS east.up IMMEDIATE"):
+            with pytest.raises(psycopg.errors.ForeignKeyViolation), con.transaction():
+                con.execute(statement)
+
+
+def test_select_into_creates_a_table(con: Any) -> None:
+    made = con.execute("SELECT n::varchar(1) INTO TEMP picked FROM generate_series(1, 5) n ORDER BY 1 DESC LIMIT 2")
+    assert made.statusmessage == "SELECT 2"
+    con.execute('SELECT * INTO TABLE public."Kept" FROM picked; DISCARD TEMP')
+    assert column(con, "SELECT to_regclass('picked')") == [None]
+    con.execute('CREATE UNIQUE INDEX ON "Kept" (n) NULLS DISTINCT; INSERT INTO "Kept" VALUES (NULL), (NULL)')
+    assert column(con, 'SELECT n FROM "Kept" ORDER BY n') == ["4", "5", None, None]
+    with pytest.raises(psycopg.DataError, match=r"value too long for type character varying\(1\)"):
+        con.execute("""INSERT INTO "Kept" VALUES ('10')""")
+
+
+def test_the_binary_form_of_a_name_is_its_oid(con: Any) -> None:
+    query = """WITH t AS (SELECT oid FROM pg_type WHERE oid IN (23, %s))
+        SELECT oid::regtype, 'pg_class'::regclass, oid::regtype::text, '{int4}'::regtype[] FROM t ORDER BY 1 DESC"""
+    for _ in range(8):
+        assert con.execute(query, [25]).fetchone() == ("text", "pg_class", "text", ["integer"])
+        row = con.execute(query, [25], binary=True).fetchone()
+        assert row == ((25).to_bytes(4), (1259).to_bytes(4), "text", [(23).to_bytes(4)])
+
+
+def test_the_listed_operators_and_casts_exist(con: Any) -> None:
+    operators = """SELECT coalesce('NULL::' || nullif(oprleft, 0)::regtype::text, '') || ' ' || oprname || ' NULL::'
+        || oprright::regtype::text, oprresult FROM pg_operator WHERE 2276 NOT IN (oprleft, oprright, oprresult)"""
+    casts = "SELECT 'NULL::' || castsource::regtype::text || '::' || casttarget::regtype::text, casttarget FROM pg_cast"
+    listed = dict(con.execute(f"{operators} UNION ALL {casts}"))
+    assert {"NULL::date - NULL::date", " - NULL::bigint", "NULL::jsonb::boolean"} <= listed.keys()
+    described = con.execute(f"SELECT {', '.join(listed)}").description
+    assert dict(zip(listed, [one.type_code for one in described], strict=True)) == listed
+
+
+def test_a_repeated_statement_follows_the_path_and_the_catalog(running: Server, con: Any) -> None:
+    def check(home: str) -> None:
+        for n in range(30):
+            con.execute("UPDATE spot SET n = %s WHERE id = %s", [n, 1])
+            assert column(con, "SELECT home || n FROM spot WHERE id = %s", 1) == [f"{home}{n}"]
+            assert column(con, "SELECT home FROM public.spot WHERE id = 1") == ["public"]
+
+    table = "CREATE TABLE {0}.spot (id int PRIMARY KEY, home text, n int); INSERT INTO {0}.spot VALUES (1, '{0}', 0)"
+    con.execute(f"CREATE SCHEMA near; CREATE SCHEMA far; {table.format('public')}; {table.format('far')}")
+    check("public")
+    con.execute("SET search_path = near, far")
+    check("far")
+    with con.transaction(force_rollback=True):
+        con.execute(table.format("near"))
+        check("near")
+    check("far")
+    with port.connect(running) as other:
+        other.execute(table.format("near"))
+    check("near")
+    con.execute("SET search_path = far")
+    check("far")
+    con.execute(table.format("pg_temp"))
+    check("pg_temp")

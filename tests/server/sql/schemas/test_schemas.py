@@ -108,3 +108,44 @@ def test_mistakes_get_clear_errors(con: Any, statement: str, code: str) -> None:
     with pytest.raises(kvql.Error) as caught:
         con.execute(statement).fetchall()
     assert caught.value.sqlstate == code, caught.value
+
+
+@pytest.mark.parametrize(
+    ("item", "name", "value"),
+    [
+        ("'1'::int array", "array", 1),
+        ("2 BETWEEN 1 AND '3'::numeric(2, 1) Array", "Array", True),
+        ("(SELECT 1 + '1'::int array) AS n", "n", 2),
+        ("cardinality('{1}'::int array) AS n", "n", 1),
+        ("""'{"A": 1}'::"jsonb".A AS n""", "n", 1),
+        ("'x'::text.a AS n", "n", None),
+        ("'1'::pg_catalog. int4 AS n", "n", 1),
+    ],
+)
+def test_a_label_or_a_field_can_follow_a_cast(con: Any, item: str, name: str, value: Any) -> None:
+    cursor = con.execute(f"SELECT {item}")
+    assert (cursor.description[0][0], cursor.fetchone()[0]) == (name, value)
+
+
+def test_only_the_names_that_were_always_reserved_are_refused() -> None:
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.executescript("CREATE TABLE pg_stats AS SELECT 7 AS n; CREATE VIEW pg_config AS SELECT n FROM pg_stats")
+        assert column(con, "SELECT n FROM pg_config") == [7]
+        assert "everybody" not in repr(con.execute("CHECK ACCESS SELECT * FROM pg_stats").fetchall())
+
+
+def test_the_catalog_describes_what_a_view_needs() -> None:
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.executescript("""
+            CREATE TABLE a (id serial PRIMARY KEY, x int, y int); CREATE TABLE b (id int, x int, z int);
+            CREATE TABLE c (n int);
+            CREATE VIEW v AS SELECT o.x FROM a o JOIN b USING (id) WHERE z IN (SELECT * FROM c);
+            ALTER TABLE c ADD later int""")
+        used = column(con, "SELECT table_name || '.' || column_name FROM information_schema.view_column_usage")
+        assert used == ["a.id", "a.x", "b.id", "b.z", "c.n"]
+        both = "pg_describe_object(classid, objid, objsubid), pg_describe_object(refclassid, refobjid, refobjsubid)"
+        assert set(map(tuple, con.execute(f"SELECT {both} FROM pg_depend"))) >= {
+            ("sequence a_id_seq", "column id of table a"),
+            ("default value for column id of table a", "sequence a_id_seq"),
+            ("rule _RETURN on view v", "table b"),
+        }

@@ -159,11 +159,11 @@ class Schema:
 
 
 def check_unreserved(name: str) -> None:
-    """Raise 42939 for the name of a table of the catalog, which would hide the new one."""
+    """Raise 42939 for the name of a table of the catalog that would hide the new one."""
     if is_of_catalog(name):
-        from kvql_server.sql.schemas.layouts import LAYOUTS
+        from kvql_server.sql.schemas.layouts import LAYOUTS, RESERVED
 
-        if name.lower() in (*LAYOUTS, "sqlite_schema"):
+        if name.lower() in RESERVED or ("." in name and name.lower() in LAYOUTS):
             raise errors.error(_RESERVED, f'the name "{name}" belongs to the catalog', part=pb.PART_NAMESPACE)
 
 
