@@ -1,0 +1,61 @@
+"""Types ``docs/guides/application-undo.md`` into two terminals. huey is installed already."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from importlib.util import find_spec
+from pathlib import Path
+
+import pexpect
+import pytest
+
+from tests import needs
+from tests.docs.test_server_page import ROOT, open_terminal  # noqa: F401 - a fixture
+from tests.docs.test_tutorial import compare, run, steps
+from tests.servers import BIN
+from tools.processes import free_ports
+
+PAGE = (ROOT / "docs" / "guides" / "application-undo.md").read_text(encoding="utf-8")
+REVISION = re.compile(r"(?:(?<=revision   \| )|(?<=RESTORE REVISION ))\d+")
+
+
+def run_workers(terminal: pexpect.spawn, text: str) -> None:
+    """Stop the workers when they have printed the lines of the page, in any order."""
+    [(command, shown)] = steps(text, "$ ")
+    lines = sorted(shown.splitlines())
+    terminal.sendline(command)
+    assert sorted(lines[terminal.expect_exact(lines)] for _ in lines) == lines
+    terminal.sendcontrol("c")
+    assert terminal.expect_exact(["$ ", *lines]) == 0
+
+
+@pytest.mark.long
+def test_the_guide_works_as_printed(open_terminal: Callable[[], pexpect.spawn], tmp_path: Path) -> None:  # noqa: F811 - a fixture
+    needs.program("psql", "apt-get install postgresql-client")
+    if not find_spec("huey"):
+        needs.missing("huey is not installed; see tests/postgres_clients/requirements.txt")
+    server, client = open_terminal(), open_terminal()
+    for terminal in (server, client):
+        terminal.setwinsize(50, 200)
+        run(terminal, f"cd; export PATH={BIN}:$PATH PAGER=cat")
+    ports = dict(zip(("7443", "5432"), free_ports(2), strict=True))
+    page = re.sub("|".join(ports), lambda port: str(ports[port[0]]), PAGE)
+    [revision] = set(REVISION.findall(page))
+    for label, text in re.findall(r"^```(.+?)\n(.*?)^```", page, re.MULTILINE | re.DOTALL):
+        if label == "sh server":
+            server.send(text)
+            server.expect_exact("--password-file")
+        elif label == "console":
+            for command, shown in steps(text, "$ "):
+                printed = run(client, REVISION.sub(revision, command))
+                if found := REVISION.search(printed):
+                    revision = found[0]
+                compare(REVISION.sub(revision, shown), printed)
+        elif label == "console workers":
+            run_workers(client, text)
+        else:
+            _, name = label.split(" file=")
+            (tmp_path / name).write_text(text, encoding="utf-8")
+    server.sendcontrol("c")
+    server.expect_exact("$ ")
