@@ -41,7 +41,7 @@ DESCRIPTIONS: Final = {
     "checkpoint_age_seconds": "The time since the last checkpoint, or since the store was opened.",
     "checkpoint_failed": "1 if the last attempt to write a checkpoint has failed, otherwise 0.",
     "erasure_waits": "1 while removed values stay in the files of a folder for lack of disk space, otherwise 0.",
-    "leader": "1 if this server carries out statements, 0 if it stands by or waits for MongoDB.",
+    "leader": "1 if this server carries out statements, 0 if it is a standby or waits for MongoDB.",
     "lag_seconds": "On a standby server, the time since it last had all commits of the leader.",
     "certificate_days": "The days until the server's certificate expires.",
 }
