@@ -34,6 +34,21 @@ def test_constraints_sequences_and_views_still_work(tmp_path: Path) -> None:
                 connection.execute(f"INSERT INTO task_lists VALUES ({row})")
 
 
+def test_a_commit_from_before_the_history_of_definitions_is_undone(tmp_path: Path) -> None:
+    with kvql.connect(shutil.copytree(HERE / "format-10" / "store", tmp_path / "store"), autocommit=True) as connection:
+        for revision, value in ((9, 6), (8, -5)):
+            [notice] = connection.execute(f"RESTORE REVISION {revision}").notices
+            assert "kept no history of definitions" in notice.message
+            assert connection.execute("SELECT value FROM values1 WHERE key = 'int'").fetchall() == [(value,)]
+            connection.execute("VACUUM")
+        with pytest.raises(kvql.Error, match="an earlier release has changed definitions") as refused:
+            connection.execute("RESTORE REVISION 7 TO 20")
+        assert refused.value.sqlstate == "72000"
+        assert "RESTORE FROM name AS OF REVISION 6" in str(refused.value.hint)
+        connection.execute("RESTORE FROM values1 AS OF REVISION 6")
+        assert connection.execute("SELECT value FROM values1 WHERE key = 'yes'").fetchall() == [(True,)]
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("made", STORES, ids=lambda path: path.name)
 def test_users_log_in(made: Path, tmp_path: Path) -> None:

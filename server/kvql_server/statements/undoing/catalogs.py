@@ -102,6 +102,24 @@ async def read(scan: Scan, now: int, turn: Pause) -> Definitions:
     return found
 
 
+async def may_have_changed(scan: Scan, before: int, last: int, turn: Pause) -> bool:
+    """Return whether a definition that may have existed at the revision ``last`` was written after ``before``."""
+    for prefix in (NAMESPACE, DROPPED, SEQUENCES):
+        async for page in scan(SYSTEM_NAMESPACE, prefix, prefix_end(prefix)):
+            await turn()
+            if any(entry.revision > before and not _is_newer(prefix, entry, last) for entry in page.entries):
+                return True
+    return False
+
+
+def _is_newer(prefix: str, entry: Entry, revision: int) -> bool:
+    """Return whether a record describes something that was created after a revision."""
+    if prefix == SEQUENCES:
+        return entry.version == 1 and entry.revision > revision
+    record = decode_entry(entry, Dropped).namespace if prefix == DROPPED else decode_entry(entry, Namespace)
+    return record.since >= revision
+
+
 def open_table(transaction: Transaction, name: str, record: Namespace) -> None:
     """Let the transaction read and write all rows of a table, with the columns of this record."""
     transaction.open(name, record.storage_of(name), None, record.conversion)

@@ -41,12 +41,21 @@ class Commits:
         self._found = bytearray()
         """For each of the revisions, whether the history of any namespace has it."""
         self._storages: set[str] = set()
+        self._defined_from = 0
+        """The oldest revision whose definitions are known."""
+        self._has_lost_definitions = False
+        """Whether a commit up to that revision has statements. Its release then kept a history of definitions."""
+
+    @property
+    def lacks_definitions(self) -> bool:
+        """Whether the commits are older than the history of definitions, which stores before format 11 did not have."""
+        return self._defined_from > self.before
 
     async def read(self) -> None:
         """Raise 22023 for revisions that do not exist, and 72000 if a part of their history is missing."""
         self._check_numbers()
         transaction, turn = self.transaction, self.call.work.turn
-        await self.check_kept(None)
+        self._defined_from, _ = await self.call.engine.find_oldest(SYSTEM_NAMESPACE)
         now = await catalogs.read(transaction.look, transaction.time, turn)
         self.catalogs = Sides(await self._catalog_at(self.before), await self._catalog_at(self.last), now)
         self.call.work.take(self.last - self.before)
@@ -55,6 +64,8 @@ class Commits:
         relations = [*now.live.values(), *now.dropped.values()]
         existed = {one.storage: one for one in relations if one.record.view is None and one.record.since < self.last}
         self.written = [one.id for storage, one in existed.items() if await self._search(storage)]
+        if self.lacks_definitions:
+            await self._check_same_definitions()
         if not all(map(is_temporary, self._storages - {SYSTEM_NAMESPACE, *existed})):
             raise self.missing("a namespace was removed permanently")
         if 1 not in self._found:
@@ -80,8 +91,18 @@ class Commits:
             raise errors.error(errors.INVALID, message, hint=f"{whose} revision {newest}")
 
     async def _catalog_at(self, revision: int) -> Definitions:
-        with self.snapshot(revision) as snapshot:
+        with self.snapshot(max(revision, self._defined_from)) as snapshot:
             return await catalogs.read(snapshot.scan, 0, self.call.work.turn)
+
+    async def _check_same_definitions(self) -> None:
+        """Raise 72000 unless the oldest known definitions can stand for those before the commits."""
+        if self._has_lost_definitions or not self.written:
+            raise self.missing("the history of the store does not reach back so far")
+        with self.snapshot(self._defined_from) as snapshot:
+            if await catalogs.may_have_changed(snapshot.scan, self.before, self.last, self.call.work.turn):
+                reason = "an earlier release has changed definitions then or later, and kept no history of them"
+                hint = f"for each table, run: RESTORE FROM name AS OF REVISION {self.before}"
+                raise self.missing(reason, f"{hint}; this also undoes its later changes")
 
     async def _search(self, storage: str) -> bool:
         """Note the commits in the history of a storage. Return whether any of them is more than an expiry."""
@@ -94,15 +115,16 @@ class Commits:
                 self.began_at = min(self.began_at, commit.meta.time)
                 if not commit.expired:
                     is_written = True
+                    if commit.meta.statements and commit.revision <= self._defined_from:
+                        self._has_lost_definitions = True
                     self._storages.update([storage], statement_lines.storages_in(commit.meta.statements))
         return is_written
 
-    async def check_kept(self, relation: Relation | None, hint: str = _LIST) -> None:
-        """Raise 72000 unless the history of a namespace, or else of the definitions, has the state before."""
-        oldest, _ = await self.call.engine.find_oldest(SYSTEM_NAMESPACE if relation is None else relation.storage)
-        if oldest > max(self.before, 0 if relation is None else relation.record.since):
-            whose = "the store" if relation is None else self.title_of(relation)
-            raise self.missing(f"the history of {whose} does not reach back so far", hint)
+    async def check_kept(self, relation: Relation, hint: str = _LIST) -> None:
+        """Raise 72000 unless the history of a namespace has the state before."""
+        oldest, _ = await self.call.engine.find_oldest(relation.storage)
+        if oldest > max(self.before, relation.record.since):
+            raise self.missing(f"the history of {self.title_of(relation)} does not reach back so far", hint)
 
     def missing(self, reason: str, hint: str = _LIST) -> Error:
         return errors.error(errors.COMPACTED, f"cannot undo {self.title}: {reason}", hint=hint)

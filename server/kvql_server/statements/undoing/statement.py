@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Hashable
 
-from kvql.result import Result
+from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Subject
 from kvql_server.engines.base import Compacted
@@ -97,6 +97,9 @@ class Undo:
                 await self._take_back(mark)
             else:
                 report.finish()
+                if self.commits.lacks_definitions:
+                    message = "an earlier release kept no history of definitions: only its changes of rows are undone"
+                    report.notices.append(Notice(message))
                 return report
 
     async def _take_back(self, mark: Mark) -> None:
