@@ -15,7 +15,6 @@ import time
 from collections import Counter
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from contextlib import closing
-from decimal import Decimal
 from typing import Any, Final, NamedTuple
 
 from kvql import errors
@@ -44,6 +43,7 @@ from kvql_server.sql.reading.explain import Stage, described, explained, with_to
 from kvql_server.statements.constraints.pages import same_keys
 from kvql_server.statements.key_rule import check_keys, padded
 from kvql_server.statements.keys import RESTORE_HINT, many, missing
+from kvql_server.statements.undoing.cells import is_same_value
 from kvql_server.statements.write import batches
 from kvql_server.statements.write.admission import Admission
 from kvql_server.statements.write.wrong_names import WrongNames
@@ -351,14 +351,7 @@ def _is_same(difference: Difference) -> bool:
     then, now = difference.then, difference.now
     if then is None or now is None or then.revision == now.revision:
         return then is now or (then is not None and now is not None)
-    return then.expires_at == now.expires_at and _is_same_value(then.value, now.value)
-
-
-def _is_same_value(a: Any, b: Any) -> bool:
-    """Return whether two values are equal and have the same type. 1, 1.0 and TRUE differ, and so do 0.10 and 0.1."""
-    if type(a) is not type(b):
-        return False
-    return str(a) == str(b) if isinstance(a, Decimal | float) else bool(a == b)
+    return then.expires_at == now.expires_at and is_same_value(then.value, now.value)
 
 
 async def _differences(then: AsyncIterator[Page], now: AsyncIterator[Page], work: Work) -> AsyncIterator[_Compared]:

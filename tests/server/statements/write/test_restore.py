@@ -50,6 +50,15 @@ def test_single_keys(store: TimedStore) -> None:
     assert pairs(store) == {"a": 10, "c": 30, "same": 4, "new": 5}
 
 
+def test_members_that_only_compare_as_equal_are_restored(store: TimedStore) -> None:
+    store('PUT a {"n": 1}, b [false], c {"price": 0.10}')
+    then = store.revision
+    texts = store("SELECT value::text FROM main")
+    store('UPDATE a {"n": true}; UPDATE b [0]; UPDATE c {"price": 0.1}')
+    assert store.first.result(f"RESTORE FROM main AS OF REVISION {then}").row_count == 3
+    assert store("SELECT value::text FROM main") == texts
+
+
 def test_a_key_that_never_existed(store: TimedStore) -> None:
     store("PUT a 1")
     then = store.revision
