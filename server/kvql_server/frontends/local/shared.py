@@ -21,6 +21,7 @@ from kvql_server.system.clock import SystemClock
 from kvql_server.system.settings import MEBIBYTE, Settings
 
 if TYPE_CHECKING:
+    from kvql_server.engines.hashtable.layers.engine import LayeredEngine
     from kvql_server.executor import Executor, Lane, Work
     from kvql_server.executor.counters import Postponed
     from kvql_server.frontends.local.write_turn import WriteTurn
@@ -103,8 +104,9 @@ class Shared:
         self.is_inherited = False
         """Whether this is a forked child's copy of its parent's store."""
         self._clock = clock
-        if hasattr(engine, "on_growth"):
-            engine.on_growth = partial(setattr, self, "statements", 0)  # the next statement begins with ``tick``
+        self._layered = cast("LayeredEngine", engine) if hasattr(engine, "on_growth") else None
+        if self._layered is not None:
+            self._layered.on_growth = partial(setattr, self, "statements", 0)  # the next statement begins with ``tick``
 
     @cached
     def executor(self) -> Executor:
@@ -186,6 +188,8 @@ class Shared:
         """End a statement: let other programs write, and other threads use the store."""
         try:
             self.release()
+            if self._layered is not None and self._layered.has_truncated:
+                self._layered.finish_truncation()
         finally:
             self.lock.release()
 

@@ -78,6 +78,8 @@ class LayeredEngine(HashTableEngine):
 
     on_growth: Callable[[], None] | None = None
     """A function that is called if the log has grown so much that upkeep should run before the next statement."""
+    has_truncated = False
+    """Whether a program should call :meth:`finish_truncation` at the end of the statement."""
     keeps_spare_log = False
     opens_cramped = False
     """Whether the store can be opened for reading on a full disk. History then gives way only for the first write."""
@@ -137,6 +139,7 @@ class LayeredEngine(HashTableEngine):
             for write in transaction.writes:
                 table = tables.get(write.namespace)
                 if isinstance(write, base.Clear):
+                    self.has_truncated = True
                     tables = {name: table for name, table in tables.items() if name != write.namespace}
                 elif table is not None and table.in_layers is not None:
                     table.in_layers.check_whole()
@@ -232,6 +235,12 @@ class LayeredEngine(HashTableEngine):
     def upkeep(self) -> Iterator[None]:
         with self._optional():  # a damaged layer must not fail statements that do not need it
             yield from super().upkeep()
+
+    def finish_truncation(self) -> None:
+        """Copy the pairs of a large TRUNCATE to the history now, so that no later statement waits for this."""
+        self.has_truncated = False
+        if self.failed is None and self._keeper.has_large_sweep:
+            self.tick()
 
     def _drive_checkpoints(self) -> None:
         store, end = self._store, self._log.segment.end
@@ -473,16 +482,24 @@ class LayeredEngine(HashTableEngine):
         with self._changing(saves=True) as may_change:
             if may_change:
                 before = self._stack.bytes
+                volumes = self._volumes
                 self._save(erases=False)
-                self._merge_after(self._stack.bytes - before, size)
+                archived = sum(volume.length for volume in self._volumes - volumes)
+                self._merge_after(self._stack.bytes - before, size, archived)
 
-    def _merge_after(self, saved: int, size: int) -> None:
-        """Merge after ``saved`` bytes of new layers. If merging is far behind, a large write pays for its share."""
+    @property
+    def _volumes(self) -> set[manifest.Volume]:
+        return {volume for history in self._folder.manifest.history or () for volume in history.volumes}
+
+    def _merge_after(self, saved: int, size: int, archived: int = 0) -> None:
+        """Merge after ``saved`` bytes of new layers and ``archived`` bytes of history. If merging is far behind, a
+        large write pays for its share."""
+        left = size - max(0, archived - saved)  # a save writes about as much history, unless it also merges volumes
         self._adopt()
         if self._stack.depth >= MANY_LEVELS or self._stack.is_mostly_dead:
-            self._merge(4 * saved if saved > size or not size else size - saved // 2)
+            self._merge(4 * saved if saved > size or not size else max(left - saved // 2, size // 4))
         elif size:
-            self._merge(max(size - 2 * saved, size // 4))  # the history of the save has about its size
+            self._merge(max(left - 2 * saved, size // 4))
         else:
             self._step(self._merger.counting_job(self._stack), 0)
         self._keep_room_to_merge()

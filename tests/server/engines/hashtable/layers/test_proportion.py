@@ -221,6 +221,18 @@ def test_no_statement_waits_for_much_upkeep(tmp_path, monkeypatch):
     assert sum(path.stat().st_size for path in tmp_path.glob("*.kvt")) < 160 * FILE_BYTES
 
 
+@pytest.mark.parametrize("script", ["TRUNCATE main", "BEGIN; TRUNCATE main; COMMIT"])
+def test_no_later_statement_waits_for_a_truncation(script, tmp_path, monkeypatch):
+    monkeypatch.setattr(output, "FILE_BYTES", 2 << 20)
+    fill(tmp_path)
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        revision = con.execute("PUT k 1").revision
+        con.executescript(script)
+        disk = SmallDisk(tmp_path, 1 << 40, monkeypatch.setattr)
+        assert con.execute(f"SELECT count(*) FROM main AS OF REVISION {revision}").fetchall() == [(101,)]
+    assert disk.written < 100_000
+
+
 def test_no_layer_is_written_beside_an_older_release(tmp_path, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(manifest, "FORMAT", 10)
