@@ -85,7 +85,12 @@ def is_meant(parts: Sequence[str], path: Sequence[str]) -> bool:
 
 def type_of_field(declared: Field) -> OperandType:
     """Return the type of a declared field, which includes its type of SQL."""
-    found = of_type(named(declared.type, declared.arguments))
+    return _declared_type(declared.type, declared.arguments)
+
+
+@lru_cache(maxsize=256)
+def _declared_type(name: str, arguments: tuple[int, ...]) -> OperandType:
+    found = of_type(named(name, arguments))
     return found.with_origin(Origin.FLOAT_COLUMN).with_sql(found.declared) if found.only is Type.FLOAT else found
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Collection, Hashable, Iterable, Sequence
 from typing import Any, Final
 
+from kvql.values import Type
 from kvql_server.request.context import PIECE_ROWS, Work
 from kvql_server.request.memory import weight
 from kvql_server.sql.expressions.library.ordering import group_key
@@ -18,6 +19,7 @@ VECTOR_ROWS = 32
 """For fewer rows, lists are faster than vectors."""
 _PIECE_CHARACTERS: Final = 32_768
 _SAMPLE: Final = 16
+_SHORT: Final = ({Type.INTEGER}, {Type.BOOLEAN})
 _OWN_KEYS: Final = frozenset({int, str, type(None)})
 
 
@@ -118,7 +120,10 @@ class Batch:
 
     def lengths(self, slots: Iterable[Slot]) -> Sequence[int]:
         """Return for each row the length of the values in these slots."""
-        each = [list(map(length_of, self.columns[slot])) for slot in slots]
+        each = [
+            [length_of(0)] * self.size if slot.type.stored in _SHORT else list(map(length_of, self.columns[slot]))
+            for slot in slots
+        ]
         return each[0] if len(each) == 1 else list(map(sum, zip(*each, strict=True))) if each else [0] * self.size
 
     async def for_lists(self, slots: Iterable[Slot], work: Work) -> Batch:

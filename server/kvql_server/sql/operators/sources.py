@@ -273,6 +273,9 @@ class Listed(Operator):
     ) -> None:
         super().__init__(context, [])
         self._listing = rows if isinstance(rows, Listing) else Listing(rows)
+        self.is_kept = self._listing is rows
+        self.chosen: tuple[Slot, frozenset[Any]] | None = None
+        """A column, and its values in all rows that the query needs."""
         self.added = added
         self.size = len(self._listing.rows)
         self.detail = f"the rows of {name}"
@@ -283,6 +286,10 @@ class Listed(Operator):
             if slot in self.wanted:
                 await self.work.turn()
                 whole.columns[slot] = self._listing.column(at)
+        if self.chosen is not None:
+            slot, values = self.chosen
+            column = self._listing.column(self.added.index(slot))
+            whole = whole.take([at for at, value in enumerate(column) if value in values], self.wanted)
         for start in range(0, whole.size, FEW_PAIRS):
             await self.work.turn()
             yield whole.part(start, start + FEW_PAIRS)

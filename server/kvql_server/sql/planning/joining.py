@@ -28,7 +28,7 @@ from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import SUBQUERY, VOLATILE, Node, Slot, terms_of, walk
 from kvql_server.sql.operators.base import Context, Operator
 from kvql_server.sql.operators.joins import Equality, HashJoin, Join, KeyJoin, Probe, Test
-from kvql_server.sql.operators.sources import Given, OneRow, Scan
+from kvql_server.sql.operators.sources import Given, Listed, OneRow, Scan
 from kvql_server.sql.planning import access, implied, narrowing
 from kvql_server.sql.planning.flow import Flow, share
 from kvql_server.sql.planning.names import Nest
@@ -219,7 +219,9 @@ class Joiner:
         else:
             flow = self._full(unit)
         flow.filter(unit.filters)
-        if unit.source is not None:
+        if isinstance(unit.source, Listed):
+            narrowing.choose_listed(unit.source, unit.filters)
+        elif unit.source is not None:
             narrowing.narrow(unit.source, unit.filters)
         return flow
 

@@ -7,19 +7,23 @@ error nor a notice of it can show such a row. EXISTS works the other way: its co
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Type
+from kvql_server.sql.expressions.library.operand_types import OperandType
 from kvql_server.sql.expressions.trees import VOLATILE, Node, Nodes, Slot, rebuilt
 from kvql_server.sql.operators.aggregation import Aggregate
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.joins import HashJoin, Join
 from kvql_server.sql.operators.rows import Compute, Distinct, Filter, Limit, Pass
 from kvql_server.sql.operators.sorting import Sort
-from kvql_server.sql.operators.sources import Given, Named, Scan, Shared
+from kvql_server.sql.operators.sources import Given, Listed, Named, Scan, Shared
 from kvql_server.sql.operators.subqueries import Apply, Subquery
 from kvql_server.sql.planning import access
 from kvql_server.sql.planning.flow import Flow
+
+_CHOSEN_MAX: Final = 16
 
 
 class Start(NamedTuple):
@@ -70,6 +74,31 @@ def _traced(last: Operator) -> Start | None:
     if is_grouped and (last.pushed is not None or access.has_formulas(last)):
         return None
     return Start(last, origins, shared)
+
+
+def choose_listed(source: Listed, conditions: Sequence[Node]) -> None:
+    """Let the first ``column = constant`` or ``column IN (…)`` choose the rows of a table of the catalog."""
+    for one in conditions if source.is_kept else ():
+        if one.op not in (pb.OP_EQ, pb.OP_IN) or one.step.flags or one.contains or len(one.children) > _CHOSEN_MAX:
+            continue
+        column, *others = one.children
+        slot = column.plain
+        if slot is None or slot not in source.added or any(other.slots for other in others):
+            continue
+        items = [source.context.builder.translate(other) for other in others]
+        kind = _plain_kind(slot.type)
+        if kind is not None and all(item.kind is kind and _plain_kind(item.type) is kind for item in items):
+            source.chosen = slot, frozenset([item.value for item in items])
+            return
+
+
+def _plain_kind(type: OperandType) -> object:
+    """Return ``int`` or ``str`` if Python compares the values as SQL does, or else None."""
+    if type.sql is None:
+        return None
+    if type.sql.stored is Type.INTEGER:
+        return int
+    return str if type.sql.name in ("text", "varchar", "name", "char") else None
 
 
 def narrow(last: Operator, conditions: Sequence[Node]) -> None:

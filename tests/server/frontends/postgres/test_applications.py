@@ -221,3 +221,21 @@ def test_a_repeated_statement_follows_the_path_and_the_catalog(running: Server, 
     check("far")
     con.execute(table.format("pg_temp"))
     check("pg_temp")
+
+
+@pytest.mark.parametrize(
+    "condition",
+    [
+        "oid = '1259'",
+        "oid = 1259.0",
+        "oid = 'pg_class'::regclass",
+        "oid IN (1259, NULL, 1247)",
+        "oid NOT IN (1259, 1247)",
+        "relname IN ('pg_class', lower('PG_TYPE'))",
+        "relname = 'pg_class'::char(12)",
+        "relkind = 'v'",
+    ],
+)
+def test_a_condition_that_chooses_rows_of_the_catalog_loses_none(con: Any, condition: str) -> None:
+    chosen = column(con, f"SELECT relname FROM pg_class WHERE {condition}")
+    assert chosen and chosen == column(con, f"SELECT relname FROM pg_class WHERE ({condition}) IS TRUE")

@@ -185,7 +185,10 @@ def common(each: Iterable[OperandType]) -> SqlType | None:
 
 def united(each: Iterable[OperandType]) -> OperandType:
     """Return the type of a value that is one of several, or NULL. It has the first origin among them."""
-    distinct = [*dict.fromkeys(each)]
+    distinct = [*each]
+    if len(distinct) == 1 and distinct[0].origin is Origin.PLAIN and len(distinct[0].stored) == 1:
+        return distinct[0]
+    distinct = [*dict.fromkeys(distinct)]
     times = {one.times for one in distinct if one.stored}
     stored = frozenset[Type]().union(*[one.stored for one in distinct])
     first = next((one for one in distinct if one.origin not in (Origin.PLAIN, Origin.FLOAT_COLUMN)), None)
