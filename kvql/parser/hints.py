@@ -129,6 +129,8 @@ def refused_by_name(mistake: Mistake) -> tuple[str, str | None] | None:
         return "CREATE TYPE is not supported, except for enums", "write CREATE TYPE t AS ENUM ('a', 'b')"
     if first in ("CREATE", "ALTER", "DROP") and mistake.word == "DATABASE" and len(terms) == 1:
         return f"{first} DATABASE is not supported", "a store is one database; use a SCHEMA or a NAMESPACE"
+    if re.compile(r'(?i)ALTER\s+(?:ROLE|USER)\s+\S+\s+SET\s+"?search_path\b').match(text, start):
+        return "ALTER ROLE … SET search_path is not supported", "connect with options=-csearch_path=…"
     found = re.compile(_LACKING).match(text, start)
     if found is None and first in ("CREATE", "ALTER"):
         clause = re.compile(_LACKING_CLAUSE).match

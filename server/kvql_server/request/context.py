@@ -42,6 +42,8 @@ PIECE_ROWS: Final = 256
 SPILLING_S: Final = 600.0
 CHECK_S: Final = 0.5
 """The time, in seconds, after which the rights of a user are checked again while rows are sent."""
+SOURCES_MAX: Final = 100
+"""The maximum number of sources in one FROM clause."""
 SUBQUERIES_MAX: Final = 1_000
 """The maximum number of queries inside one statement. There is a limit because each may read a whole namespace."""
 

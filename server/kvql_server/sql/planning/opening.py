@@ -17,7 +17,7 @@ from kvql.values.sql_types import SQL_TYPES, spelling
 from kvql_server.catalog import layouts
 from kvql_server.catalog.records import Field, Namespace
 from kvql_server.engines.errors import Unusual
-from kvql_server.request.context import SUBQUERIES_MAX, Call
+from kvql_server.request.context import SOURCES_MAX, SUBQUERIES_MAX, Call
 from kvql_server.sql.costing import count_steps, expressions_of, steps_of
 from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions.decoding import nodes_with
@@ -33,8 +33,6 @@ from kvql_server.transaction.interfaces import Decided
 if TYPE_CHECKING:
     from kvql.inputs import Input
 
-SOURCES_MAX: Final = 100
-"""The maximum number of sources in one FROM clause."""
 STATEMENT: Final = -1
 """Stands for the command itself, among the indexes of the queries inside it."""
 _COMPUTED: Final = ("pg_", "information_schema.", "sqlite_")

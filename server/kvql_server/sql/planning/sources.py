@@ -10,6 +10,7 @@ from kvql import errors, names
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
+from kvql_server.request.context import SOURCES_MAX
 from kvql_server.sql.costing import starts
 from kvql_server.sql.expressions.decoding import lone
 from kvql_server.sql.expressions.items import malformed
@@ -29,7 +30,7 @@ from kvql_server.sql.planning.binding import refuse
 from kvql_server.sql.planning.flow import Flow
 from kvql_server.sql.planning.joining import Group, Unit
 from kvql_server.sql.planning.names import Member, Named, Names, Nest, Pairs, Rows
-from kvql_server.sql.planning.opening import READ, SOURCES_MAX, Computed, Query, View, too_many
+from kvql_server.sql.planning.opening import READ, Computed, Query, View, too_many
 
 if TYPE_CHECKING:
     from kvql_server.sql.planning.queries import Planner

@@ -13,7 +13,7 @@ from kvql.functions import Kind, Volatility
 from kvql.values import spellings, zones
 from kvql_server.catalog.auth import LOCAL_USER
 from kvql_server.model.rules import USER_NAME_LENGTH_MAX
-from kvql_server.sql.planning.opening import SOURCES_MAX
+from kvql_server.request.context import SOURCES_MAX
 from kvql_server.sql.schemas.built_in import signatures
 from kvql_server.sql.schemas.objects import FIRST_USER, SCHEMAS, Rows, Schema, rows_of
 from kvql_server.sql.schemas.procedures import Procedure

@@ -37,6 +37,7 @@ def column(con: Any, query: str, *values: Any) -> list[Any]:
         ("DO LANGUAGE plpgsql $$ BEGIN NULL; END $$", "DO"),
         ("CREATE TABLE p (n int) PARTITION BY RANGE (n)", "PARTITION BY"),
         ("CREATE TABLE q PARTITION OF p DEFAULT", "PARTITION OF"),
+        ("ALTER ROLE other SET search_path TO sales", "ALTER ROLE"),
         ("CREATE DATABASE other", "CREATE DATABASE"),
         ("drop database if exists other", "DROP DATABASE"),
         ("CREATE EXTENSION IF NOT EXISTS hstore", "hstore"),

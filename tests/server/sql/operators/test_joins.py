@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from kvql_server.executor import Pages, step
 from kvql_server.request import context
+from kvql_server.request.context import SOURCES_MAX
 from kvql_server.sql.operators import tables
-from kvql_server.sql.planning.opening import SOURCES_MAX
 
 import kvql
 from kvql.compiler import compile_statement
