@@ -123,6 +123,7 @@ COMMANDS: Final[dict[str, Command]] = {
     "create_type": Command({"CreateType": "type created"}, writes=True, audit=True),
     "grant_schema": Command({"GrantSchema": "rights {granted}"}, writes=True, long=True, audit=True),
     "comment_on": Command({"CommentOn": "comment set"}, writes=True, audit=True, right="ADMIN"),
+    "lock": Command({"Lock": "locked"}, long=True, repeat=False, right="READ"),
     "set_constraints": Command({"SetConstraints": "constraints set"}, long=True, repeat=False),
     "merge": Command({"Merge": "{pairs} merged"}, writes=True, long=True, explain="plan", as_of=True, right="WRITE"),
     "writing_select": Command({}, writes=True, long=True, explain="plan", as_of=True, right="WRITE"),

@@ -68,6 +68,7 @@ STATEMENTS = {
     'alter_sequence': ('ALTER SEQUENCE [IF EXISTS] s RESTART [n] | RENAME TO name | option …', 'Change a sequence. The options are those of CREATE SEQUENCE.', 'CREATE SEQUENCE invoices;\nALTER SEQUENCE invoices RESTART 1000;'),
     'comment_on': ("COMMENT ON TABLE | VIEW | SEQUENCE | INDEX | SCHEMA | TYPE name | COLUMN t.column | CONSTRAINT c ON t IS 'text' | NULL", 'Describe an object in the catalog.', "CREATE TABLE users (name TEXT);\nCOMMENT ON COLUMN users.name IS 'as in the passport';"),
     'set_constraints': ('SET CONSTRAINTS ALL | name [, …] DEFERRED | IMMEDIATE', 'Choose when this transaction checks constraints that are DEFERRABLE.', 'BEGIN;\nSET CONSTRAINTS ALL DEFERRED;\nCOMMIT;'),
+    'lock': ('LOCK TABLE t [, …] [IN mode MODE] [NOWAIT]', 'Keep other writers out of tables until the transaction ends.', 'BEGIN;\nCREATE TABLE stock (n INTEGER);\nLOCK TABLE stock IN EXCLUSIVE MODE;\nCOMMIT;'),
     'pragma': ('PRAGMA foreign_keys = OFF | ON\nPRAGMA rules = postgres | sqlite | kvql', 'Check foreign keys only at COMMIT, or read the rest of a script by the rules of another system.', 'PRAGMA foreign_keys = OFF;'),
     'create_schema': ('CREATE SCHEMA [IF NOT EXISTS] s [AUTHORIZATION u]', 'Create a schema: a group of tables, views, sequences and types, whose names begin with s and a dot.', 'CREATE SCHEMA sales;\nCREATE TABLE sales.orders (id INTEGER);'),
     'alter_schema': ('ALTER SCHEMA s RENAME TO name | OWNER TO u', 'Change the name or the owner of a schema.', 'CREATE SCHEMA sales;\nALTER SCHEMA sales RENAME TO trade;'),

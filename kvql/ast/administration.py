@@ -328,6 +328,15 @@ class SetConstraints(Node):
 
 
 @node
+class Lock(Node):
+    """The statement LOCK TABLE."""
+
+    names: tuple[Name, ...]
+    mode: str = "ACCESS EXCLUSIVE"
+    nowait: bool = False
+
+
+@node
 class CreateSchema(Node):
     name: Name
     owner: Name | None = None
@@ -354,5 +363,14 @@ class GrantSchema(Node):
 
 
 Definition: TypeAlias = (
-    CreateSchema | CreateType | GrantSchema | CreateSequence | CreateView | Alter | Drop | CommentOn | SetConstraints
+    CreateSchema
+    | CreateType
+    | GrantSchema
+    | CreateSequence
+    | CreateView
+    | Alter
+    | Drop
+    | CommentOn
+    | SetConstraints
+    | Lock
 )

@@ -197,13 +197,6 @@ class CopyStream(Node):
 
 
 @node
-class Lock(Node):
-    names: tuple[str, ...]
-    mode: str = "ACCESS EXCLUSIVE"
-    nowait: bool = False
-
-
-@node
 class Listen(Node):
     channel: str
 
@@ -252,7 +245,6 @@ PostgresSession: TypeAlias = (
     | Fetch
     | Close
     | CopyStream
-    | Lock
     | Listen
     | Unlisten
     | Notify

@@ -70,6 +70,9 @@ def definition(node: ast.Definition) -> str:
             if part:
                 what = f"{name(node.name.text)}.{part}" if node.kind == "COLUMN" else f"{part} ON {what}"
             return f"COMMENT ON {node.kind} {what} IS {operand(node.text) if node.text else 'NULL'}"
+        case ast.Lock():
+            mode = "" if node.mode == "ACCESS EXCLUSIVE" else f" IN {node.mode} MODE"
+            return f"LOCK TABLE {', '.join(map(namespace, node.names))}{mode}{' NOWAIT' if node.nowait else ''}"
         case ast.SetConstraints():
             if node.pragma:
                 return f"PRAGMA foreign_keys = {'OFF' if node.deferred else 'ON'}"

@@ -2,7 +2,7 @@ LATER = """
     kvql._gen.functions kvql.values.enum_types kvql.values.spellings kvql_server.executor.batches
     kvql_server.executor.counters kvql_server.executor.groups kvql_server.executor.growth kvql_server.executor.modes
     kvql_server.executor.naming kvql_server.executor.prepared kvql_server.executor.sweeping
-    kvql_server.executor.table_locks kvql_server.executor.transactions kvql_server.executor.write_roads
+    kvql_server.executor.transactions kvql_server.executor.write_roads
     kvql_server.frontends.local.limits kvql_server.frontends.local.session kvql_server.frontends.local.write_turn
     kvql_server.frontends.shared.text kvql_server.request.inputs kvql_server.request.scheduler
     kvql_server.sql.describing.seen kvql_server.sql.expressions.file_times
@@ -23,6 +23,7 @@ LATER = """
     kvql_server.statements.admin.describing kvql_server.statements.admin.indexes kvql_server.statements.admin.namespaces
     kvql_server.statements.admin.sample kvql_server.statements.admin.schemas.granting
     kvql_server.statements.admin.schemas.moving kvql_server.statements.admin.schemas.restoring
+    kvql_server.statements.admin.table_locks
     kvql_server.statements.admin.tables kvql_server.statements.admin.tables.altering
     kvql_server.statements.admin.tables.columns kvql_server.statements.admin.tables.constraints
     kvql_server.statements.admin.tables.creating kvql_server.statements.admin.tables.dropping

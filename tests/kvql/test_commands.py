@@ -54,4 +54,4 @@ def test_statements_that_can_follow_explain_are_explained(statement: ast.Stateme
 def test_each_command_is_a_query_or_a_write_or_belongs_to_the_session() -> None:
     assert not [name for name, known in COMMANDS.items() if known.query and known.writes]
     others = {name for name, known in COMMANDS.items() if not (known.query or known.writes)}
-    assert others == {"use", "transaction", "text", "assertion", "watch", "cancel", "vacuum", "set_constraints"}
+    assert others == {"use", "transaction", "text", "assertion", "watch", "cancel", "vacuum", "set_constraints", "lock"}

@@ -63,6 +63,7 @@ EXAMPLES: Final = {
     "CreateType": "CREATE TYPE shop AS ENUM ('a')",
     "GrantSchema": "GRANT USAGE ON SCHEMA public TO bob",
     "SetConstraints": "PRAGMA foreign_keys = ON",
+    "Lock": "LOCK TABLE shop",
     "ShowTables": "SHOW TABLES",
     "Merge": "MERGE INTO shop USING (VALUES ('b1')) s (k) ON shop.key = s.k WHEN MATCHED THEN DELETE",
     "CreateUser": f"CREATE USER eve PASSWORD '{HASH}'",

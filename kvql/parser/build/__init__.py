@@ -85,6 +85,8 @@ ABSENT: Final[dict[str, Any]] = {
     **dict.fromkeys(("opt_resolution", "opt_overriding"), ""),
     "opt_locked": (),
     "opt_wait": "",
+    "opt_lock_mode": "ACCESS EXCLUSIVE",
+    "opt_nowait": False,
     **dict.fromkeys(("opt_if_absent", "opt_if_known", "opt_if_new"), False),
     "opt_into": (None, None),
     "opt_filling": (None, False),

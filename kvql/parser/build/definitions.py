@@ -332,6 +332,14 @@ def set_constraints(names: _Names, deferred: bool, *, span: Span) -> ast.SetCons
     return ast.SetConstraints(() if [one.text.upper() for one in names] == ["ALL"] else names, deferred, span=span)
 
 
+def lock_mode(first: str, second: str, *, span: Span) -> str:
+    return f"{first} {second}".upper()
+
+
+def share_mode(word: str, *, span: Span) -> str:
+    return f"SHARE {word.upper()} EXCLUSIVE"
+
+
 def pragma(name: Name, value: Expression, *, span: Span) -> ast.SetConstraints | ast.UseRules:
     word = str(value.parts[0] if isinstance(value, ast.Column) else getattr(value, "value", "?")).lower()
     match name.text.lower(), word:

@@ -238,27 +238,6 @@ def about_extension(word: str, atoms: _Atoms, *, span: Span) -> ast.AboutExtensi
     return ast.AboutExtension(verb, names, span=span)
 
 
-_LOCK_MODES: Final = (
-    "access share", "row share", "row exclusive", "share update exclusive", "share row exclusive", "share", "exclusive",
-    "access exclusive",
-)  # fmt: skip
-
-
-def lock(names: tuple[Name, ...], atoms: _Atoms = (), *, span: Span) -> ast.Lock:
-    words = _Words(atoms, span)
-    if not atoms:
-        return ast.Lock(tuple(map(_text, names)), span=span)
-    mode = words.need(*_LOCK_MODES)
-    words.need("mode")
-    nowait = bool(words.take("nowait"))
-    words.end()
-    return ast.Lock(tuple(map(_text, names)), mode.upper(), nowait, span=span)
-
-
-def lock_nowait(names: tuple[Name, ...], *, span: Span) -> ast.Lock:
-    return ast.Lock(tuple(map(_text, names)), nowait=True, span=span)
-
-
 def listen(channel: Name, *, span: Span) -> ast.Listen:
     return ast.Listen(channel.text, span=span)
 

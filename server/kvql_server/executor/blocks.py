@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.result import Notice, Result
+from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE
 from kvql_server.engines.base import SYSTEM_NAMESPACE, IndexUnchanged, NoDuplicates, RangeUnchanged, Unchanged
@@ -22,7 +22,7 @@ from kvql_server.executor import renewing
 from kvql_server.executor.locking import MANY_ROWS, Locking, Written
 from kvql_server.request import lock_modes
 from kvql_server.request.context import Call, Lane, Statement, Work
-from kvql_server.request.locks import AskedRows, Locker
+from kvql_server.request.locks import ONE_SERVER, AskedRows, Locker
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.conflicts import changed_error
 from kvql_server.transaction.interfaces import SharedSnapshot
@@ -31,9 +31,6 @@ from kvql_server.transaction.write_set import PAGE_WRITES, Mark
 
 Finish = Callable[[Transaction, Call, Result], Awaitable[None]]
 """Checks the constraints after a statement, and counts its changes."""
-ONE_SERVER: Final = Notice(
-    "the lock holds on this server only, but other servers use the store", sqlstate=errors.WARNING
-)
 _VAIN_MAX: Final = 3
 """The number of attempts without a wait or a new lock after which a statement leaves the decision to the commit."""
 

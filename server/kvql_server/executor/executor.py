@@ -63,6 +63,7 @@ STATEMENTS: Final[dict[str | None, tuple[str, str]]] = {
     "delete_rows": ("write.update_delete", "change"),
     "truncate": ("admin.truncating", "truncate"),
     "merge": ("write.merge", "merge"),
+    "lock": ("admin.table_locks", "lock_tables"),
     "set_constraints": ("constraints.modes", "set_constraints"),
     "writing_select": ("read.select", "select"),
     "restore": ("write.restore", "restore"),

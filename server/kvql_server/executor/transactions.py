@@ -67,7 +67,7 @@ async def _begin(call: Call, command: pb.TransactionCommand) -> Result:
     notices: list[Notice] = []
     try:
         if command.immediate and locker is not None and not command.read_only:
-            from kvql_server.executor.table_locks import lock_writable
+            from kvql_server.statements.admin.table_locks import lock_writable
 
             notices = await lock_writable(call, locker)
         transaction = await _open(call, command.read_only)

@@ -16,6 +16,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 from kvql import errors
+from kvql.result import Notice
 from kvql_server.request.errors import Restart
 from kvql_server.request.lock_modes import CONFLICTS, COUNT, OUTCOME, ROW, ROW_EXCLUSIVE, TABLE, WRITE_KEY, Name
 from kvql_server.system.figures import Figures
@@ -28,6 +29,9 @@ if TYPE_CHECKING:
 
 LOCK_BYTES: Final = 450
 """The estimated memory of one lock."""
+ONE_SERVER: Final = Notice(
+    "the lock holds on this server only, but other servers use the store", sqlstate=errors.WARNING
+)
 _COMMIT_S: Final = 0.001
 _LOOK_S: Final = 0.05
 """The interval at which a waiter looks for idle holders, for its time limits, and whether it was cancelled."""

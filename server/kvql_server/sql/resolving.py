@@ -40,6 +40,7 @@ _NAMING: Final[dict[type, tuple[str, ...]]] = {
     pb.AlterCommand: ("name",),
     pb.CommentCommand: ("name",),
     pb.DropCommand: ("names",),
+    pb.LockCommand: ("names",),
 }
 """The fields that name existing objects. In all other messages, this is ``namespace``."""
 _OF_SEQUENCES: Final = frozenset({"nextval", "currval", "setval"})

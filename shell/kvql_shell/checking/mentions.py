@@ -13,6 +13,7 @@ from kvql.values.sql_types import SERIALS, SQL_TYPES
 _FIELDS: Final[dict[type[Node], tuple[str, ...]]] = {
     ast.Constraint: ("parent",),
     ast.FieldDef: ("like",),
+    ast.Lock: ("names",),
     ast.SequenceOptions: ("table",),
     ast.Truncate: ("namespace", "others"),
 }

@@ -31,9 +31,6 @@ SESSIONS = {
     "COPY t TO STDOUT (HEADER, FORCE_QUOTE (a))": ast.CopyStream(
         "t", options=(("header", "true"), ("force_quote", ("a",)))
     ),
-    "LOCK TABLE public.t IN ACCESS SHARE MODE": ast.Lock(("t",), "ACCESS SHARE"),
-    "LOCK t, u NOWAIT": ast.Lock(("t", "u"), nowait=True),
-    "LOCK t IN SHARE ROW EXCLUSIVE MODE NOWAIT": ast.Lock(("t",), "SHARE ROW EXCLUSIVE", nowait=True),
     "LISTEN a": ast.Listen("a"),
     "UNLISTEN *": ast.Unlisten(None),
     "NOTIFY a, 'b'": ast.Notify("a", "b"),
@@ -67,6 +64,7 @@ def test_statements_of_sessions(text: str) -> None:
         ("SELECT a BETWEEN SYMMETRIC 2 AND 1", "SELECT a BETWEEN 2 AND 1 OR a BETWEEN 1 AND 2"),
         ("SELECT EXISTS (SELECT FROM t WHERE a)", "SELECT EXISTS (SELECT * FROM t WHERE a)"),
         ("EXPLAIN (ANALYZE, COSTS OFF) TABLE t", "EXPLAIN ANALYZE SELECT * FROM t"),
+        ("LOCK public.T, ONLY u NOWAIT", "LOCK TABLE t, u IN ACCESS EXCLUSIVE MODE NOWAIT"),
         ("PUT Key $1", "PUT Key ?1"),
     ],
 )

@@ -94,7 +94,9 @@ class _InTurn(Work):
         self.keep_turn()
 
 
-def _waits_for_rows(request: pb.Request) -> bool:
+def _waits_for_locks(request: pb.Request) -> bool:
+    if not request.locks_rows:
+        return not request.lock.nowait
     queries = (request.select, request.writing_select, request.insert.select, *request.queries)
     return not any(lock.wait == pb.RowLock.NOWAIT for query in queries for lock in query.locks)
 
@@ -291,7 +293,7 @@ class LocalSession:
             if command == "create_namespace" and sharing is not None and self._is_skipped(request, sharing):
                 return
             has_turn = shared.has_turn and shared.turn.renew(self._lane)
-            if command in _WRITES or command == "transaction" or request.locks_rows:
+            if command in _WRITES or command in ("transaction", "lock") or request.locks_rows:
                 self._get_ready(request, command, work, waits, has_turn)
             if sharing is not None and not sharing.holds:
                 sharing.follow()
@@ -331,6 +333,7 @@ class LocalSession:
         may_lock = not (self._is_read_only or request.mode in _WRITE_NOTHING or (transaction and transaction.read_only))
         writes = may_lock and command in _WRITES and transaction is not None
         is_firm = may_lock and (request.locks_rows or (command == "transaction" and request.transaction.immediate))
+        is_firm = is_firm or (command == "lock" and may_lock and transaction is not None)
         is_firm = is_firm or (writes and lane.block.reads_committed)
         if not (commits or writes or is_firm) or (transaction is not None and transaction.failed):
             return
@@ -363,7 +366,7 @@ class LocalSession:
         shared = self._shared
         sharing = shared.sharing
         turn = shared.turn
-        is_patient = not request.locks_rows or _waits_for_rows(request)
+        is_patient = _waits_for_locks(request)
         while True:
             if turn.is_free(work, blocks_thread=waits):
                 if sharing is None:

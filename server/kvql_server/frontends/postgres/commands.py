@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import closing
-from functools import partial
 from typing import Any, Final
 
 from kvql import ast, errors
@@ -14,14 +13,12 @@ from kvql.result import Notice, Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.executor import Steps, modes, transactions
-from kvql_server.executor.table_locks import lock_tables
 from kvql_server.frontends.postgres import copying, wire
 from kvql_server.frontends.postgres.portals import ALL, Portal
 from kvql_server.frontends.postgres.prepared import COMMAND_OF, Prepared, table, types_named
 from kvql_server.frontends.postgres.rows import Columns, columns_of
 from kvql_server.frontends.postgres.session import Session
 from kvql_server.frontends.shared.text import TextStatement
-from kvql_server.request.lock_modes import OF_TABLES
 from kvql_server.sql.reading import explain
 from kvql_server.sql.session_settings import SETTINGS
 from kvql_server.statements import keys, lists
@@ -143,13 +140,12 @@ async def _savepoint(portal: Portal, _: ast.Statement) -> str:
     return portal.statement.tag
 
 
-async def _lock(portal: Portal, node: ast.Lock) -> str:
+async def _lock(portal: Portal, _: ast.Lock) -> str:
     session = portal.session
     if not session.block:
         session.check_block("LOCK TABLE")
-    steps = Steps(partial(lock_tables, node.names, OF_TABLES[node.mode], node.nowait), writes=False, kind="lock")
-    one = TextStatement(None, session.flagged(pb.Request()), None)
-    for notice in (await session.run(one, await session.new_work(), steps)).notices:
+    one = portal.statement.compiled(session, ())
+    for notice in (await session.run(one, await session.new_work())).notices:
         session.tell(notice)
     return "LOCK TABLE"
 

@@ -17,7 +17,8 @@ def sample(cases, step):
 
 
 def comparable(transcript: str) -> str:
-    """Remove from a golden transcript what the engine decides: push-down, and the bytes of indexes."""
+    """Remove from a transcript what the engine decides: push-down, the bytes of indexes, the reach of locks."""
+    transcript = re.sub(r".*the lock holds on this server only.*\n", "", transcript)
     text = re.sub(r"-+", "-", re.sub(" +", " ", re.sub(r"; the shards [^|\n]*", " ", transcript)))
     return re.sub(r" ?\n ?", "\n", re.sub(r"bytes \| NULL \| \d+", "bytes", text))
 

@@ -51,6 +51,7 @@ def refusal(function, *arguments) -> kvql.Error:
         ("serializable", [ADD]),
         ("serializable", ["BEGIN IMMEDIATE", ROW, ADD]),
         ("serializable", [f"{ROW} FOR UPDATE SKIP LOCKED", ADD]),
+        ("serializable", ["LOCK TABLE t", ROW, ADD]),
         ("read committed", [ROW, ADD]),
     ],
 )

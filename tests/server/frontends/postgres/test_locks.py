@@ -388,6 +388,15 @@ async def test_an_older_client_does_not_wait_for_its_own_lanes(server, players, 
     assert outcome(players.observer, ROW) == [(1,)]
 
 
+def test_lock_table_holds_across_ports(server, players):
+    with closing(server.connect()) as con:
+        con.execute("BEGIN")
+        con.execute("LOCK TABLE p IN SHARE MODE")
+        play(players, "a: LOCK p IN SHARE MODE NOWAIT | a: LOCK p NOWAIT => 55P03 | b: LOCK c")
+        with pytest.raises(kvql.Error, match='could not obtain lock on relation "c"'):
+            con.execute("LOCK c IN ROW SHARE MODE NOWAIT")
+
+
 def test_by_default_an_idle_writer_stops_nobody_and_loses_to_a_lock(con, other):
     con.execute("BEGIN ISOLATION LEVEL READ COMMITTED; UPDATE t SET name = 'idle' WHERE id = 1")
     assert outcome(con, "SHOW transaction_isolation") == [("serializable",)]

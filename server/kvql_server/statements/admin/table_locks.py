@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from contextlib import closing
 
 from kvql import errors
 from kvql.result import Notice, Result
 from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import Namespace
-from kvql_server.executor.blocks import ONE_SERVER
 from kvql_server.request import lock_modes
 from kvql_server.request.context import Call
 from kvql_server.request.errors import Restart
 from kvql_server.request.lock_modes import TABLE, Name
-from kvql_server.request.locks import Locker
-from kvql_server.sql.resolving import Resolver, with_public
+from kvql_server.request.locks import ONE_SERVER, Locker
 from kvql_server.transaction import Transaction
 
 
@@ -31,35 +28,49 @@ async def _may_write(transaction: Transaction, call: Call, name: str, record: Na
     return some, some and (rights.reach is None or rights.reach.may_write(None))
 
 
-async def lock_tables(names: Sequence[str], mode: int, nowait: bool, transaction: Transaction, call: Call) -> Result:
+async def lock_tables(transaction: Transaction, call: Call) -> Result:
     """Lock tables, and those that views among them read."""
-    locker = call.sessions.locks.locker(call.lane)
-    result = Result()
-    with transaction.looking():
-        resolver = await Resolver.of(transaction, call)
-        due = [await resolver.name(with_public(name)) for name in names]
-    for name in due:
+    command = call.request.lock
+    if (mode := lock_modes.OF_TABLES.get(command.mode)) is None:
+        raise errors.error(errors.INVALID, f'unknown lock mode "{command.mode[:64]}"')
+    is_dump = mode == lock_modes.ACCESS_SHARE and transaction.read_only  # the snapshot of pg_dump needs no lock
+    with transaction.looking():  # the holder of the lock may be changing the table
+        locks, notices = await _named(transaction, call, through_views=not is_dump)
+    if not transaction.is_block:
+        message = "LOCK TABLE can only be used in transaction blocks"
+        raise errors.error(errors.NO_TRANSACTION, message, hint="start one with BEGIN")
+    block = call.lane.block
+    if (locker := block.locker) is None or is_dump:  # in process, the session has taken the write turn
+        return Result()
+    for name, lock in locks.items():
         await call.work.turn()
-        with transaction.looking():  # the holder of the lock may be changing the table
-            record = await call.access.existing(transaction, call.principal, name)
-            _, may_lock = await _may_write(transaction, call, name, record)
-        lock = (TABLE, record.storage_of(name), None)
-        if mode == lock_modes.ACCESS_SHARE and transaction.read_only:
-            continue  # pg_dump asks for this, but its snapshot needs no lock
-        if record.view is not None:
-            due += [one for one in record.view.reads if one not in due]
-        elif not may_lock:
-            result.notices.append(_not_locked(name))
-        elif not nowait:
+        if not command.nowait:
             await locker.take(lock, mode, call.work, is_firm=True)
         elif not locker.try_take(lock, mode, is_firm=True):
             raise locker.refusal(lock, mode, f'could not obtain lock on relation "{name}"')
-    if locker.taken and call.lane.block is not None:
+    if locks:
         await locker.table.await_unlocked(call.work)
-        call.lane.block.should_move = True
+        block.should_move = True
         if not call.engine.abilities.is_only_server:
-            result.notices.append(ONE_SERVER)
-    return result
+            notices.append(ONE_SERVER)
+    return Result(notices=notices)
+
+
+async def _named(transaction: Transaction, call: Call, *, through_views: bool) -> tuple[dict[str, Name], list[Notice]]:
+    locks: dict[str, Name] = {}
+    notices: list[Notice] = []
+    due = [call.namespace(name) for name in call.request.lock.names]
+    for name in due:
+        await call.work.turn()
+        record = await call.access.existing(transaction, call.principal, name)
+        _, may_lock = await _may_write(transaction, call, name, record)
+        if record.view is None and may_lock:
+            locks[name] = (TABLE, record.storage_of(name), None)
+        elif record.view is None:
+            notices.append(_not_locked(name))
+        elif through_views:
+            due += [one for one in record.view.reads if one not in due]
+    return locks, notices
 
 
 async def lock_writable(call: Call, locker: Locker) -> list[Notice]:
