@@ -53,6 +53,8 @@ _MAY_PURGE: Final = frozenset({"drop_namespace", "transaction", "text"})
 POLL_S: Final = 0.02
 """The interval, in seconds, at which a WATCH looks for commits of other programs."""
 _WRITES: Final = frozenset(name for name, command in COMMANDS.items() if command.writes)
+_MAY_COUNT: Final = frozenset({"insert", "update_rows", "merge", "writing_select", "write", "alter"})
+"""The commands that can take a number from an existing counter."""
 _WRITE_NOTHING: Final = (pb.MODE_EXPLAIN, pb.MODE_DRY_RUN)
 _ENDS: Final = (pb.TransactionCommand.COMMIT, pb.TransactionCommand.ROLLBACK)
 
@@ -297,8 +299,9 @@ class LocalSession:
                 self._get_ready(request, command, work, waits, has_turn)
             if sharing is not None and not sharing.holds:
                 sharing.follow()
+            postpones = postpones and has_turn  # the counters of an earlier holder must survive a crash of this one
             if sharing is not None and shared.has_turn and not postpones and shared.turn.has_postponed:
-                self._commit_counters(request, sharing)
+                self._commit_counters(request, command, sharing)
         except (base.EngineError, errors.Error) as e:
             is_cancelled = isinstance(e, errors.Error) and e.sqlstate == errors.CANCELLED
             # leave the transaction as the executor does after an error, because the client relies on this
@@ -310,7 +313,7 @@ class LocalSession:
                 raise
             raise _engine_error(e) from e
 
-    def _commit_counters(self, request: pb.Request, sharing: Sharing) -> None:
+    def _commit_counters(self, request: pb.Request, command: str | None, sharing: Sharing) -> None:
         """Commit the postponed counters before a request that could miss them."""
         shared = self._shared
         had_lock = sharing.holds
@@ -319,7 +322,7 @@ class LocalSession:
         try:
             shared.commit_counters()
         except base.StoreFull:  # other requests, such as a DELETE, may still succeed
-            if had_lock and request.transaction.action == pb.TransactionCommand.COMMIT:
+            if command in _MAY_COUNT or (had_lock and request.transaction.action == pb.TransactionCommand.COMMIT):
                 raise
         if not had_lock:
             shared.release()

@@ -10,7 +10,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
+from kvql_server.engines.base import StoreFull
 from kvql_server.engines.disk.os_files import OsFile
+from kvql_server.executor.counters import Postponed
 from kvql_server.frontends.local import write_turn
 
 import kvql
@@ -223,3 +225,43 @@ def test_a_generated_id_needs_no_sync_and_is_never_given_twice(path, two, monkey
     assert take(one) == 30
     one.rollback()
     assert other.execute("SELECT last_value FROM ids_id_seq").fetchone() == (30,)
+
+
+TAKE = "INSERT INTO ids (n) VALUES (?) RETURNING id"
+TAKER = f"""import kvql, os, sys
+con = kvql.connect(sys.argv[1])
+for n in range(1, 21):
+    con.execute({TAKE!r}, [n])
+    if n == 15:
+        con.commit()
+os.kill(os.getpid(), 9)
+"""
+
+
+@pytest.mark.long
+def test_the_ids_of_a_killed_program_are_not_given_again(path, two):
+    con = two[1]
+    con.execute("CREATE TABLE ids (id serial PRIMARY KEY, n integer)")
+    assert subprocess.run([sys.executable, "-c", TAKER, str(path)], check=False).returncode == -9
+    assert con.execute("SELECT max(id) FROM ids").fetchone() == (15,)
+    assert con.execute(TAKE, [0]).fetchall() == [(21,)]
+
+
+def test_no_id_is_given_while_the_counters_do_not_fit_on_the_disk(two, monkeypatch):
+    def refuse(_: Postponed) -> None:
+        raise StoreFull("no space could be reserved for the log")
+
+    one, other = two
+    other.execute("CREATE TABLE ids (id serial PRIMARY KEY, n integer)")
+    for n in range(20):
+        one.execute(TAKE, [n])
+        if n == 15:
+            one.commit()
+    monkeypatch.setattr(Postponed, "commit", refuse)
+    for statement in ("INSERT INTO ids (n) VALUES (0)", "SELECT nextval('ids_id_seq')"):
+        assert refusal(other.execute, statement).sqlstate == "53100"
+    assert other.execute("DELETE FROM t").rowcount == 2
+    monkeypatch.undo()
+    assert other.execute(TAKE, [0]).fetchall() == [(21,)]
+    one.commit()
+    assert other.execute("SELECT count(DISTINCT id) FROM ids").fetchone() == (21,)
