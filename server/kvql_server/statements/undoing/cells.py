@@ -6,7 +6,6 @@ A cell is kept as its JSON text, so no digit changes. A NULL column has no cell.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from decimal import Decimal
 from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
@@ -35,15 +34,6 @@ _NULL: Final = msgspec.Raw(b"null")
 
 def is_document(value: Any) -> bool:
     return type(value) is Json and value.text.startswith("{")
-
-
-def is_same_value(a: Any, b: Any) -> bool:
-    """Return whether two values have the same type and spelling. 1, 1.0 and TRUE differ, and so do 0.10 and 0.1."""
-    if type(a) is not type(b):
-        return False
-    if type(a) is Json:
-        return bool(a.text == b.text)
-    return str(a) == str(b) if isinstance(a, Decimal | float) else bool(a == b)
 
 
 def of_document(value: Any) -> Cells:

@@ -13,6 +13,7 @@ from kvql_server.catalog.auth import rights_on
 from kvql_server.catalog.records import NAMESPACE, PUBLIC, SEQUENCES, STORAGE, Field, Index, Namespace
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
 from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.sameness import is_same_value
 from kvql_server.statements.admin import dropped, grants
 from kvql_server.statements.admin.tables import column_changes, columns
 from kvql_server.statements.admin.tables.schema import Schema, named, token
@@ -69,7 +70,7 @@ class Installation:
 
         def later_write(after: Entry | None, now: Entry) -> str:
             if target is None and not table.record.fields:
-                is_same = after is not None and cells.is_same_value(after.value, now.value)
+                is_same = after is not None and is_same_value(after.value, now.value)
                 return "" if is_same else f"it was written later, and depends on {table.title}"
             row = cells.of_row(now.value)
             if after is None:

@@ -14,9 +14,9 @@ from kvql.result import Notice
 from kvql_server.catalog import layouts
 from kvql_server.engines.base import Change, Entry, Removed
 from kvql_server.model import rules
+from kvql_server.model.sameness import is_same_value
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.key_rule import rule_of, words_only
-from kvql_server.statements.undoing import cells
 from kvql_server.statements.undoing.catalogs import Relation, Sides, open_table
 from kvql_server.statements.undoing.commits import Commits
 from kvql_server.statements.undoing.links import Links, Written
@@ -281,7 +281,7 @@ class PairUndo:
         if after is None and now is not None and self._has_passed(before.expires_at):
             return None  # the key would be free by now anyway
         restored = await values.restored(before)
-        is_back = now is not None and cells.is_same_value(restored.value, now.value)
+        is_back = now is not None and is_same_value(restored.value, now.value)
         if conflict and is_back:
             conflict = "it was restored later"
         return _Outcome(
@@ -331,7 +331,7 @@ class PairUndo:
                 inserts[key] = None, earlier(before), False
             elif now.expires_at is not None or not is_successor(before, now):
                 others.append(states)
-            elif not cells.is_same_value(value := earlier(before), now.value):
+            elif not is_same_value(value := earlier(before), now.value):
                 updates[key] = now.value, value, False
         self._transaction.delete_many(self.name, list(deletes), is_checked=True)
         for writes, effect in ((inserts, INSERTED), (updates, UPDATED)):
@@ -353,7 +353,7 @@ class PairUndo:
                 return
             transaction.delete(self.name, key)
             change, value = "DELETE", None
-        elif now is not None and expires_at == now.expires_at and cells.is_same_value(value, old):
+        elif now is not None and expires_at == now.expires_at and is_same_value(value, old):
             return
         else:
             if replaces:  # so that the pair counts as a new one

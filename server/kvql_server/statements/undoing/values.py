@@ -20,6 +20,7 @@ from kvql_server.catalog.layouts import Layouts
 from kvql_server.catalog.records import CHECK, FOREIGN_KEY, PRIMARY_KEY, Field, Namespace
 from kvql_server.engines.base import Entry
 from kvql_server.engines.row_layouts import UNCOMMITTED
+from kvql_server.model.sameness import is_same_value
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.constraints import declared
 from kvql_server.statements.constraints.rules import completer
@@ -57,7 +58,7 @@ class Documents:
         return type(entry.value), entry.value
 
     def differ(self, before: Entry, after: Entry) -> bool:
-        return not cells.is_same_value(before.value, after.value)
+        return not is_same_value(before.value, after.value)
 
     def agree(self, before: Entry, now: Entry, columns: Sequence[str]) -> bool:
         """Return whether a pair has the same cells in these columns as before the commits."""
@@ -65,7 +66,7 @@ class Documents:
 
     def later_change(self, after: Entry, now: Entry) -> str:
         """Describe any difference between the whole value now and after the commits."""
-        return "" if cells.is_same_value(after.value, now.value) else "it was changed later"
+        return "" if is_same_value(after.value, now.value) else "it was changed later"
 
     async def restored(self, before: Entry) -> Merged:
         """Return the whole earlier value."""

@@ -27,6 +27,7 @@ from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import NAMESPACE, Namespace
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Page
 from kvql_server.engines.row_layouts import UNCOMMITTED, Conversion
+from kvql_server.model.sameness import is_same_value
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call, Work
 from kvql_server.sql import expressions
@@ -43,7 +44,6 @@ from kvql_server.sql.reading.explain import Stage, described, explained, with_to
 from kvql_server.statements.constraints.pages import same_keys
 from kvql_server.statements.key_rule import check_keys, padded
 from kvql_server.statements.keys import RESTORE_HINT, many, missing
-from kvql_server.statements.undoing.cells import is_same_value
 from kvql_server.statements.write import batches
 from kvql_server.statements.write.admission import Admission
 from kvql_server.statements.write.wrong_names import WrongNames
