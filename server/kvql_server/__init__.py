@@ -19,7 +19,7 @@ LATER = """
     kvql_server.sql.operators.summary kvql_server.sql.planning.exact_values kvql_server.sql.planning.extremes
     kvql_server.sql.planning.literals kvql_server.sql.planning.narrowing kvql_server.sql.planning.records
     kvql_server.sql.planning.row_locks kvql_server.sql.planning.stars kvql_server.sql.reading.formulas
-    kvql_server.sql.schemas kvql_server.statements.admin.access_lists kvql_server.statements.admin.check_access
+    kvql_server.sql.schemas kvql_server.statements.admin.access_lists kvql_server.statements.check_access
     kvql_server.statements.admin.describing kvql_server.statements.admin.indexes kvql_server.statements.admin.namespaces
     kvql_server.statements.admin.sample kvql_server.statements.admin.schemas.granting
     kvql_server.statements.admin.schemas.moving kvql_server.statements.admin.schemas.restoring

@@ -158,7 +158,7 @@ async def wrong_answers(world: World, given: Given, state: str, answers: Answers
             got, message = await world.send(world.ann, way, statement)
             if got != (usual if wanted is None else wanted) and not (got == usual and usual in NOT_HERE):
                 wrong.append(f"{statement} by {way}: {got} {message}, not {wanted or usual or 'success'}")
-            # CHECK ACCESS refuses RESTORE REVISION (rule 16.18)
+            # the example of RESTORE REVISION names no commit; test_undo.py checks its access
             if COMMANDS[COMMAND_OF[statement]].explain and got not in NOT_HERE and statement != "RestoreRevision":
                 [(allowed, *_, why)] = (await world.run("root", f"CHECK ACCESS AS ann {EXAMPLES[statement]}")).rows
                 if allowed == (got in ABOUT_RIGHTS):

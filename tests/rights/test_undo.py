@@ -43,7 +43,10 @@ def test_each_right_is_needed(store: Store, ann: Session, accident: str, rights:
         store(f"REVOKE {right} FROM ann; GRANT {lesser} TO ann")
         for text in (undo, f"{undo} ON CONFLICT DO NOTHING", f"DRY RUN {undo}", f"EXPLAIN {undo}"):
             assert ann.refusal(text).sqlstate == "42501"
+        assert [allowed for allowed, *_ in store(f"CHECK ACCESS AS ann {undo}")] == [False]
         store(f"GRANT {right} TO ann")
+    checked = {(allowed, f"{right} ON NAMESPACE {name}") for allowed, right, name, _ in ann(f"CHECK ACCESS {undo}")}
+    assert checked == {(True, right.partition(" WHERE")[0]) for right in rights}
     ann(undo)
     assert store.state() == state
 
@@ -54,6 +57,14 @@ def test_only_the_owner_restores_a_dropped_object(store: Store, ann: Session) ->
         assert ann.refusal(store.happen(accident)).sqlstate == "42501"
     ann("CREATE TABLE own (n serial); CREATE VIEW seen AS SELECT n FROM own; INSERT INTO own DEFAULT VALUES")
     assert ann(f"{store.happen('DROP TABLE own CASCADE')}; SELECT * FROM seen") == [(1,)]
+
+
+def test_access_is_checked_for_an_undo_without_a_namespace(store: Store, ann: Session) -> None:
+    undo = store.happen("CREATE SCHEMA sales")
+    assert store(f"CHECK ACCESS {undo}") == [(True, None, None, "admin is an administrator")]
+    [(allowed, _, _, because)] = ann(f"CHECK ACCESS {undo}")
+    assert allowed is False
+    assert because.endswith("it changed a schema or type of another user")
 
 
 def test_rights_never_come_back(store: Store, ann: Session) -> None:
@@ -90,7 +101,8 @@ def test_hidden_names_stay_hidden(store: Store, ann: Session, accident: str, lat
     store("GRANT ADMIN ON NAMESPACE tickets TO ann; GRANT WRITE ON NAMESPACE main WHERE KEY LIKE 'd%' TO ann")
     undo = store.happen(accident)
     store(later)
-    seen = repr([answer(ann, text) for text in (f"DRY RUN {undo} ON CONFLICT DO NOTHING", f"EXPLAIN {undo}", undo)])
+    texts = f"DRY RUN {undo} ON CONFLICT DO NOTHING", f"EXPLAIN {undo}", f"CHECK ACCESS {undo}", undo
+    seen = repr([answer(ann, text) for text in texts])
     assert sqlstate in seen
     assert "secret" not in seen
 

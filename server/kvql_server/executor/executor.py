@@ -97,7 +97,7 @@ STATEMENTS: Final[dict[str | None, tuple[str, str]]] = {
     "grant": ("admin.grants", "grant"),
     "access_list": ("admin.access_lists", "show"),
     "cancel": ("admin.sessions", "cancel"),
-    "check_access": ("admin.check_access", "check"),
+    "check_access": ("check_access", "check"),
     "rotate_key": ("admin.users", "rotate_key"),
     "vacuum": ("admin.vacuum", "vacuum"),
 }

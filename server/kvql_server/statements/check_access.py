@@ -15,6 +15,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.auth import NAMES, READ, WRITE, Subject, is_of_catalog, rights_on
 from kvql_server.catalog.records import Grant, Namespace
+from kvql_server.engines.base import Compacted
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import Keys
 from kvql_server.request.context import SUBQUERIES_MAX, Call
@@ -56,6 +57,9 @@ async def check(transaction: Transaction, call: Call) -> Result:
     """Carry out ``CHECK ACCESS [AS u] statement``."""
     command = call.request.check_access
     subject = await _subject(transaction, call, command.user)
+    if command.statement.HasField("restore_revision"):
+        undo_rows = await _rows_of_undo(transaction, call, subject, command.statement.restore_revision)
+        return Result(COLUMNS, undo_rows, len(undo_rows))
     all_needs = needs_of(call, command.statement)
     sequences = await sequence_access.changed_by(call, command.statement)
     listed = {(needs.right, needs.namespace) for needs in all_needs}
@@ -83,6 +87,31 @@ async def check(transaction: Transaction, call: Call) -> Result:
         rows.append((allowed, NAMES[WRITE], name, because))
     rows = rows or [(True, None, None, "everybody may run it")]
     return Result(COLUMNS, rows, len(rows))
+
+
+async def _rows_of_undo(
+    transaction: Transaction, call: Call, subject: Subject, command: pb.RestoreRevisionCommand
+) -> list[tuple[Any, ...]]:
+    """The rights of RESTORE REVISION depend on the history, so its own check decides. A refusal is one row, which
+    reveals no more than the statement's error."""
+    from kvql_server.statements.undoing.statement import Undo
+
+    undo = Undo(transaction, call, command, subject)
+    try:
+        granted = await undo.prepare()
+    except Compacted:  # the engine's message may name a namespace that the user must not know
+        raise undo.commits.missing("the history does not reach back so far") from None
+    except errors.Error as error:
+        if error.sqlstate != errors.PERMISSION_DENIED:
+            raise
+        return [(False, None, None, f"{error.message}: {error.hint}")]
+    rows: list[tuple[Any, ...]] = []
+    for right, relation in granted:
+        needs = Needs(right, relation.name, (), creates=False)
+        _, because = decide(subject, needs, relation.record, creates=False)
+        rows.append((True, NAMES[right], relation.name, because))
+    reason = "is an administrator" if subject.is_admin else "owns the changed objects"
+    return rows or [(True, None, None, f"{subject.name} {reason}")]
 
 
 def _implied(call: Call, needs: Needs, record: Namespace) -> list[Needs]:
@@ -159,9 +188,6 @@ def needs_of(call: Call, request: pb.Request) -> list[Needs]:
     kind = request.WhichOneof("command")
     if kind is None or not COMMANDS[kind].explain:
         raise errors.error(errors.NOT_SUPPORTED, "CHECK ACCESS takes a statement that reads or writes data")
-    if kind == "restore_revision":
-        hint = "EXPLAIN and DRY RUN check your own rights, and list the namespaces"
-        raise errors.error(errors.NOT_SUPPORTED, "CHECK ACCESS does not take RESTORE REVISION", hint=hint)
     known, command = COMMANDS[kind], getattr(request, kind)
     if not known.right:
         return []
