@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from functools import cache
 
 import pytest
-from lark import Lark
+from lark import Lark, Token, UnexpectedToken
 from lark.exceptions import UnexpectedInput
+from lark.parsers.lalr_interactive_parser import InteractiveParser
 
 from kvql.errors import Error
 from kvql.parser import parse
@@ -23,11 +25,24 @@ def lark() -> Lark:
     return compiled("script")
 
 
+def tokens(interactive: InteractiveParser) -> Iterator[Token]:
+    """Yield the tokens that Lark takes. The condition of SELECT counts only where the word can also be a name (see
+    ``kvql.parser.tables``). A pattern cannot express that, so Lark gets this token from here."""
+    try:
+        yield from interactive.iter_parse()
+    except UnexpectedToken as e:
+        if e.token.upper() != "SELECT" or "_SELECT" not in e.expected or {"NAME", "WORD", "BAREWORD"} & e.expected:
+            raise
+        yield (keyword := e.token.update(type="_SELECT"))
+        interactive.feed_token(keyword)
+        yield from tokens(interactive)
+
+
 def terminals(text: str) -> list[tuple[str, int, int]] | None:
     """Return Lark's tokens, or None if Lark refuses the text."""
     try:
         interactive = lark().parse_interactive(text)
-        seen = [(t.type, t.start_pos, t.end_pos) for t in interactive.iter_parse()]
+        seen = [(t.type, t.start_pos, t.end_pos) for t in tokens(interactive)]
         interactive.feed_eof()
     except UnexpectedInput:
         return None
@@ -57,6 +72,12 @@ def same(text: str) -> None:
     assert (theirs is None) == (mine is None), f"{text!r}: lark {theirs}, ours {mine}"
     if theirs is not None and "{" not in text and "[" not in text:  # our parser reads a JSON literal as one token
         assert mine == theirs, text
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("text", ["SELECT is missing", "SELECT (select is missing)", "SELECT = 1"])
+def test_an_operator_after_select(text: str) -> None:
+    same(text)
 
 
 @pytest.mark.quick(40)
