@@ -498,7 +498,7 @@ class LayeredEngine(HashTableEngine):
         self._adopt()
         if self._stack.depth >= MANY_LEVELS or self._stack.is_mostly_dead:
             self._merge(4 * saved if saved > size or not size else max(left - saved // 2, size // 4))
-        elif size:
+        elif left > size // 2:
             self._merge(max(left - 2 * saved, size // 4))
         else:
             self._step(self._merger.counting_job(self._stack), 0)
