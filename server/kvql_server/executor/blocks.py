@@ -482,9 +482,13 @@ class ReadCommitted(Block):
             if e.sqlstate == errors.KEY_EXISTS:
                 await self._await_duplicates(call)
             call.lane.asked_rows = None
-            await self._lock(call, transaction.writes.keys_since(attempts.mark))
+            written = transaction.writes.keys_since(attempts.mark)
+            locking = await self._lock(call, written)
             if self._waits == waits:
                 raise
+            self._forget(SYSTEM_NAMESPACE.__eq__)
+            await self._guard(written, None, work)
+            await self._confirm(locking, work)
             return await self._again(work)
         written = transaction.writes.keys_since(attempts.mark)
         try:
@@ -492,14 +496,23 @@ class ReadCommitted(Block):
         except _Taken:
             return await self._again(work)
         await self._guard(written, call.lane.asked_rows, work)
+        holds = await self._confirm(locking, work)
         if self._waits != waits and not _only_inserts(call.request):
             return await self._again(work)
-        holds = await transaction.holds(work.turn)
-        if holds and locking is not None and locking.new_terms:
-            holds = await transaction.holds(work.turn, [locking.new_terms])
         if holds or (attempts.vain >= _VAIN_MAX and call.lane.asked_rows is None):
             return result
         return await self._again(work)
+
+    async def _confirm(self, locking: Locking | None, work: Work) -> bool:
+        """Return whether the rows and unique values of an attempt are unchanged. If so, keep all its locks.
+
+        The next attempt needs the same ones. If two waiters released them, they would pass them back and forth."""
+        holds = await self.transaction.holds(work.turn)
+        if holds and locking is not None and locking.new_terms:
+            holds = await self.transaction.holds(work.turn, [locking.new_terms])
+        if holds and self.locker is not None:
+            self.locker.tentative.clear()
+        return holds
 
     async def _again(self, work: Work) -> Result | None:
         await self.refresh(work)

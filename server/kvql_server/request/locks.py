@@ -279,7 +279,8 @@ class Locker:
                 table.lockers.discard(self)
             table.wake(wait.name)
             table.figures.lock_waits.add(monotonic() - wait.since_s)
-        if not self._rivals(wait.name, wait.mode):
+        # A request that has passed the queue at once has missed nothing. Repeating its statement would never end.
+        if wait.woken is not None and not self._rivals(wait.name, wait.mode):
             self.waits += 1
 
     def _check_deadlock(self, wait: Wait) -> None:

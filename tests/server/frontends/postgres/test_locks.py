@@ -7,7 +7,7 @@ import contextvars
 import re
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 
 import psycopg
@@ -88,6 +88,9 @@ READ_COMMITTED = {
     "a deadlock": f"a: {ADD} | b: {ADD_2} | a: {ADD_2} => waits | b: {ADD} => 40P01, a 1",
     "a queue causes no deadlock": f"a: {ROW} FOR SHARE | b: {ADD_2} | c: {ADD} => waits | a: {ADD_2} => waits"
     f" | b: {ROW} FOR SHARE => 0",
+    "passing a queue is no reason to repeat": f"a: SET LOCAL statement_timeout = 20000 | a: {ADD_2}"
+    f" | b: {ROW} FOR KEY SHARE | c: DELETE FROM p WHERE id = 1 => waits | b: {ADD_2} => waits"
+    " | a: INSERT INTO p (id) VALUES (1) ON CONFLICT DO NOTHING",
     "a cursor keeps its rows": "c: INSERT INTO p (n) SELECT 0 FROM generate_series(1, 300)"
     " | a: DECLARE k CURSOR FOR SELECT sum(n) FROM p | c: UPDATE p SET n = 1"
     f" | a: {ROW} => 1 | a: FETCH k => 0",
@@ -386,6 +389,23 @@ async def test_an_older_client_does_not_wait_for_its_own_lanes(server, players, 
                     assert not status(players, "lock_waiters")
                     await asyncio.sleep(0.01)
     assert outcome(players.observer, ROW) == [(1,)]
+
+
+@pytest.mark.parametrize("statement", [f"{NEW} ON CONFLICT DO NOTHING", "UPDATE p SET name = 'new' WHERE id = {}"])
+def test_waiters_do_not_pass_a_free_value_back_and_forth(server, players, statement):
+    def write(number: int) -> None:
+        with closing(server.connect(isolation="read committed")) as con, suppress(kvql.IntegrityError):
+            con.execute("BEGIN")
+            con.execute(statement.format(number), timeout=WAIT_S)
+            con.commit()
+
+    play(players, f"a: {NEW}")
+    with ThreadPoolExecutor(3) as pool:
+        written = pool.map(write, (1, 2, 3))
+        wait_until(lambda: status(players, "lock_waiters") == 3)
+        players.step("a", "ROLLBACK")
+        list(written)
+    assert outcome(players.observer, "SELECT count(*) FROM p WHERE name = 'new'") == [(1,)]
 
 
 def test_lock_table_holds_across_ports(server, players):
