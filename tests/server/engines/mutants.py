@@ -41,7 +41,11 @@ from tests.server.engines.hashtable.test_large import (
     test_a_later_change_breaks_guards_while_a_large_commit_is_applied,
 )
 from tests.server.engines.hashtable.test_power_loss import STEPS, WORKLOADS
-from tests.server.engines.hashtable.test_shared import AFTERWARDS, test_a_writer_is_killed_at_each_change_of_the_disk
+from tests.server.engines.hashtable.test_shared import (
+    AFTERWARDS,
+    test_a_writer_is_killed_at_each_change_of_the_disk,
+    test_the_last_program_syncs_the_folder_before_it_removes_files,
+)
 from tests.server.engines.powerloss import explore
 from tests.server.engines.workload import MODES
 from tests.server.system.test_clock import test_a_system_clock_that_is_years_ahead_for_a_moment_is_not_followed
@@ -298,6 +302,7 @@ MUTANTS: Final = (
     Mutant(
         "recovery takes a step for a put where there was a state before", "hashtable.checkpoint_history", "read_steps",
         "if flags & _HAD else None", "if flags & _HAD and not flags & _GONE else None",
+        "etcd",
     ),
     Mutant(
         "a decimal comes back from the log as text", "disk.record", "_plain_decimal", "type(write.value) is Decimal",
@@ -563,6 +568,7 @@ def judges(seeds: int) -> dict[str, list[Callable[[], object]]]:
     found["shared"] = [
         partial(test_a_writer_is_killed_at_each_change_of_the_disk, on, False) for on in AFTERWARDS[::-1]
     ]
+    found["shared"].insert(0, test_the_last_program_syncs_the_folder_before_it_removes_files)
     found["bulk"] = [partial(test_a_writer_is_killed_at_each_change_of_the_disk, on, True) for on in AFTERWARDS[2::-1]]
     return found
 

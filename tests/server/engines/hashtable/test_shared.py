@@ -264,6 +264,21 @@ def test_a_writer_is_killed_at_each_change_of_the_disk(afterwards: Any, is_bulk:
     assert left > 15
 
 
+def test_the_last_program_syncs_the_folder_before_it_removes_files() -> None:
+    """A killed program may have replaced MANIFEST without a sync, and the older one needs these files."""
+    with tempfile.TemporaryDirectory() as folder:
+        programs = Programs(Path(folder, "store"), 0)
+        first, heir = programs.engines[0], programs.join(1)
+        programs.commit(first)
+        first.checkpoint()
+        programs.kill(0)
+        programs.disk.create(f"{programs.folder}/log-00000001.kvl").close()  # MANIFEST no longer lists it
+        calls = []
+        programs.disk.on_call = lambda name, _: calls.append(name)
+        heir.close_now()
+    assert "sync_folder" in calls[: calls.index("remove")]
+
+
 def test_a_program_that_joins_after_a_checkpoint_continues_the_checksums(tmp_path: Path) -> None:
     programs = Programs(tmp_path / "store", 0)
     first = programs.engines[0]
