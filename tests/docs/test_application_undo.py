@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
 from importlib.util import find_spec
-from pathlib import Path
 
 import pexpect
 import pytest
 
 from tests import needs
-from tests.docs.test_server_page import ROOT, open_terminal  # noqa: F401 - a fixture
+from tests.docs.test_server_page import ROOT, open_terminal  # noqa: F401 - pytest finds the fixture by this import
 from tests.docs.test_tutorial import compare, run, steps
 from tests.servers import BIN
 from tools.processes import free_ports
@@ -31,7 +29,7 @@ def run_workers(terminal: pexpect.spawn, text: str) -> None:
 
 
 @pytest.mark.long
-def test_the_guide_works_as_printed(open_terminal: Callable[[], pexpect.spawn], tmp_path: Path) -> None:  # noqa: F811 - a fixture
+def test_the_guide_works_as_printed(open_terminal, tmp_path):  # noqa: F811 - the argument requests the imported fixture
     needs.program("psql", "apt-get install postgresql-client")
     if not find_spec("huey"):
         needs.missing("huey is not installed; see tests/postgres_clients/requirements.txt")
