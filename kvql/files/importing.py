@@ -37,7 +37,7 @@ def import_file(host: Host, statement: ast.Import, *, dry_run: bool = False, is_
     ``is_opening`` means that the pairs will not be kept. Then rejected rows get no file, and generated keys no notice.
     """
     statement = copying.as_import(statement) if statement.is_copy else statement
-    chosen, session = options.read(statement.options), host.session
+    chosen, session = replace(options.read(statement.options), is_for_query=is_opening), host.session
     before = session.namespace
     source = Source(host, statement.path)
     try:

@@ -106,7 +106,7 @@ class DataFile:
         with ExitStack() as ending:
             statement = ast.Import(path=path, format=format, options=tuple(options))
             self._source, form, chosen = ending.enter_context(_opened(host, statement))
-            chosen = replace(chosen, is_for_query=not as_pairs)
+            chosen = replace(chosen, is_for_query=True)
             rows = rows_of(self._source, form, chosen, findings, None, {}, as_pairs=as_pairs)
             rejected = Rejected(None, is_strict=chosen.strict)
             self.names, parts = rows.parts(rejected.add)

@@ -1,6 +1,6 @@
 """Recognise the spellings that files have for dates and times, and convert them to ISO 8601.
 
-IMPORT converts the cells of a column. In a query, the server converts them where they are compared or sorted.
+The option ``date_format`` converts the cells of a column. In a query, the server converts them to compare or sort.
 """
 
 from __future__ import annotations

@@ -143,11 +143,10 @@ class JsonRows:
 
     def __iter__(self) -> Iterator[_Objects]:
         """JSON has its own types, so its documents are imported as they are unless ``date_format`` is given."""
-        converts = bool(self._options.date_format)
-        if converts:
+        if self._options.date_format:
             self._source.passes = 2
             deque(self._surveyed(), maxlen=0)
-            self._times.decide(self._findings, converts=True)
+            self._times.decide(self._findings, is_for_query=self._options.is_for_query)
             self._findings, self._arrays, self._seen = Findings(), None, 0  # the notices must not be repeated
             with closing(self._texts(0)) as pages:
                 for page in map(self._page, pages):
@@ -155,7 +154,7 @@ class JsonRows:
                     yield page
         else:
             yield from self._surveyed()
-            self._times.decide(self._findings, converts=False)
+            self._times.decide(self._findings, is_for_query=self._options.is_for_query)
 
     def _surveyed(self) -> Iterator[_Objects]:
         with closing(self._texts(0)) as pages:
@@ -191,7 +190,7 @@ class JsonRows:
                     if not (data and page.is_as_written):
                         count, data = len(rows), b"\n".join(map(_encode, rows))
                 parts += [Part(count, partial(_Again, self._source.keep(data), count, self._times))] if count else []
-        self._times.decide(self._findings, converts=True, is_for_query=self._options.is_for_query)
+        self._times.decide(self._findings, is_for_query=self._options.is_for_query)
         return list(names), parts
 
     def _are_known(self, check: Any, names: list[str], data: bytes, texts: _Texts) -> bool:

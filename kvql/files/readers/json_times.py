@@ -8,10 +8,9 @@ from typing import Any, Final
 
 import msgspec
 
-from kvql.files.options import AUTOMATIC
 from kvql.files.pages import ABSENT, Findings
 from kvql.files.readers.blocks import Block, Row
-from kvql.files.types.times import Times, TimeSurvey, kept_notice
+from kvql.files.types.times import Times, TimeSurvey
 from kvql.names import KEY, short
 from kvql.values import date_texts, quote
 from kvql.values.date_texts import Converter
@@ -65,21 +64,14 @@ class MemberTimes:
             assert self._given is not None
             (self._examples if self._given(cell) else self._misfits).setdefault(name, cell)
 
-    def decide(self, findings: Findings, *, converts: bool, is_for_query: bool = False) -> None:
-        """Add the notices. Without ``converts``, the members stay as they are, and the notices name the option."""
+    def decide(self, findings: Findings, *, is_for_query: bool) -> None:
+        """Add the notices. Without a ``date_format``, the members stay as they are."""
         for name, survey in self._surveys.items():
             times = self._as_given(name) if name in self._examples else survey.decide(name)
-            if is_for_query and not self._format:
-                times = times.as_written()
-            if times.is_sorted and not self._format:
-                findings.note(*kept_notice(name))
-                times = times.as_written()
-            if times.convert is not None and not converts:
-                message = f"the dates or times of column {short(name)} are kept as written, and do not sort by time"
-                findings.warn(message, f"to convert them, add WITH (date_format = {quote(AUTOMATIC)})")
-                times = times.as_written()
+            if not self._format:
+                times = times.as_written(name, is_for_query=is_for_query)
             if times.notice:
-                tell = findings.warn if times.hint else findings.note
+                tell = findings.warn if times.is_doubtful else findings.note
                 tell(times.notice, times.hint or "to keep them, add WITH (date_format = '')")
             if times.form is not None:
                 findings.times[name] = times.form
@@ -93,7 +85,7 @@ class MemberTimes:
             notice = (
                 f"column {short(name)} stays text: {quote(short(self._misfits[name]))} is not a date of this format"
             )
-            return Times(notice=notice, hint="correct it, or name another date_format")
+            return Times(notice=notice, hint="correct it, or name another date_format", is_doubtful=True)
         return Times(date_texts.form_of(self._format or "", self._examples[name]), self._given)
 
     def converted(self, name: str, members: Sequence[Any]) -> Sequence[Any]:

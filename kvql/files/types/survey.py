@@ -19,7 +19,7 @@ from kvql.files.readers.table import Table
 from kvql.files.types import numbers
 from kvql.files.types.columns import Column, Reading
 from kvql.files.types.numbers import NEEDS, SPACES, Spelling
-from kvql.files.types.times import Times, TimeSurvey, kept_notice
+from kvql.files.types.times import Times, TimeSurvey
 from kvql.names import KEY, counted, listed, nearest, quoted, short
 from kvql.values import Json, Type, date_texts, quote
 from kvql.values.texts import shorten
@@ -255,20 +255,14 @@ class Survey:
         return Reading(Type.TEXT)
 
     def _of_times(self, name: str, times: Times) -> Reading:
-        if self._options.date_format != AUTOMATIC and not times.lacks_zeros:
-            if self._options.is_for_query:
-                times = times.as_written()
-            elif times.is_sorted:
-                self._note("date", *kept_notice(name))
-                times = times.as_written()
+        if self._options.date_format != AUTOMATIC:
+            is_for_query = self._options.is_for_query
+            times = times.with_zeros(name) if times.unpadded else times.as_written(name, is_for_query=is_for_query)
         if times.form is not None:
             self._findings.times[name] = times.form
         if times.notice:
-            self._note(
-                "ambiguous" if times.hint else "date",
-                times.notice,
-                times.hint or f"to keep them, add {_types(name, 'text')}",
-            )
+            hint = times.hint or f"to keep them, add {_types(name, 'text')}"
+            self._note("unsorted" if times.is_doubtful else "date", times.notice, hint)
         return Reading(Type.TEXT, date=times.convert)
 
     def _numbers(self, seen: _Counts, mark: str | None) -> set[Hashable]:
@@ -398,11 +392,11 @@ _OF_TOPIC: Final = {
     "null": "cells are read as NULL",
     "text": "cells stay text",
     "code": "cells stay text",
-    "ambiguous": "dates stay text",
+    "unsorted": "dates stay text",
     "date": "there are such dates",
     "unit": "cells are read as numbers",
 }
-_DOUBTFUL: Final = frozenset({"mark", "text", "ambiguous"})
+_DOUBTFUL: Final = frozenset({"mark", "text", "unsorted"})
 """The topics of notices which mean that values may be misread, or compare wrongly."""
 _OF_SORT: Final = {"number": "a number", "boolean": "true or false", "date": "a date of this format", "JSON": "JSON"}
 

@@ -1,6 +1,6 @@
 """Find out whether a column of texts has dates or times, and whether they sort by time as they are written.
 
-If they do not, IMPORT converts the cells. A query leaves this to the server, so that its results keep their spelling.
+The cells keep their spelling unless the option ``date_format`` is given. In a query, the server compares them by time.
 Nothing is guessed: ambiguous dates stay as they are, with a notice.
 """
 
@@ -24,6 +24,9 @@ _ENOUGH: Final = 200
 """So many cells show whether a column has times."""
 _OFFSETS: Final = re.compile(r"(?m):[0-9]{2}[.,0-9]* ?(?:[AP]M ?)?([-+][0-9:]{2,5}) *$").findall
 _VERSION: Final = re.compile(r"[0-9]{1,2}\.[0-9]\.[0-9]{2}").fullmatch
+_PADDABLE: Final = re.compile(
+    r"([1-9][0-9]{3})([-/])([0-9]{1,2})\2([0-9]{1,2})(?:([ T])([0-9]{1,2})(:[0-9]{2}[-+:.0-9Z]{0,20}))?"
+).fullmatch
 _UTC: Final = "+0000"
 _CLOCK, _YEAR_FIRST, _YEAR_LAST, _NAMED, _OTHER = "clock", "year first", "year last", "named month", "other"
 
@@ -35,23 +38,39 @@ class Times(NamedTuple):
     convert: Converter | None = None
     notice: str = ""
     hint: str = ""
-    """How to settle ambiguous dates."""
+    is_doubtful: bool = False
+    """Whether the notice says that the cells do not sort by time."""
     is_sorted: bool = False
     """Whether the cells also sort by time as they are written, as ``2026/01/05`` does."""
-    lacks_zeros: bool = False
-    """Whether a date begins with the year, but lacks a leading zero."""
+    unpadded: str = ""
+    """One of the dates, if they begin with the year and some lack a leading zero."""
 
-    def as_written(self) -> Times:
-        """Return the decision for a query that leaves the conversion to the server."""
+    def as_written(self, name: str, *, is_for_query: bool) -> Times:
+        """Return the decision without the conversion. A query leaves that to the server; a namespace has only texts."""
         if self.form is None or self.convert is None:
             return self
-        return Times(self.form._replace(spelling=TIMES_AS_WRITTEN))
+        form = self.form._replace(spelling=TIMES_AS_WRITTEN)
+        if is_for_query:
+            return Times(form)
+        notice = f"the dates or times of column {short(name)} are kept as written"
+        hint = f"to convert them to ISO 8601, add WITH (date_format = {quote(AUTOMATIC)})"
+        if self.is_sorted:
+            return Times(form, notice=f"{notice}; in a store, write constants in the same way", hint=hint)
+        return Times(form, notice=f"{notice}, and do not sort by time", hint=hint, is_doubtful=True)
+
+    def with_zeros(self, name: str) -> Times:
+        """Return the decision that only adds leading zeros, which the cells of CSV files and sheets always get."""
+        start = f"column {short(name)} has dates such as {shorten(self.unpadded)}"
+        form = self.as_written(name, is_for_query=True).form
+        return Times(form, _with_zeros, f"{start}; they get leading zeros, so that they sort by time")
 
 
-def kept_notice(name: str) -> tuple[str, str]:
-    """Return the notice and the hint for pairs whose dates stay as they are, because they sort by time."""
-    message = f"the dates of column {short(name)} are kept as written; in a store, write constants in the same way"
-    return message, f"for ISO 8601, add WITH (date_format = {quote(AUTOMATIC)})"
+def _with_zeros(cell: str) -> str | None:
+    found = _PADDABLE(cell.strip())
+    if found is None or not (0 < int(found[3]) <= 12 and 0 < int(found[4]) <= 31):
+        return None
+    clock = f"{found[5]}{found[6]:0>2}{found[7]}" if found[5] else ""
+    return f"{found[1]}-{found[3]:0>2}-{found[4]:0>2}{clock}"
 
 
 class TimeSurvey:
@@ -167,7 +186,8 @@ class TimeSurvey:
             forms = date_texts.suggestions(self._example, self._orders)
             options = " or ".join([f"WITH (date_format = {quote(form)})" for form in forms])
             hint = f"to convert them, add {options}" if forms else "write all dates of the column in one order"
-            return Times(notice=f"{start}; they stay texts that do not sort by time, because {cause}", hint=hint)
+            notice = f"{start}; they stay texts that do not sort by time, because {cause}"
+            return Times(notice=notice, hint=hint, is_doubtful=True)
         order = self._orders[0] if self._sorts[_YEAR_LAST] else ""
         spelling = f"{sorted(self._gaps)} {sorted(self._zones)} {self._has_seconds} {self._is_iso}"
         form = TimeForm(TIMESTAMP, order, spelling) if self._hours else TimeForm(DATE, order)
@@ -184,7 +204,8 @@ class TimeSurvey:
             notice = f"{start}; to sort by time, they become ISO 8601 with leading zeros: {quote(converted)}"
         is_sorted = len(self._marks) == 1 and not (in_utc or is_mixed or self._lacks_zeros or self._has_halves)
         cached = lru_cache(maxsize=4096)(convert)
-        return Times(form, cached, notice, is_sorted=is_sorted, lacks_zeros=self._lacks_zeros)
+        unpadded = self._example if self._lacks_zeros and _with_zeros(self._example) else ""
+        return Times(form, cached, notice, is_sorted=is_sorted, unpadded=unpadded)
 
     def _ambiguity(self) -> str:
         if self._sorts[_YEAR_LAST] and not self._orders:

@@ -9,6 +9,7 @@ import pytest
 from kvql_server.sql.operators import inputs as operators
 
 from kvql.files.readers import delimited
+from kvql.result import WarningNotice
 from tests.kvql.files.importer import Importer
 
 # the cells, which ascend in time; the second one as date_format = 'auto' converts it; constants that equal it
@@ -155,6 +156,27 @@ def test_import_keeps_dates_that_sort_as_they_are(load: Importer, name: str, con
     assert column(load, "SELECT c FROM main WHERE c >= '2015/05'") == ["2015/11/02"]
     load.clear()
     assert load(content, "WITH (date_format = 'auto')", name).column("c") == ["2015-01-30", "2015-11-02"]
+
+
+@pytest.mark.parametrize("name", ["a.csv", "a.jsonl"])
+@pytest.mark.parametrize(("cells", "shown", "_"), COLUMNS, ids=lambda text: text[:24])
+def test_import_keeps_the_spelling_and_warns_if_it_does_not_sort(
+    load: Importer, name: str, cells: str, shown: str, _: str
+) -> None:
+    write(load, name, cells.split("|"))
+    notices = load.con.execute(f"IMPORT FROM '{name}' INTO kept KEY n").notices
+    assert column(load, "SELECT c FROM kept ORDER BY key") == cells.split("|")
+    assert column(load, "SELECT key FROM kept WHERE c = ?", cells.split("|")[1]) == ["1"]
+    warnings = [one for one in notices if isinstance(one, WarningNotice) and "date_format = 'auto'" in one.hint]
+    assert warnings or column(load, "SELECT key FROM kept ORDER BY c") == ["0", "1", "2"]
+    load.con.execute(f"IMPORT FROM '{name}' INTO converted KEY n WITH (date_format = 'auto')")
+    assert column(load, "SELECT key FROM converted ORDER BY c") == ["0", "1", "2"]
+    assert column(load, "SELECT c FROM converted WHERE key = '1'") == [shown]
+
+
+def test_import_adds_leading_zeros_and_nothing_else(load: Importer) -> None:
+    done = load("c\n2026-1-5 9:00+05:00\n2026-01-05T08:00Z\n")
+    assert done.column("c") == ["2026-01-05 09:00+05:00", "2026-01-05T08:00Z"]
 
 
 @pytest.mark.parametrize("copies", [1, 6000])
