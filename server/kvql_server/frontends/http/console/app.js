@@ -62,7 +62,7 @@ function showKeys() {
 }
 
 function onKey(event) {
-  if (event.defaultPrevented || document.querySelector("dialog")) return;
+  if (event.defaultPrevented || document.querySelector("dialog[open]")) return;
   // on a Mac, Alt with a key types a sign such as @ or ~
   const types = COMMAND === "⌘" && !event.ctrlKey && event.target.closest("input, .cm-editor");
   const shortcut =

@@ -182,3 +182,13 @@ def test_the_status_has_rates_latency_and_sessions(console):
     expect(console[".course .line"]).to_have_count(3)
     expect(console["[aria-label=Sessions] tbody tr"].first).to_contain_text("127.0.0.1")
     expect(console[".kinds"]).to_contain_text("select")
+
+
+def test_a_key_works_as_soon_as_a_dialog_is_closed(console):
+    console["#help"].click()
+    # the browser removes the dialog only in a later task
+    console["dialog"].evaluate("""dialog => {
+        dialog.close();
+        document.body.dispatchEvent(new KeyboardEvent("keydown", {code: "Digit3", altKey: true, bubbles: true}));
+    }""")
+    assert console["#view-status"].is_visible()

@@ -10,7 +10,7 @@ const COLUMNS_MAX = 40;
 
 /** `onImported` gets the name of the namespace. */
 export function startUploads(onImported) {
-  const hasFiles = (event) => event.dataTransfer.types.includes("Files") && !document.querySelector("dialog");
+  const hasFiles = (event) => event.dataTransfer.types.includes("Files") && !document.querySelector("dialog[open]");
   const open = (files) => {
     if (files.length > 1) toast("Drop one file at a time.");
     else if (files.length) showFile(files[0], onImported);
