@@ -150,7 +150,7 @@ golden: $(STAMP) ## rewrite the transcripts in tests/golden and tests/shell/sess
 		tests/shell/test_sessions.py --golden-rewrite -p no:xdist
 	@git --no-pager diff --stat -- tests/golden tests/shell/sessions || true
 
-bench: $(STAMP) ## measure, and rewrite the figures in docs/benchmarks.md: ROW=load|import|files|gets|put64|get64|executemany|cluster|shards|repeats|redis|commands|foreign|parse|shape|inprocess|processes|folders|memory|history|aged|long_history|timeline|undo|snapshots|count|queries|families|indexes|prefix|where|stream|watch|turns|edge|http|start|whole|bulk|layers|tables|postgres|catalog|contention|all
+bench: $(STAMP) ## measure, and rewrite the figures in docs/benchmarks.md: ROW=load|import|files|gets|put64|get64|executemany|cluster|shards|repeats|redis|commands|foreign|parse|shape|inprocess|processes|folders|memory|history|aged|long_history|timeline|undo|queries|families|prefix|where|stream|watch|turns|edge|http|start|whole|bulk|layers|tables|postgres|catalog|contention|all
 	@$(RUN) -m bench $(ROW)
 
 fuzz: $(STAMP) ## N=20000 statements and wire messages from the grammar, mutated; SEED= repeats a run

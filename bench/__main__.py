@@ -23,7 +23,6 @@ from bench import (
     history,
     http,
     imports,
-    indexes,
     language,
     layers,
     load,
@@ -37,7 +36,6 @@ from bench import (
     redis_clients,
     shards,
     short,
-    snapshots,
     start,
     tables,
     timeline,
@@ -86,15 +84,8 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
         "resident memory of the store in process; keys and values of the present not counted.",
     ),
     "timeline": (timeline.measure, timeline.METHOD),
-    "snapshots": (snapshots.measure, "over TLS; below 1: how many times longer it takes meanwhile."),
-    "count": (
-        queries.count,
-        "over TLS with authorisation; sqlite3 in process, from a file; redis plain TCP. "
-        "Warm: the median of seven queries leaves out the first, which makes the column or adds the updates to it.",
-    ),
     "queries": (columns.measure, columns.METHOD),
     "families": (families.measure, families.METHOD),
-    "indexes": (indexes.measure, "CPU time, all in one process; SQLite has indexes on the same fields."),
     "prefix": (
         queries.prefix,
         "SELECT … WHERE key LIKE over TLS; ratio: how much longer it takes among a million. "

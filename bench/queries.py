@@ -1,9 +1,8 @@
-"""ROW=count, prefix, where, stream: queries by value and by prefix, with long conditions, and of all pairs."""
+"""ROW=prefix, where, stream: queries by prefix, with long conditions, and of all pairs."""
 
 from __future__ import annotations
 
 import random
-import sqlite3
 import statistics
 import subprocess
 import sys
@@ -15,16 +14,11 @@ from pathlib import Path
 from typing import Any
 
 import kvql
-from bench import peers
 from bench.measure import Figure, compare, seconds
 from tests.servers import Server
 
 PAIRS = 1_000_000
-UPDATES = 200_000
 ROUNDS = 7
-SLOW_ROUNDS = 3
-_OURS = "SELECT count(*) WHERE value > ?"
-_THEIRS = "SELECT count(*) FROM kv WHERE v > ?"
 
 
 def shuffled(count: int, seed: int = 1) -> list[int]:
@@ -44,66 +38,6 @@ def _served(count: int) -> Iterator[tuple[Server, Any]]:
                 yield server, connection
         finally:
             server.stop()
-
-
-def _sqlite(folder: Path) -> sqlite3.Connection:
-    database = sqlite3.connect(folder / "peer.db")
-    database.execute("CREATE TABLE kv(k TEXT PRIMARY KEY, v) WITHOUT ROWID")
-    with database:
-        database.executemany("INSERT INTO kv VALUES(?, ?)", ((f"key{i:07d}", i) for i in shuffled(PAIRS)))
-    return database
-
-
-def _redis_count(client: Any, limit: int) -> int:
-    """Count values as a redis user must: with SCAN and MGET, and the condition in Python."""
-    cursor, found = 0, 0
-    while True:
-        cursor, keys = client.scan(cursor, count=10_000)
-        if keys:
-            found += sum(int(v) > limit for v in client.mget(keys))
-        if not cursor:
-            return found
-
-
-def count() -> list[Figure]:
-    """Measure ``SELECT count(*) WHERE value > n`` over a million pairs, then again after 200,000 random updates."""
-    out = []
-    half = PAIRS // 2
-    with tempfile.TemporaryDirectory() as name, peers.redis() as redis, _served(PAIRS) as (_, connection):
-        database = _sqlite(Path(name))
-        file = Path(name) / "pairs.resp"
-        file.write_bytes(b"".join(peers.resp((f"key{i:07d}", str(i)) for i in shuffled(PAIRS))))
-        redis.pipe(file)
-        client = redis.client()
-
-        def ours(n: int) -> None:
-            ((found,),) = connection.execute(_OURS, [half - 1 - n]).fetchall()
-            assert abs(found - half) <= n + UPDATES
-
-        def theirs(n: int) -> None:
-            database.execute(_THEIRS, [half - 1 - n]).fetchall()
-
-        def measure(title: str) -> Figure:
-            rounds = []
-            for n in range(ROUNDS):
-                times = {"kvql": seconds(ours, n), "sqlite3": seconds(theirs, n)}
-                if n < SLOW_ROUNDS:
-                    times["redis scan + client filter"] = seconds(lambda: _redis_count(client, half))
-                rounds.append({p: t * 1000 for p, t in times.items()})
-            slow = statistics.median(r["redis scan + client filter"] for r in rounds[:SLOW_ROUNDS])
-            return compare(
-                title, "ms", [{"redis scan + client filter": slow, **r} for r in rounds], more_is_better=False
-            )
-
-        title = f"SELECT count(*) WHERE value > n over {PAIRS:,} pairs, warm"
-        out.append(measure(title))
-        changed = random.Random(2).choices(range(PAIRS), k=UPDATES)
-        connection.executemany("UPDATE ? ?", ((f"key{i:07d}", i) for i in changed))
-        with database:
-            database.executemany("UPDATE kv SET v = ? WHERE k = ?", ((i, f"key{i:07d}") for i in changed))
-        out.append(measure(f"{title}, after {UPDATES:,} random updates"))
-        database.close()
-    return out
 
 
 def prefix() -> list[Figure]:

@@ -1,4 +1,4 @@
-"""ROW=tables: read by a primary key, and load and update rows with a primary and a foreign key."""
+"""ROW=tables: load and update rows with a primary and a foreign key."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any
 import kvql
 from bench.measure import Figure, compare, cpu_us
 
-ROWS, PARENTS, ASKED, ROUNDS = 100_000, 1_000, 10_000, 3
+ROWS, PARENTS, ROUNDS = 100_000, 1_000, 3
 METHOD = (
     "CPU time in process, in a folder. A load is one executemany and its COMMIT, with 1,000 parents. SQLite has a file "
     "and foreign_keys=ON. KVQL always indexes a foreign key; SQLite is measured with and without such an index."
@@ -39,13 +39,8 @@ def _update(folder: Path) -> float:
         return cpu_us(lambda: connection.execute("UPDATE orders SET item = item || '!'"), ROWS)
 
 
-def _ask(connection: Any, column: str, asked: list[Any]) -> float:
-    statement = f"SELECT item FROM orders WHERE {column} = ?"
-    return cpu_us(lambda: [connection.execute(statement, [one]).fetchone()[0] for one in asked], len(asked))
-
-
 def measure() -> list[Figure]:
-    loads, reads, numbers = list[dict[str, float]](), list[dict[str, float]](), list(range(ASKED))
+    loads: list[dict[str, float]] = []
     updates = []
     for _ in range(ROUNDS):
         loads.append({})
@@ -60,12 +55,7 @@ def measure() -> list[Figure]:
                 with closing(connect(Path(folder, name))) as connection:
                     loads[-1][name] = _load(connection, count, *definitions)
             updates.append({name: _update(Path(folder, name)) for name in ("kvql", "without constraints")})
-            with kvql.connect(Path(folder, "a tenth of the rows"), autocommit=True) as connection:
-                keys = [f"{number:012d}" for number in numbers]
-                _ask(connection, "key", keys)
-                reads.append({"kvql": _ask(connection, "id", numbers), "by key": _ask(connection, "key", keys)})
     return [
-        compare("one row by its primary key", "µs", reads, more_is_better=False),
         compare("load one of 100,000 rows with a primary and a foreign key", "µs", loads, more_is_better=False),
         compare("UPDATE of all these rows, for each", "µs", updates, more_is_better=False),
     ]
