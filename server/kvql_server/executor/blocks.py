@@ -338,12 +338,12 @@ class Serializable(Block):
 
     async def _is_premature(self, error: Error, call: Call, attempts: _Attempts) -> bool:
         """Return whether a statement that has failed should run again, and choose its snapshot."""
-        if attempts.left is None:  # the parent may be newer than the snapshot
-            lacks_parent = error.sqlstate == errors.FOREIGN_KEY_VIOLATION and not await self.transaction.holds(
-                call.work.turn
-            )
-            return lacks_parent and await self._move_within(attempts, call.work)
-        if attempts.has_waited or call.request.locks_rows or error.sqlstate in (errors.CANCELLED, errors.LIMIT):
+        has_locked = attempts.has_waited or call.request.locks_rows
+        if attempts.left is None:  # the parent may be newer than the snapshot. Without a lock, programs expect 23503
+            if not has_locked or error.sqlstate != errors.FOREIGN_KEY_VIOLATION:
+                return False
+            return not await self.transaction.holds(call.work.turn) and await self._move_within(attempts, call.work)
+        if has_locked or error.sqlstate in (errors.CANCELLED, errors.LIMIT):
             return False
         # Only the move has caused this error. Programs expect 40001 from COMMIT instead, so go back.
         self.transaction.move(attempts.left).release()
@@ -352,8 +352,13 @@ class Serializable(Block):
         return True
 
     def _may_be_new(self, error: Error, call: Call, attempts: _Attempts) -> bool:
-        """Return whether the move of an earlier statement may have caused a constraint to fail."""
-        if self.first is None or not error.sqlstate.startswith("23") or attempts.has_waited or call.request.locks_rows:
+        """Return whether the move of an earlier statement may have caused a wrong value or a broken constraint."""
+        if (
+            self.first is None
+            or error.sqlstate[:2] not in ("22", "23")
+            or attempts.has_waited
+            or call.request.locks_rows
+        ):
             return False
         reads = self._kept.keys | self.transaction.reads.keys
         records = [

@@ -147,7 +147,7 @@ async def _commit(call: Call) -> Result:
     is_writing = False
     try:
         if call.lane.block.must_fail:
-            raise changed_error("rows that a constraint depends on changed", transaction)
+            raise changed_error("rows that a statement depends on changed", transaction)
         if has_writes:
             await call.lane.block.before_commit(call)
         if transaction.has_checks and (transaction.checks.deferred or transaction.checks.unvalidated):

@@ -143,6 +143,28 @@ def test_a_move_causes_no_error_in_a_later_statement(two, moving):
     assert other.execute("SELECT sum(n) FROM t").fetchone() == (1,)
 
 
+def test_a_move_causes_no_wrong_value_in_a_later_statement(two):
+    one, other = two
+    one.execute("SELECT 1")
+    other.execute("UPDATE t SET n = 1")
+    one.execute(ADD)
+    one.execute("UPDATE t SET n = 1 / (n - 1) WHERE id = 2")
+    assert refusal(one.commit).sqlstate == "40001"
+    assert other.execute("SELECT sum(n) FROM t").fetchone() == (2,)
+
+
+@pytest.mark.parametrize(
+    ("change", "statement"),
+    [("INSERT INTO t VALUES (3, 0)", "INSERT INTO u VALUES (3)"), ("DELETE FROM u", "DELETE FROM t WHERE id = 1")],
+)
+def test_a_foreign_key_is_checked_on_the_snapshot(two, change, statement):
+    one, other = two
+    other.executescript("CREATE TABLE u (t integer REFERENCES t); INSERT INTO u VALUES (1)")
+    one.execute("SELECT 1")
+    other.execute(change)
+    assert refusal(one.execute, statement).sqlstate == "23503"
+
+
 @pytest.mark.parametrize(
     ("use", "change", "sqlstate"),
     [

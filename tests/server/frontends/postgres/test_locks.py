@@ -71,7 +71,6 @@ AT_BOTH_LEVELS = {
     " | a: COMMIT => ok, b 23503",
     "a parent has gone": "a: DELETE FROM p WHERE id = 1 | b: INSERT INTO c VALUES (1) => waits"
     " | a: COMMIT => ok, b 23503",
-    "a new parent": f"a: {ROW} | c: {NEW} | a: INSERT INTO c VALUES (4) | a: COMMIT",
     "a view": f"a: {ADD} | c: CREATE VIEW v AS SELECT id FROM p | a: {ADD} | c: DROP VIEW v | a: COMMIT",
     "two views": "a: CREATE VIEW v AS SELECT id FROM p | b: CREATE VIEW w AS SELECT id FROM p => waits"
     " | a: COMMIT | b: COMMIT",
@@ -85,6 +84,7 @@ AT_BOTH_LEVELS = {
     f" | a: {ADD} | a: COMMIT | c: SELECT sum(n) FROM p => 32",
 }
 READ_COMMITTED = {
+    "a new parent": f"a: {ROW} | c: {NEW} | a: INSERT INTO c VALUES (4) | a: COMMIT",
     "a deadlock": f"a: {ADD} | b: {ADD_2} | a: {ADD_2} => waits | b: {ADD} => 40P01, a 1",
     "a queue causes no deadlock": f"a: {ROW} FOR SHARE | b: {ADD_2} | c: {ADD} => waits | a: {ADD_2} => waits"
     f" | b: {ROW} FOR SHARE => 0",
@@ -115,6 +115,8 @@ READ_COMMITTED = {
     " | a: COMMIT => ok, b 2",
 }
 SERIALIZABLE = {
+    "a new parent": f"a: {ROW} | c: {NEW} | a: INSERT INTO c VALUES (4) => 23503",
+    "a new parent after a lock": f"a: {ROW} | c: {NEW} | a: {ROW} FOR SHARE | a: INSERT INTO c VALUES (4) | a: COMMIT",
     "a deadlock": f"a: {ADD} | b: {ADD_2} | a: {ADD_2} => waits | b: {ADD} | b: COMMIT | a: COMMIT => 40001",
     "a deadlock of explicit locks": f"a: {ROW} FOR SHARE | b: {ROW} FOR SHARE | a: {ADD} => waits"
     f" | b: {ADD} => 40001, a 1",
