@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import repeat
 from typing import Any, Final
 
 from kvql import errors
@@ -67,6 +68,19 @@ class Format:
             return [None if field == self._null else field for field in line.split(self._delimiter)]
         return [self._read(at, field) for at, field in enumerate(self._field.findall(line + self._delimiter))]
 
+    def split_plain(self, lines: bytes) -> list[bytes | None]:
+        """Return the cells of whole lines, row after row. Return none if a line needs ``split``, or is wrong."""
+        delimiter, null = self._delimiter, self._null
+        if self._not_null or b"\r" in lines:
+            return []
+        if set(map(bytes.count, lines[:-1].split(b"\n"), repeat(delimiter))) != {len(self.names) - 1}:
+            return []
+        fields: list[Any] = lines[:-1].replace(b"\n", delimiter).split(delimiter)
+        nulls = fields.count(null)
+        if lines.count(self._quote) != (0 if self.is_csv else nulls * null.count(self._quote)) or null.endswith(b"\\"):
+            return []
+        return [None if field == null else field for field in fields] if nulls else fields
+
     def _read(self, at: int, field: bytes) -> bytes | None:
         if field == self._null and at not in self._not_null:
             return None
@@ -118,6 +132,24 @@ class Rows:
         self._needs_head, self._has_ended = form.is_binary or form.has_header, False
         self._line_end = b""
         """How the first line has ended. All others must end in the same way."""
+
+    def take_plain(self, convert: Callable[[list[bytes | None]], list[Any]]) -> list[Any]:
+        """Remove whole rows without quotes or escapes, and convert their cells together. If that fails, remove none, so
+        that ``take`` finds the wrong line."""
+        if self._format.is_binary or self._needs_head or self._has_ended or self._line_end not in (b"", b"\n"):
+            return []
+        before_end = bytes(self.data).partition(b"\\.")[0]
+        lines = before_end[: before_end.rfind(b"\n") + 1]
+        if not (lines and (cells := self._format.split_plain(lines))):
+            return []
+        try:
+            converted = convert(cells)
+        except Error:
+            return []
+        del self.data[: len(lines)]
+        self.line += len(cells) // len(self._format.names)
+        self._line_end = b"\n"
+        return converted
 
     def take(self, *, is_last: bool) -> Iterator[Cells]:
         """Remove and yield the rows that are whole."""

@@ -85,6 +85,7 @@ class _Load:
 
     def __init__(self, session: Session, statement: Prepared, form: Format) -> None:
         self._session, self._format, self._rows = session, form, Rows(form)
+        self._types = statement.parameters
         self._decoders = [values.decoder(sql, form.is_binary, session.rules) for sql in statement.parameters]
         self._request = statement.compiled(session, [None] * len(form.names)).request
         self._request.insert.ClearField("values")
@@ -117,7 +118,7 @@ class _Load:
                     raise errors.error(wire.TOO_LARGE, f"a row of COPY has at most {limits.message_bytes_max:,} bytes")
 
     def _converted(self, is_last: bool) -> bytes:
-        found: list[Any] = []
+        found = self._rows.take_plain(self._by_columns)
         try:
             for cells in self._rows.take(is_last=is_last):
                 pairs = zip(self._decoders, cells, strict=True)
@@ -126,6 +127,13 @@ class _Load:
             e.add_note(f"COPY {self._request.insert.namespace}, line {self._rows.line}")
             raise
         return bytes(encode_values(found).SerializeToString()) if found else b""
+
+    def _by_columns(self, cells: list[bytes | None]) -> list[Any]:
+        found: list[Any] = [None] * len(cells)
+        width = len(self._types)
+        for at, sql in enumerate(self._types):
+            found[at::width] = values.parse_column(sql, self._session.rules, cells[at::width])
+        return found
 
     async def keep_only(self, wanted: RowFilter) -> None:
         for at, piece in enumerate(self._pieces):

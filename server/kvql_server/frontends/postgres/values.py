@@ -36,6 +36,15 @@ def decoder(sql: SqlType, is_binary: int, rules: Rules) -> Decoder:
     return decode
 
 
+def parse_column(sql: SqlType, rules: Rules, cells: list[Any]) -> list[Any]:
+    """Read the text forms of many values, of which some may be None."""
+    record = types.of(sql, rules)
+    if None not in cells:
+        return record.parse_parameters(cells)
+    parsed = iter(record.parse_parameters([cell for cell in cells if cell is not None]))
+    return [None if cell is None else next(parsed) for cell in cells]
+
+
 @lru_cache(maxsize=512)
 def encoder(sql: SqlType, is_binary: int, rules: Rules) -> Encoder:
     """Return the function that writes a value that is not NULL."""

@@ -6,7 +6,6 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Mapping, Sequence
 from decimal import Decimal
 from json.encoder import encode_basestring
-from types import NoneType
 from typing import Any
 
 from kvql import errors
@@ -17,7 +16,7 @@ from kvql.values import Json, Type, sql_types, type_of
 from kvql.values.json_text import is_read_as_json
 from kvql_server.catalog.records import Field
 from kvql_server.sql.expressions.fields import kvql
-from kvql_server.sql.expressions.library.assigning import assigned, of_member, storer
+from kvql_server.sql.expressions.library.assigning import assigned, assigned_all, of_member
 from kvql_server.sql.expressions.library.environment import OWN, Rules
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.statements.constraints import defaults
@@ -140,10 +139,8 @@ def build_all(
         column = given.get(field.name)
         if column is None:
             column = [default_of(field, now, rules.zone) for _ in range(count)]
-        elif field.type in ("json", "jsonb") or not {NoneType, float}.isdisjoint(map(type, column)):
-            column = [assigned(field, value, rules) for value in column]
         else:
-            column = list(map(storer(field.name, field.type, field.arguments, rules), column))
+            column = assigned_all(field, column, rules)
         names.append(_text(field.name).replace("%", "%%") + ": %s")
         pieces[field.name], kinds = column, set(map(type, column))
         is_ascii = kinds == {str} and all(map(str.isascii, column))

@@ -6,7 +6,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from contextlib import closing
-from itertools import repeat
+from itertools import chain, islice, repeat
 from typing import Any, Final
 
 from kvql import errors
@@ -363,14 +363,17 @@ async def _keys(transaction: Transaction, call: Call, namespace: str, keys: list
         return iter(numbers)
 
     numbers = await more(len(keys) - len(given))
-    if not given and 1 < len(keys) <= 4096:
-        fresh = [str(number).zfill(GENERATED_DIGITS) for number in numbers]
-        if transaction.lacks(namespace, fresh) or not any(await transaction.get_many(namespace, fresh)):
-            return fresh
-        numbers = map(int, fresh)
     out: list[str] = []
+    while not given and len(keys) - len(out) > 1:
+        if out:
+            await call.work.turn()
+        fresh = [str(number).zfill(GENERATED_DIGITS) for number in islice(numbers, 4096)]
+        if not transaction.lacks(namespace, fresh) and any(await transaction.get_many(namespace, fresh)):
+            numbers = chain(map(int, fresh), numbers)
+            break
+        out += fresh
     taken = set(given)
-    for key in keys:
+    for key in keys[len(out) :]:
         while key is None:
             number = next(numbers, 0)
             if not number:

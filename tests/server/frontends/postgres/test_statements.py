@@ -287,6 +287,21 @@ def test_a_copy_that_fails_changes_nothing(con, options, data, sqlstate):
     assert firsts(con, "SELECT count(*) FROM t") == [3]
 
 
+@pytest.mark.parametrize(
+    ("wrong", "sqlstate", "names_line"),
+    [("x\tb", "22P02", True), ("2147483648\tb", "22003", True), ("7", "22P04", True), ("7\tlong", "22001", False)],
+)
+def test_one_wrong_row_fails_a_long_copy(con, wrong, sqlstate, names_line):
+    con.execute("CREATE TEMP TABLE IF NOT EXISTS short (n integer, name varchar(3))")
+    right = "".join(f"{n}\t{n % 3}\n" for n in range(200))
+    with fails(sqlstate) as raised:
+        load(con, "COPY short FROM STDIN", f"{right}{wrong}\n{right}")
+    assert not names_line or "line 201" in raised.value.diag.context
+    load(con, "COPY short FROM STDIN", right, "-1\t\\N\n\\.\n")
+    assert con.execute("SELECT count(name), sum(n), max(name) FROM short").fetchone() == (200, 19_899, "2")
+    con.execute("DROP TABLE short")
+
+
 def test_options_of_copy(con):
     options = "FORMAT csv, HEADER, DELIMITER ';', NULL '-', QUOTE '|', ESCAPE '!'"
     load(con, f"COPY t FROM STDIN ({options})", "id;name\r\n4;|a!|;b!c|\r", "\n5;-\r\n6;|-|")

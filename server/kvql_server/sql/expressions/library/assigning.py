@@ -9,10 +9,11 @@ another column changes.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from datetime import datetime, timedelta
 from decimal import Decimal
 from functools import lru_cache, partial
+from types import NoneType
 from typing import Any, Final
 
 from kvql import errors
@@ -26,7 +27,7 @@ from kvql_server.sql.expressions.library import arrays, casts, json_scalars, typ
 from kvql_server.sql.expressions.library.environment import OWN, Rules
 from kvql_server.sql.expressions.library.readings import ANY, OF_FIELD
 from kvql_server.sql.expressions.library.types.base import Conversion
-from kvql_server.sql.expressions.library.types.numbers import is_stored_nan
+from kvql_server.sql.expressions.library.types.numbers import Signed, is_stored_nan
 
 _JSON: Final = ("json", "jsonb")
 _ONLY_NESTED: Final = "a field of this type holds an object or an array"
@@ -96,6 +97,22 @@ def assigned(field: Field, value: Any, rules: Rules = OWN) -> Any:
             raise errors.error(errors.NOT_NULL, message).about(column=field.name)
         return None
     return storer(field.name, field.type, field.arguments, rules)(value)
+
+
+def assigned_all(field: Field, values: Sequence[Any], rules: Rules) -> list[Any]:
+    """Do the same as ``assigned`` for a column of values. An error may be that of any wrong value."""
+    kinds = set(map(type, values))
+    if field.type in _JSON or not kinds.isdisjoint((NoneType, float)):
+        return [assigned(field, value, rules) for value in values]
+    store = storer(field.name, field.type, field.arguments, rules)
+    if kinds == {int} and isinstance(types.of(named(field.type), rules), Signed):
+        store(min(values))  # only the range can be wrong
+        store(max(values))
+        return list(values)
+    if kinds == {str} and 2 * len(distinct := set(values)) < len(values):
+        members = {value: store(value) for value in distinct}
+        return list(map(members.__getitem__, values))
+    return list(map(store, values))
 
 
 @lru_cache(maxsize=4096)

@@ -206,6 +206,11 @@ class DataType:
         """Read the text form of a parameter."""
         return self.as_parameter(self.expression_cast(decoded(data)))
 
+    def parse_parameters(self, cells: Sequence[bytes]) -> list[Any]:
+        """Do the same as ``parse_parameter`` for a column of COPY."""
+        parsed = {cell: self.parse_parameter(cell) for cell in set(cells)}
+        return list(map(parsed.__getitem__, cells))
+
     # ── the catalog ───────────────────────────────────────────────────────────────────────────────────────────────
 
     def described(self) -> dict[str, int | None]:

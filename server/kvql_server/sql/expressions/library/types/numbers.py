@@ -120,6 +120,11 @@ class Signed(Integer):
             return int(data)
         return super().parse_parameter(data)
 
+    def parse_parameters(self, cells: Sequence[bytes]) -> list[Any]:
+        if all(map(bytes.isdigit, cells)) and max(map(len, cells), default=0) <= self.safe_digits:
+            return list(map(int, cells))
+        return super().parse_parameters(cells)
+
     def described(self) -> dict[str, int | None]:
         return {"numeric_precision": 8 * self.sql.size, "numeric_precision_radix": 2, "numeric_scale": 0}
 
