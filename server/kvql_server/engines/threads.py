@@ -9,14 +9,17 @@ import heapq
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvql_server.engines import base
+from kvql_server.engines.errors import Unusual
 
 if TYPE_CHECKING:
     from concurrent.futures import Future, ThreadPoolExecutor
+
+    from kvql_server.engines.disk.files import File
 
 T = TypeVar("T")
 
@@ -26,12 +29,19 @@ SLICE_S: Final = 0.0003
 _REST_MAX_S: Final = 0.01
 _SORT_TEXTS: Final = 1024
 _POLL_S: Final = 0.001
+FEW_KEYS: Final = 4
+"""The number of keys, or of ranges of an index, that :meth:`Threads.read_cached` may look up."""
+_CACHED_BYTES: Final = 128 << 10
+_CACHED_IN_A_ROW: Final = 16
+"""After so many look-ups in the system's cache, one is refused, so that a long series lets other requests run."""
 
 
 class _Own(threading.local):
     threads: Threads | None = None
     """The object that has started this thread, or None for other threads."""
     until_s = 0.0
+    cached_bytes: int | None = None
+    """Inside :meth:`Threads.read_cached`: the number of bytes that may still be read."""
 
 
 _own: Final = _Own()
@@ -48,6 +58,18 @@ def pace() -> None:
         elif threads.rest:
             time.sleep(min(threads.rest * (SLICE_S + over_s), _REST_MAX_S))
         _own.until_s = time.monotonic() + SLICE_S
+
+
+def read_at(file: File, length: int, offset: int) -> bytes:
+    """Read from a layer. Inside :meth:`Threads.read_cached`, raise ``Unusual`` instead of waiting for the disk."""
+    if _own.cached_bytes is None:
+        return file.read_at(length, offset)
+    _own.cached_bytes -= length
+    read = getattr(file, "read_cached", None)
+    data: bytes | None = None if read is None or _own.cached_bytes < 0 else read(length, offset)
+    if data is None:
+        raise Unusual
+    return data
 
 
 def sort(items: list[T], key: Callable[[T], Any] | None = None) -> list[T]:
@@ -79,6 +101,7 @@ class Threads:
         self.waits = 0
         """The number of reads for which a request has waited."""
         self._blocking = 0
+        self._cached_reads = 0
         self._readers: ThreadPoolExecutor | None = None
         self._worker: threading.Thread | None = None
         self._calls: list[tuple[Callable[[], Any], Future[Any]]] = []
@@ -102,10 +125,26 @@ class Threads:
         finally:
             self._blocking -= 1
 
-    async def read(self, function: Callable[[], T]) -> T:
-        """Call a function that reads layers. It may run in another thread, so it must use nothing that changes."""
+    def read_cached(self, function: Callable[[], T]) -> T:
+        """Call a function that looks up a few keys in layers. Raise ``Unusual`` unless the system's cache has all that
+        it needs. A thread would take several times as long as the look-up itself."""
+        self._cached_reads += 1
+        if not self._cached_reads % _CACHED_IN_A_ROW:
+            raise Unusual
+        _own.cached_bytes = _CACHED_BYTES
+        try:
+            return function()
+        finally:
+            _own.cached_bytes = None
+
+    async def read(self, function: Callable[[], T], *, is_short: bool = False) -> T:
+        """Call a function that reads layers. It may run in another thread, so it must use nothing that changes.
+        If it ``is_short``, try :meth:`read_cached` first."""
         if not self.may_wait:
             return function()
+        if is_short:
+            with suppress(Unusual):
+                return self.read_cached(function)
         import asyncio
         from concurrent.futures import ThreadPoolExecutor
 

@@ -7,7 +7,8 @@ read files or sort new keys, run inside ``shield``.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvql_server.engines.base import Guard, Order
@@ -16,6 +17,7 @@ from kvql_server.engines.errors import Unusual
 from kvql_server.engines.hashtable.layers.file import GONE
 from kvql_server.engines.hashtable.table import Table
 from kvql_server.engines.index_entries import Found, Search
+from kvql_server.engines.threads import FEW_KEYS
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.store import Store
@@ -29,7 +31,7 @@ _LOADED_MAX: Final = 100_000
 class Direct:
     """The pairs at ``revision`` and ``time``. This must be the newest revision, or that of an open snapshot. The
     methods raise ``Unusual`` while a large commit is being applied, after a later TRUNCATE, and if a server would
-    have to read a file."""
+    have to wait for a file."""
 
     __slots__ = ("_shield", "fetched", "revision", "store", "time", "wanted")
 
@@ -67,8 +69,13 @@ class Direct:
             if table.in_layers is None or (entry := table.in_layers.cache.get(key)) is GONE:
                 return None
             if entry is None and self.store.threads.may_wait:
-                return cast(Entry | None, self._from_file(namespace, key))
-            if entry is None:
+                try:
+                    entry = self.store.threads.read_cached(partial(table.in_layers.get, key))
+                except Unusual:
+                    return cast(Entry | None, self._from_file(namespace, key))
+                table.in_layers.read += _LOOK_UP_PAIRS
+                self.store.want(table)
+            elif entry is None:
                 with self._shield:
                     entry = table.in_layers.get(key)
                     table.in_layers.read += _LOOK_UP_PAIRS
@@ -103,6 +110,9 @@ class Direct:
         if index is None or not index.is_stored:
             return None if index is None else index.find(search, self.revision)
         if self.store.threads.may_wait:
+            if len(search.ranges) <= FEW_KEYS:
+                with suppress(Unusual):
+                    return self.store.threads.read_cached(partial(index.find, search, self.revision))
             return cast(Found | None, self._from_file(namespace, search))
         with self._shield:
             return index.find(search, self.revision)

@@ -32,7 +32,7 @@ from kvql_server.engines.indexes import Indexes
 from kvql_server.engines.journal import Journal
 from kvql_server.engines.journal_records import Puts, Step, Sweep
 from kvql_server.engines.sizes import pair_bytes, run_bytes
-from kvql_server.engines.threads import Threads
+from kvql_server.engines.threads import FEW_KEYS, Threads
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.archive.searching import Volumes
@@ -206,7 +206,8 @@ class Store:
             return {}
         in_layers.read += WAIT_PAIRS + LOOK_UP_PAIRS * len(missing)
         self.want(table)
-        found = await table.stored(self.threads, partial(in_layers.look_up_all, missing))
+        look_up = partial(in_layers.look_up_all, missing)
+        found = await table.stored(self.threads, look_up, is_short=len(missing) <= FEW_KEYS)
         if found is None or table.in_layers is None:
             return {}
         for key, entry in found.items():

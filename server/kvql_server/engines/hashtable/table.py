@@ -267,12 +267,12 @@ class Table:
             following = keys[-1] + "\0" if keys else None
         return self.pairs(keys, revision, time), following
 
-    async def stored(self, threads: Threads, read: Callable[[Levels], T]) -> T | None:
+    async def stored(self, threads: Threads, read: Callable[[Levels], T], *, is_short: bool = False) -> T | None:
         """Read the layers of this table while other requests run. The result fits the present ``entries``. It is None
         if the table is loaded."""
         while (in_layers := self.in_layers) is not None:
             layers = in_layers.layers
-            found = await threads.read(partial(read, layers))
+            found = await threads.read(partial(read, layers), is_short=is_short)
             if self.in_layers is in_layers and in_layers.layers is layers:
                 return found
         return None

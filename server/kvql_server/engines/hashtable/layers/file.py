@@ -24,7 +24,7 @@ from kvql_server.engines.hashtable.checkpoint_columns import UNREADABLE, decode_
 from kvql_server.engines.hashtable.checkpoint_history import read_steps
 from kvql_server.engines.journal_records import Step
 from kvql_server.engines.sizes import run_bytes
-from kvql_server.engines.threads import pace
+from kvql_server.engines.threads import pace, read_at
 
 T = TypeVar("T")
 
@@ -282,13 +282,13 @@ class Pieces:
         """Return the content of the piece at this offset. Raises :class:`Damaged` if its checksum does not match."""
         pace()
         try:
-            data = self.file.read_at(guess, offset) if 0 <= offset < self.size else b""
+            data = read_at(self.file, min(guess, self.size - offset), offset) if 0 <= offset < self.size else b""
             length, expected = PIECE.unpack_from(data) if len(data) >= PIECE.size else (0, 0)
             end = PIECE.size + length
             if not length or offset + end > self.size:
                 raise Damaged(self.path, offset, "a piece is missing or runs beyond the end of the file")
             if end > len(data):
-                data = self.file.read_at(end, offset)
+                data = read_at(self.file, end, offset)
         except OSError as e:
             raise Damaged(self.path, offset, f"it cannot be read ({e.strerror})") from None
         payload = memoryview(data)[PIECE.size : end]

@@ -16,6 +16,7 @@ from typing import Any, Final
 import msgspec
 
 from kvql_server.engines import base
+from kvql_server.engines.entries import Tombstone
 from kvql_server.engines.hashtable.archive.keeper import Unsaved
 from kvql_server.engines.hashtable.engine import HashTableEngine
 from kvql_server.engines.hashtable.layers import choosing, saving
@@ -24,7 +25,8 @@ from kvql_server.engines.hashtable.layers.resident import default_budget
 from kvql_server.engines.hashtable.layers.served_bulk import BulkServing
 from kvql_server.engines.hashtable.layers.stored_index import StoredEntries
 from kvql_server.engines.hashtable.store import Store
-from kvql_server.engines.index_entries import Search, entries_of
+from kvql_server.engines.hashtable.table import Table
+from kvql_server.engines.index_entries import Index, Search, entries_of
 from kvql_server.engines.threads import Threads
 
 BEHIND: Final = 2
@@ -41,12 +43,20 @@ _LOOK_US: Final = 1_000_000
 _WAIT_S: Final = 0.01
 
 
+def _new_terms(table: Table, index: Index, writes: Sequence[base.Write]) -> Iterator[str]:
+    """Yield the terms that a unique index may search for these writes. It skips those that a pair has already."""
+    for write in writes:
+        if type(write) is base.Put and (term := index.term(write.key, write.value)) is not None:
+            old = table.entries.get(write.key) or (table.in_layers and table.in_layers.cache.get(write.key))
+            if not old or type(old) is Tombstone or old.expires_at is not None or index.term_at(write.key, old) != term:
+                yield term
+
+
 class ServedEngine(BulkServing):
     """A store in a folder that a server has opened. It has the methods of ``management.FileReading``."""
 
     abilities = base.Abilities(waits_for_files=True, commits_bulk=True)
     erases_catalog = True  # it has old signing keys, passwords, and the stored results of requests
-    vacuum = HashTableEngine.vacuum
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
@@ -58,12 +68,19 @@ class ServedEngine(BulkServing):
         self._is_erasing = self._merger.is_erasing  # this loads the merger before two threads use it
         self._is_overrun = False
         self._tend_at = 0
+        self._rewritten = -1, 0
+        """The revision at which the last VACUUM began, and the time until which another need not repeat its work."""
         self._waited = 0, 0
         """The number of reads that requests had waited for at the last commit, and the time when it last grew."""
 
     @staticmethod
     def new_store() -> Store:
         return Store(default_budget(share=2), Threads(is_on=True))
+
+    async def vacuum(self, pause: base.Pause) -> None:
+        revision = self._store.revision
+        await HashTableEngine.vacuum(self, pause)
+        self._rewritten = revision, self._clock.steady() + _LOOK_US
 
     # ── reading before a commit ───────────────────────────────────────────────────────────────────────────────
 
@@ -88,9 +105,9 @@ class ServedEngine(BulkServing):
             await store.fetch(table, [write.key for write in own if not isinstance(write, base.Clear)])
             for index in [index for index in table.indexes.values() if index.enforced]:
                 if type(stored := index.entries) is StoredEntries:  # the check then finds them in the system's cache
-                    terms = [index.term(write.key, write.value) for write in own if type(write) is base.Put]
-                    ranges = tuple(entries_of(term) for term in terms if term is not None)
-                    await stored.fetch(Search(index.name, ranges, len(ranges)), store.threads)
+                    ranges = tuple(map(entries_of, _new_terms(table, index, own)))
+                    if ranges:
+                        await stored.fetch(Search(index.name, ranges, len(ranges)), store.threads)
 
     async def commit_many(
         self, transactions: Sequence[base.Transaction], relied: Sequence[base.Guard] = ()
@@ -152,9 +169,11 @@ class ServedEngine(BulkServing):
         if self._is_erasing and not self._merger.is_erasing:
             self._is_erasing, self._ended = False, self._begun
             self._forget()
-        if self._requested > self._begun:
-            return self._erasure(everything=True)
         steady = self._clock.steady()
+        if self._requested > self._begun:
+            # PostgreSQL's tools send one VACUUM for each table
+            is_repeat = self._store.revision == self._rewritten[0] and steady < self._rewritten[1]
+            return self._erasure(everything=not is_repeat)
         if steady >= self._retry_at:
             if self._is_erasure_due(steady):
                 return self._erasure(everything=False)
@@ -213,7 +232,7 @@ class ServedEngine(BulkServing):
         """Save, and make the first step of an erasure. The next jobs go on with it."""
         self._store.threads.inside(partial(self._expire_all, self._now))
         self._begin_erasure(saves=True, with_catalog=True, everything=everything)
-        self._continue_erasure(choosing.step_bytes(self._stack.bytes), is_asked=everything)
+        self._continue_erasure(choosing.step_bytes(self._stack.bytes), is_asked=self._ended < self._requested)
 
     def _adopt(self) -> None:
         if self._room.allowed() < self._stack.bytes:  # otherwise the next upkeep is early enough

@@ -89,7 +89,7 @@ class StoredEntries(SortedTexts):
                     found += entries + self._stored(*one, limit, reverse, unsaved)
             return SortedTexts(threads.sort(list(set(found))))
 
-        return await reading.read(read)
+        return await reading.read(read, is_short=len(search.ranges) <= threads.FEW_KEYS)
 
     def _stored(
         self, start: str, end: str | None, limit: int, reverse: bool, unsaved: Container[str] | None

@@ -7,12 +7,14 @@ import errno
 import random
 import threading
 from collections.abc import Iterator
+from contextlib import closing, nullcontext
 from typing import Any
 
 import pytest
 from kvql_server.engines import base
 from kvql_server.engines.base import Clear, Delete, Put, Transaction
 from kvql_server.engines.disk import log, manifest
+from kvql_server.engines.errors import Unusual
 from kvql_server.engines.hashtable.layers.served import ServedEngine
 from kvql_server.engines.hashtable.layers.stack import look_up
 from kvql_server.engines.hashtable.memory import MemoryEngine
@@ -21,7 +23,7 @@ from kvql_server.system.clock import ManualClock
 from kvql_server.tools.examine import examine
 
 from tests.hash_tables import commit
-from tests.server.engines.fake_disk import Disk
+from tests.server.engines.fake_disk import Disk, DiskFile
 from tests.server.engines.hashtable.layers.test_layers import KEYS, read
 from tests.server.engines.layers import Interleaved, tiny_layers
 from tests.server.engines.workload import pair_of
@@ -168,6 +170,47 @@ async def test_the_event_loop_touches_no_layer(stored: tuple[Any, Disk, ManualCl
     await engine.vacuum(base.at_once)
     assert engine._stack.depth == 1
     assert users and threading.current_thread() not in users
+
+
+@pytest.mark.parametrize("is_cached", [True, False])
+async def test_a_look_up_needs_a_thread_only_for_the_disk(
+    stored: tuple[Any, Disk, ManualClock], monkeypatch: pytest.MonkeyPatch, is_cached: bool
+) -> None:
+    engine, _, _ = stored
+    monkeypatch.setattr(DiskFile, "read_cached", DiskFile.read_at if is_cached else lambda *_: None, raising=False)
+    list(engine.indexes.complete("a", "rest"))
+    threads = engine._store.threads
+    search = Search("rest", (entries_of("r2"),), 100)
+    with closing(engine.snapshot()) as snapshot:
+        direct = snapshot.direct(nullcontext())
+        with nullcontext() if is_cached else pytest.raises(Unusual):
+            assert direct.get("a", KEYS[0]).value == 2
+        with nullcontext() if is_cached else pytest.raises(Unusual):
+            assert direct.find("a", search).keys == KEYS
+        assert (await snapshot.get("a", KEYS[1])).value == 2
+        assert (await snapshot.find("a", search)).keys == KEYS
+        assert threads.waits == (0 if is_cached else 2)
+        assert [(await snapshot.get("a", key)).value for key in KEYS[2:18]] == [2] * 16
+        assert threads.waits == (1 if is_cached else 18), "a long series lets other requests run"
+
+
+async def test_a_repeated_vacuum_rewrites_only_overdue_layers(stored: tuple[Any, Disk, ManualClock]) -> None:
+    async def vacuum() -> set[str]:
+        await engine.vacuum(base.at_once)
+        return {layer.name for layer in engine._stack.layers if "a" in layer.sections}
+
+    engine, disk, clock = stored
+    engine.keep_history("b", 100_000_000, 1 << 20)
+    first = await vacuum()
+    assert await vacuum() == first
+    clock.advance(98.5)
+    second = await vacuum()
+    assert second.isdisjoint(first) and has_secret(disk)
+    clock.advance(0.75)
+    third = await vacuum()
+    assert not has_secret(disk)
+    commit(engine, Put("b", "other", 1))
+    assert third.isdisjoint(await vacuum())
 
 
 async def test_a_namespace_is_loaded_when_it_is_used(stored: tuple[Any, Disk, ManualClock]) -> None:
