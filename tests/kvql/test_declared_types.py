@@ -151,7 +151,8 @@ def test_parquet_has_the_declared_types(con: Any, tmp_path: Path, monkeypatch: A
 
 @pytest.mark.long
 def test_excel_has_dates(tmp_path: Path) -> None:
-    openpyxl = pytest.importorskip("openpyxl")
+    import openpyxl
+
     with kvql.connect(":memory:", files=tmp_path, autocommit=True) as con:
         con.executescript(f"{TABLE} EXPORT (SELECT day, at, DATE '1815-12-10' AS old FROM t) TO 't.xlsx'")
     cells = openpyxl.load_workbook(tmp_path / "t.xlsx").active[2]
