@@ -34,6 +34,7 @@ class FieldDef(Node):
     like: Name | None = None
     """The table whose columns take the place of this one."""
     including: tuple[str, ...] = ()
+    collation: str = ""
 
 
 @node
@@ -50,6 +51,9 @@ class CreateNamespace(Node):
     no_data: bool = False
     on_commit: str = ""
     """For a temporary table, whose name begins with ``pg_temp.``: DROP, DELETE ROWS, or empty."""
+    unlogged: bool = False
+    tuning: tuple[str, ...] = ()
+    """PostgreSQL's storage parameters, such as ``fillfactor=70``."""
 
 
 @node
@@ -107,6 +111,16 @@ class CreateIndex(Node):
     descending: tuple[int, ...] = ()
     """The positions of the columns with DESC."""
     method: str = ""
+    included: tuple[Name, ...] = ()
+    collations: tuple[str, ...] = ()
+    """One for each column, or none. So are the ``operators``, which name operator classes."""
+    operators: tuple[str, ...] = ()
+    other_nulls: tuple[int, ...] = ()
+    """The positions of the columns with ASC NULLS FIRST or DESC NULLS LAST."""
+    tuning: tuple[str, ...] = ()
+    """The storage parameters, such as ``fillfactor=70``."""
+    nulls_equal: bool = False
+    """NULLS NOT DISTINCT."""
 
 
 @node
@@ -238,6 +252,8 @@ class Constraint(Node):
     deferrable: bool = False
     deferred: bool = False
     not_valid: bool = False
+    nulls_equal: bool = False
+    """NULLS NOT DISTINCT."""
 
 
 @node

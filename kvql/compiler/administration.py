@@ -85,6 +85,8 @@ def _create_namespace(statement: ast.CreateNamespace, bound: Parameters) -> pb.C
     out.fields.extend([_field(field, bound) for field in statement.fields])
     out.table, out.no_data = statement.table, statement.no_data
     out.on_commit = statement.on_commit
+    out.unlogged = statement.unlogged
+    out.tuning.extend([encodable(one, statement.span) for one in statement.tuning])
     for constraint in statement.constraints:
         out.constraints.add(**_message(constraint, bound))
     if statement.select is not None:
@@ -137,6 +139,7 @@ def _field(field: ast.FieldDef, bound: Parameters) -> pb.FieldDefinition:
         type=field.type.name,
         type_arguments=[min(a, 2**32 - 1) for a in field.type.arguments],
         not_null=field.not_null,
+        collation=field.collation,
     )
     if field.default is not None:
         compile_expression(field.default, bound, out.default_value)
@@ -161,15 +164,23 @@ def _create_index(statement: ast.CreateIndex, bound: Parameters) -> pb.CreateInd
         name="" if name is None else encodable(name.text, name.span),
         if_not_exists=statement.if_not_exists,
         unique=statement.unique,
+        included=[encodable(one.text, one.span) for one in statement.included],
+        tuning=[encodable(one, statement.span) for one in statement.tuning],
+        nulls_equal=statement.nulls_equal,
     )
     for at, column in enumerate(statement.columns):
-        indexed = out.columns.add(descending=at in statement.descending)
+        indexed = out.columns.add(
+            descending=at in statement.descending,
+            collation=statement.collations[at] if statement.collations else "",
+            operators=encodable(statement.operators[at], statement.span) if statement.operators else "",
+            other_nulls=at in statement.other_nulls,
+        )
         if isinstance(column, ast.Column):
             indexed.path.extend([encodable(part, column.span) for part in column.parts])
         else:
             compile_expression(column, bound, indexed.expression)
             bound.nested.is_newest = True
-    if statement.method:
+    if statement.method or statement.nulls_equal:
         out.method, bound.nested.is_newest = statement.method, True
     if statement.where is not None:
         compile_expression(statement.where, bound, out.where)

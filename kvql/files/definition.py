@@ -133,6 +133,8 @@ class Definition:
         """Raise ValueError or an error of the parser unless each text is one part of one statement."""
         self._columns()
         self.index_steps(ast.Name("t"))
+        if (text := self.declared.text("storage", "")[1]) and not isinstance(only(text), ast.CreateNamespace):
+            raise ValueError(text)
         for name, text in self.indexes.items():
             _index(name, text, ast.Name("t"))
         for name in self.table.constraints:
@@ -163,6 +165,8 @@ class Definition:
             dialect, text = self.declared.text(f"column {column.name.text}", "")
             if text:
                 column = changed(column, **{"generated" if column.generated else "default": _expression(text, dialect)})
+            if clause := self.declared.text(f"collation {column.name.text}", "")[1]:
+                column = changed(column, collation=only(f"CREATE TABLE t (a text {clause})").fields[0].collation)
             columns.append((dialect, column))
         return columns
 
@@ -173,6 +177,11 @@ class Definition:
         for statement in shared:
             session.run(statement)
         creation, *additions = _creation(name, self._columns(), options)
+        if text := self.declared.text("storage", "")[1]:
+            like = only(text)
+            creation = creation._replace(
+                statement=changed(creation.statement, unlogged=like.unlogged, tuning=like.tuning)
+            )
         if creation.run(session).notices:
             return False
         for step in (*additions, *self.table.before_rows(name.text, self.declared, checks=checks)):
@@ -249,8 +258,8 @@ def _in_value(column: ast.Expression) -> ast.Expression:
 
 def _written_index(name: str, text: str, namespace: ast.Name, dialect: Dialect) -> ast.CreateIndex:
     made = only(f"CREATE INDEX ON t {text.removeprefix('UNIQUE ')}", dialect)
-    is_unique = text.startswith("UNIQUE ")
-    return ast.CreateIndex(namespace, made.columns, ast.Name(name), is_unique, False, made.where, made.descending)
+    index: ast.CreateIndex = changed(made, namespace=namespace, name=ast.Name(name), unique=text.startswith("UNIQUE "))
+    return index
 
 
 def _index(name: str, text: str, namespace: ast.Name) -> ast.CreateIndex:

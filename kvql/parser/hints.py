@@ -135,7 +135,6 @@ def refused_by_name(mistake: Mistake) -> tuple[str, str | None] | None:
     if found is None and first in ("CREATE", "ALTER"):
         clause = re.compile(_LACKING_CLAUSE).match
         found = clause(text, mistake.start) or clause(text, mistake.seen.tokens[-1].start)
-        found = found or re.compile(r"(?i)NULLS\s+NOT\s+DISTINCT").search(text, start, mistake.end)
         kinds = [NAMES[token.term] for token in mistake.seen.tokens]
         if "_USING" not in kinds and (
             lacking := re.compile(r"\bEXCLUDE\s+USING\b").search(text, start, mistake.end + 9)
@@ -155,7 +154,7 @@ _LACKING: Final = r"""(?ix)(?:
 )\b"""
 """Matches the first words of the statements of other systems that KVQL lacks."""
 _LACKING_CLAUSE: Final = r"""(?ix)(?:
-    PARTITION\s+(?:BY|OF) | (?:AT|DE)TACH\s+PARTITION | INHERITS | NULLS\s+NOT\s+DISTINCT | REPLICA\s+IDENTITY
+    PARTITION\s+(?:BY|OF) | (?:AT|DE)TACH\s+PARTITION | INHERITS | REPLICA\s+IDENTITY
     | TABLESPACE
     | (?:ENABLE|DISABLE|FORCE)\s+(?:TRIGGER|ROW\s+LEVEL\s+SECURITY) | CLUSTER\s+ON | WITH\s+(?:\w+\s+)?CHECK\s+OPTION
 )\b"""

@@ -106,11 +106,45 @@ def field(node: ast.FieldDef, *keywords: str) -> str:
     return _joined(
         name(node.name.text, *keywords),
         type_text(node.type),
+        collate(node.collation),
         node.not_null and "NOT NULL",
         node.default and f"DEFAULT {expression(node.default, Level.CONCAT)}",
         node.generated and f"GENERATED ALWAYS AS ({expression(node.generated)}) STORED",
         _identity(node),
     )
+
+
+def collate(collation: str) -> str:
+    return collation and f'COLLATE "{collation}"'
+
+
+def tuning(parameters: tuple[str, ...]) -> list[str]:
+    """Return storage parameters as they stand after WITH."""
+    return [
+        f"{name(key)} = {expression(ast.Literal(value))}" for key, _, value in [p.partition("=") for p in parameters]
+    ]
+
+
+def index_column(node: ast.CreateIndex, at: int, text: str) -> str:
+    """Add its clauses to the text of an indexed column."""
+    is_descending = at in node.descending
+    return _joined(
+        text,
+        node.collations and collate(node.collations[at]),
+        node.operators and node.operators[at] and name(node.operators[at]),
+        is_descending and "DESC",
+        at in node.other_nulls and ("NULLS LAST" if is_descending else "NULLS FIRST"),
+    )
+
+
+def index_clauses(node: ast.CreateIndex) -> str:
+    """Return a space and the clauses between the columns and WHERE, or an empty text."""
+    text = _joined(
+        node.included and f"INCLUDE {_names(node.included)}",
+        node.nulls_equal and "NULLS NOT DISTINCT",
+        node.tuning and f"WITH ({', '.join(tuning(node.tuning))})",
+    )
+    return text and f" {text}"
 
 
 def _identity(node: ast.FieldDef) -> str:
@@ -124,6 +158,7 @@ def constraint(node: ast.Constraint, column: ast.FieldDef | None = None) -> str:
     return _joined(
         node.name and f"CONSTRAINT {name(node.name.text)}",
         not (column and node.parent) and node.kind,
+        node.nulls_equal and "NULLS NOT DISTINCT",
         not column and _names(node.columns),
         column and column.identity == "ON NULL" and node.kind == "PRIMARY KEY" and "AUTOINCREMENT",
         node.check and f"({expression(node.check)})",
@@ -177,7 +212,12 @@ def _alteration(node: ast.Alteration) -> str:
         case "SET_SEQUENCE":
             return _joined(*_options(node.sequence)) or "CACHE 1"
         case "SET_TYPE" if node.field:
-            words = _joined("TYPE", type_text(node.field.type), node.using and f"USING {expression(node.using)}")
+            words = _joined(
+                "TYPE",
+                type_text(node.field.type),
+                collate(node.field.collation),
+                node.using and f"USING {expression(node.using)}",
+            )
         case "SET_DEFAULT" if node.field and node.field.default:
             words += f" {expression(node.field.default)}"
         case "ADD_IDENTITY" if node.field:

@@ -276,7 +276,11 @@ def _copy_value(node: Expression) -> str:
 
 
 def _options(nodes: tuple[ast.Option, ...]) -> str:
-    return f"({', '.join(f'{name(o.name.text)} = {expression(o.value)}' for o in nodes)})"
+    return f"({', '.join(map(_option, nodes))})"
+
+
+def _option(node: ast.Option) -> str:
+    return f"{name(node.name.text)} = {expression(node.value)}"
 
 
 def _alteration(node: ast.AlterNamespace) -> str:
@@ -293,9 +297,10 @@ def _kind(node: ast.CreateNamespace | ast.DropNamespace) -> str:
 def _admin(node: ast.Management) -> str:
     match node:
         case ast.CreateNamespace(namespace=made, options=options):
-            kind = "TEMPORARY TABLE" if node.on_commit else _kind(node)
+            kind = "TEMPORARY TABLE" if node.on_commit else "UNLOGGED " * node.unlogged + _kind(node)
             text = f"CREATE {kind} {'IF NOT EXISTS ' if node.if_not_exists else ''}{namespace(made)}"
-            text += definitions.elements(node) + (f" WITH {_options(options)}" if options else "")
+            settings = [*map(_option, options), *definitions.tuning(node.tuning)]
+            text += definitions.elements(node) + (f" WITH ({', '.join(settings)})" if settings else "")
             text += f" ON COMMIT {node.on_commit}" if node.on_commit else ""
             return text + (f" AS {queries.select(node.select)}" if node.select else "") + " WITH NO DATA" * node.no_data
         case ast.AlterNamespace(namespace=made):
@@ -311,8 +316,9 @@ def _admin(node: ast.Management) -> str:
         case ast.CreateIndex(namespace=made, columns=columns):
             head = f"CREATE {'UNIQUE ' if node.unique else ''}INDEX {'IF NOT EXISTS ' if node.if_not_exists else ''}"
             using = node.method and f" USING {name(node.method)}"
-            listed = ", ".join(_indexed(one) + " DESC" * (at in node.descending) for at, one in enumerate(columns))
-            return f"{head}{_index(node.name)}ON {namespace(made)}{using} ({listed}){_clause('WHERE', node.where)}"
+            listed = ", ".join(definitions.index_column(node, at, _indexed(one)) for at, one in enumerate(columns))
+            rest = definitions.index_clauses(node) + _clause("WHERE", node.where)
+            return f"{head}{_index(node.name)}ON {namespace(made)}{using} ({listed}){rest}"
         case ast.DropIndex(name=index, namespace=made, if_exists=if_exists):
             return f"DROP INDEX {'IF EXISTS ' if if_exists else ''}{_index(index)}ON {namespace(made)}"
         case ast.CreateUser(user=user, password=password):

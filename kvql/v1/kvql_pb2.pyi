@@ -2721,6 +2721,8 @@ class CreateNamespaceCommand(_message.Message):
     SELECT_FIELD_NUMBER: _builtins.int
     NO_DATA_FIELD_NUMBER: _builtins.int
     ON_COMMIT_FIELD_NUMBER: _builtins.int
+    UNLOGGED_FIELD_NUMBER: _builtins.int
+    TUNING_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     if_not_exists: _builtins.bool
     table: _builtins.bool
@@ -2731,6 +2733,8 @@ class CreateNamespaceCommand(_message.Message):
     """WITH NO DATA."""
     on_commit: _builtins.str
     """For a temporary table, whose name begins with `pg_temp.`: DROP, DELETE ROWS, or empty."""
+    unlogged: _builtins.bool
+    """Only shown in the catalog: UNLOGGED, and PostgreSQL's storage parameters, as `name=value`."""
     @_builtins.property
     def option_names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """WITH (…): the names, in lower case, and their values."""
@@ -2749,6 +2753,8 @@ class CreateNamespaceCommand(_message.Message):
     def select(self) -> Global___SelectCommand:
         """CREATE TABLE AS. `fields` then has only names, for the first columns."""
 
+    @_builtins.property
+    def tuning(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
         self,
         *,
@@ -2762,10 +2768,12 @@ class CreateNamespaceCommand(_message.Message):
         select: Global___SelectCommand | None = ...,
         no_data: _builtins.bool = ...,
         on_commit: _builtins.str = ...,
+        unlogged: _builtins.bool = ...,
+        tuning: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["option_values", b"option_values", "select", b"select"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["constraints", b"constraints", "fields", b"fields", "if_not_exists", b"if_not_exists", "namespace", b"namespace", "no_data", b"no_data", "on_commit", b"on_commit", "option_names", b"option_names", "option_values", b"option_values", "select", b"select", "table", b"table"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["constraints", b"constraints", "fields", b"fields", "if_not_exists", b"if_not_exists", "namespace", b"namespace", "no_data", b"no_data", "on_commit", b"on_commit", "option_names", b"option_names", "option_values", b"option_values", "select", b"select", "table", b"table", "tuning", b"tuning", "unlogged", b"unlogged"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2828,6 +2836,9 @@ class CreateIndexCommand(_message.Message):
     COLUMNS_FIELD_NUMBER: _builtins.int
     WHERE_FIELD_NUMBER: _builtins.int
     METHOD_FIELD_NUMBER: _builtins.int
+    INCLUDED_FIELD_NUMBER: _builtins.int
+    TUNING_FIELD_NUMBER: _builtins.int
+    NULLS_EQUAL_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     name: _builtins.str
     """Empty if the server chooses the name."""
@@ -2835,13 +2846,21 @@ class CreateIndexCommand(_message.Message):
     unique: _builtins.bool
     """Refuse a second pair with the same values (23505). NULL and absent fields are not compared."""
     method: _builtins.str
-    """Language 3. The word after USING, such as gin. Empty for btree and hash."""
+    """Language 3. The word after USING, such as gin. Empty for btree."""
+    nulls_equal: _builtins.bool
+    """Language 3. NULLS NOT DISTINCT."""
     @_builtins.property
     def columns(self) -> _containers.RepeatedCompositeFieldContainer[Global___IndexedColumn]: ...
     @_builtins.property
     def where(self) -> Global___Expression:
         """Index only the pairs for which this is TRUE. It can only compare the key, the value and its fields."""
 
+    @_builtins.property
+    def included(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """INCLUDE (…) and WITH (…), as `name=value`. Like the method, they are only shown in the catalog."""
+
+    @_builtins.property
+    def tuning(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
         self,
         *,
@@ -2852,10 +2871,13 @@ class CreateIndexCommand(_message.Message):
         columns: _abc.Iterable[Global___IndexedColumn] | None = ...,
         where: Global___Expression | None = ...,
         method: _builtins.str = ...,
+        included: _abc.Iterable[_builtins.str] | None = ...,
+        tuning: _abc.Iterable[_builtins.str] | None = ...,
+        nulls_equal: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["where", b"where"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["columns", b"columns", "if_not_exists", b"if_not_exists", "method", b"method", "name", b"name", "namespace", b"namespace", "unique", b"unique", "where", b"where"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["columns", b"columns", "if_not_exists", b"if_not_exists", "included", b"included", "method", b"method", "name", b"name", "namespace", b"namespace", "nulls_equal", b"nulls_equal", "tuning", b"tuning", "unique", b"unique", "where", b"where"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2868,8 +2890,15 @@ class IndexedColumn(_message.Message):
     PATH_FIELD_NUMBER: _builtins.int
     DESCENDING_FIELD_NUMBER: _builtins.int
     EXPRESSION_FIELD_NUMBER: _builtins.int
+    COLLATION_FIELD_NUMBER: _builtins.int
+    OPERATORS_FIELD_NUMBER: _builtins.int
+    OTHER_NULLS_FIELD_NUMBER: _builtins.int
     descending: _builtins.bool
     """Only shown in the catalog: an index is read in both orders."""
+    collation: _builtins.str
+    """These are only shown, too: COLLATE, the operator class, and NULLS FIRST after ASC or NULLS LAST after DESC."""
+    operators: _builtins.str
+    other_nulls: _builtins.bool
     @_builtins.property
     def path(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Names as in OP_COLUMN; `value` is the whole value."""
@@ -2884,10 +2913,13 @@ class IndexedColumn(_message.Message):
         path: _abc.Iterable[_builtins.str] | None = ...,
         descending: _builtins.bool = ...,
         expression: Global___Expression | None = ...,
+        collation: _builtins.str = ...,
+        operators: _builtins.str = ...,
+        other_nulls: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["expression", b"expression"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["descending", b"descending", "expression", b"expression", "path", b"path"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["collation", b"collation", "descending", b"descending", "expression", b"expression", "operators", b"operators", "other_nulls", b"other_nulls", "path", b"path"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2933,6 +2965,7 @@ class FieldDefinition(_message.Message):
     GENERATED_FIELD_NUMBER: _builtins.int
     LIKE_FIELD_NUMBER: _builtins.int
     INCLUDING_FIELD_NUMBER: _builtins.int
+    COLLATION_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     type: _builtins.str
     """The name of a type, as in a cast. Its arguments follow: numeric(10, 2) has the arguments [10, 2]."""
@@ -2945,6 +2978,8 @@ class FieldDefinition(_message.Message):
     """GENERATED … AS IDENTITY: ALWAYS or BY DEFAULT. AUTOINCREMENT: ON NULL."""
     like: _builtins.str
     """LIKE: the table whose columns take the place of this one."""
+    collation: _builtins.str
+    """COLLATE. It is only shown in the catalog: all collations compare code points."""
     @_builtins.property
     def type_arguments(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
@@ -2975,10 +3010,11 @@ class FieldDefinition(_message.Message):
         generated: Global___Expression | None = ...,
         like: _builtins.str = ...,
         including: _abc.Iterable[_builtins.str] | None = ...,
+        collation: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["default_value", b"default_value", "generated", b"generated", "sequence", b"sequence"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["default_value", b"default_value", "generated", b"generated", "identity", b"identity", "including", b"including", "like", b"like", "name", b"name", "not_null", b"not_null", "sequence", b"sequence", "text", b"text", "type", b"type", "type_arguments", b"type_arguments"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["collation", b"collation", "default_value", b"default_value", "generated", b"generated", "identity", b"identity", "including", b"including", "like", b"like", "name", b"name", "not_null", b"not_null", "sequence", b"sequence", "text", b"text", "type", b"type", "type_arguments", b"type_arguments"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3001,6 +3037,7 @@ class ConstraintDefinition(_message.Message):
     DEFERRABLE_FIELD_NUMBER: _builtins.int
     DEFERRED_FIELD_NUMBER: _builtins.int
     NOT_VALID_FIELD_NUMBER: _builtins.int
+    NULLS_EQUAL_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """Empty if the server chooses the name."""
     kind: _builtins.str
@@ -3017,6 +3054,8 @@ class ConstraintDefinition(_message.Message):
     deferred: _builtins.bool
     """INITIALLY DEFERRED."""
     not_valid: _builtins.bool
+    nulls_equal: _builtins.bool
+    """UNIQUE NULLS NOT DISTINCT."""
     @_builtins.property
     def columns(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """For a CHECK: the column after which it stands, if any."""
@@ -3041,10 +3080,11 @@ class ConstraintDefinition(_message.Message):
         deferrable: _builtins.bool = ...,
         deferred: _builtins.bool = ...,
         not_valid: _builtins.bool = ...,
+        nulls_equal: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["check", b"check"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["check", b"check", "columns", b"columns", "deferrable", b"deferrable", "deferred", b"deferred", "kind", b"kind", "match_full", b"match_full", "name", b"name", "not_valid", b"not_valid", "on_delete", b"on_delete", "on_update", b"on_update", "parent", b"parent", "parent_columns", b"parent_columns", "text", b"text"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["check", b"check", "columns", b"columns", "deferrable", b"deferrable", "deferred", b"deferred", "kind", b"kind", "match_full", b"match_full", "name", b"name", "not_valid", b"not_valid", "nulls_equal", b"nulls_equal", "on_delete", b"on_delete", "on_update", b"on_update", "parent", b"parent", "parent_columns", b"parent_columns", "text", b"text"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from kvql import ast, errors
 from kvql.ast import Alteration, Constraint, Expression, FieldDef, Name, Select, TypeName
 from kvql.node import changed
+from kvql.parser.build.expressions import Step
 from kvql.parser.build.literals import table_name
 from kvql.span import Span
 from kvql.values import INTEGER_MAX, INTEGER_MIN
@@ -46,6 +47,10 @@ def _key(kind: str, columns: _Names = (), *, span: Span) -> _Trait:
     return {"kind": kind, "columns": columns}
 
 
+def unique_key(nulls_equal: bool | None, columns: _Names = (), *, span: Span) -> _Trait:
+    return {"kind": "UNIQUE", "columns": columns, "nulls_equal": bool(nulls_equal)}
+
+
 def counting_key(*, span: Span) -> _Trait:
     return {"kind": "PRIMARY KEY", "identity": "ON NULL"}
 
@@ -70,8 +75,12 @@ def _identity(when: str, options: tuple[_Trait, ...] = (), *, span: Span) -> _Tr
     return {"identity": when, "sequence": _sequence(options, span)}
 
 
-def collated(trait: _Trait, collation: object, *, span: Span) -> _Trait:
-    return trait
+def _collation(step: Step | None) -> str:
+    return step[1] if step else ""
+
+
+def collated(trait: _Trait, collation: Step | None, *, span: Span) -> _Trait:
+    return trait | {"collation": _collation(collation)} if collation else trait
 
 
 def named_constraint(name: Name | None, constraint: _Trait, traits: Iterable[_Trait], *, span: Span) -> Constraint:
@@ -83,12 +92,16 @@ def named_constraint(name: Name | None, constraint: _Trait, traits: Iterable[_Tr
     return Constraint(name=name, **fields, span=span)
 
 
-def field(name: Name, type: TypeName | None, collation: object, traits: tuple[_Trait, ...], *, span: Span) -> _Field:
+def field(
+    name: Name, type: TypeName | None, collation: Step | None, traits: tuple[_Trait, ...], *, span: Span
+) -> _Field:
     """Return a column, and its constraints as they would be written for the table."""
     own: list[_Trait] = []
     constraints: list[tuple[Name | None, _Trait, list[_Trait]]] = []
     label = None
-    for trait in traits:
+    collated_by = _collation(collation)
+    for trait in map(dict, traits):
+        collated_by = trait.pop("collation", collated_by)
         if "kind" in trait:
             constraint = trait | {"columns": () if "check" in trait else (name,)}
             own += [{"identity": constraint.pop("identity")}] if "identity" in trait else []
@@ -102,7 +115,7 @@ def field(name: Name, type: TypeName | None, collation: object, traits: tuple[_T
         label = trait.get("label")
     if label is not None:
         raise errors.error(errors.SYNTAX, "a constraint is missing after its name", span=label.span)
-    made = FieldDef(name, type or TypeName("any"), **_merged(own, span), span=span)
+    made = FieldDef(name, type or TypeName("any"), **_merged(own, span), collation=collated_by, span=span)
     return made, tuple([named_constraint(*one, span=span) for one in constraints])
 
 
@@ -140,8 +153,30 @@ def create_table(
     constraints = tuple([each for one in fields for each in (one[1] if isinstance(one, tuple) else [one])])
     if filling[0] and (constraints or any(one != FieldDef(one.name, TypeName("any")) for one in columns)):
         raise errors.error(errors.SYNTAX, "CREATE TABLE AS takes only names for its columns", span=span)
+    tuning = _tuning([one for one in options if table and _only_tunes_files(one) and one.name.text.lower() != "oids"])
     options = tuple([one for one in options if not (table and _only_tunes_files(one))])
-    return ast.CreateNamespace(namespace, columns, options, if_not_exists, table, constraints, *filling, span=span)
+    return ast.CreateNamespace(
+        namespace, columns, options, if_not_exists, table, constraints, *filling, tuning=tuning, span=span
+    )
+
+
+def unlogged_table(
+    if_not_exists: bool, namespace: Name, fields: Any, options: Any, filling: _Filling = (None, False), *, span: Span
+) -> Any:
+    return changed(create_table(if_not_exists, namespace, fields, options, filling, span=span), unlogged=True)
+
+
+def _tuning(options: Iterable[ast.Option]) -> tuple[str, ...]:
+    """Return storage parameters as ``pg_class.reloptions`` has them."""
+    found = []
+    for option in options:
+        match option.value:
+            case ast.Literal(value) | ast.Column((value,)):
+                found.append(f"{option.name.text}={value}".lower())
+            case _:
+                message = f'the value of "{option.name.text[:40]}" must be a constant'
+                raise errors.error(errors.INVALID, message, span=option.span)
+    return tuple(found)
 
 
 def _only_tunes_files(option: ast.Option) -> bool:
@@ -152,13 +187,30 @@ def _only_tunes_files(option: ast.Option) -> bool:
     return name in ("fillfactor", "parallel_workers") or name.startswith(("autovacuum_", "vacuum_", "toast_"))
 
 
+class _Indexed(NamedTuple):
+    path: Expression
+    collation: str
+    operators: str
+    is_descending: bool
+    has_other_nulls: bool
+
+
+_INDEX_TUNING: Final = (
+    "fillfactor", "deduplicate_items", "fastupdate", "gin_pending_list_limit", "buffering", "pages_per_range",
+    "autosummarize",
+)  # fmt: skip
+
+
 def index_column(
-    path: Expression, collation: object, operators: Name | None, direction: bool, nulls: object, *, span: Span
-) -> tuple[Expression, bool]:
+    path: Expression, collation: Step | None, operators: Name | None, direction: bool, nulls: bool | None, *, span: Span
+) -> _Indexed:
     if operators is not None and not operators.text.lower().endswith("_ops"):
         message = f'operator class "{operators.text[:40]}" does not exist'
         raise errors.error(errors.SYNTAX, message, hint="put a comma between the fields", span=operators.span)
-    return path, direction
+    has_other_nulls = nulls is not None and nulls != direction
+    return _Indexed(
+        path, _collation(collation), operators.text.lower() if operators else "", direction, has_other_nulls
+    )
 
 
 def create_index(
@@ -167,20 +219,36 @@ def create_index(
     name: Name | None,
     namespace: Name,
     method: Name | None,
-    columns: tuple[tuple[Expression, bool], ...],
-    included: object,
-    nulls_distinct: object,
+    columns: tuple[_Indexed, ...],
+    included: _Names | None,
+    nulls_equal: bool | None,
     storage: tuple[ast.Option, ...],
     where: Expression | None,
     *,
     span: Span,
 ) -> ast.CreateIndex:
-    using = "" if method is None or method.text.lower() in ("btree", "hash") else method.text.lower()
+    using = "" if method is None or method.text.lower() == "btree" else method.text.lower()
     for option in storage:
-        if option.name.text.lower() not in ("fillfactor", "deduplicate_items"):
+        if option.name.text.lower() not in _INDEX_TUNING:
             raise _unsupported(f"the option {option.name.text} of an index", option.span)
-    paths, descending = tuple([one[0] for one in columns]), tuple([at for at, one in enumerate(columns) if one[1]])
-    return ast.CreateIndex(namespace, paths, name, unique, if_not_exists, where, descending, using, span=span)
+    paths, collations, operators, _, _ = zip(*columns, strict=True)
+    return ast.CreateIndex(
+        namespace,
+        paths,
+        name,
+        unique,
+        if_not_exists,
+        where,
+        descending=tuple([at for at, one in enumerate(columns) if one.is_descending]),
+        method="" if unique and using == "hash" else using,  # released programs may ask for both
+        included=included or (),
+        collations=collations if any(collations) else (),
+        operators=operators if any(operators) else (),
+        other_nulls=tuple([at for at, one in enumerate(columns) if one.has_other_nulls]),
+        tuning=_tuning(storage),
+        nulls_equal=bool(nulls_equal),
+        span=span,
+    )
 
 
 # ── sequences ─────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -294,8 +362,8 @@ def _of_column(action: str, fields: _Trait, using: Expression | None = None, *, 
     return Alteration(action, field=changed(FieldDef(Name(""), TypeName("")), **fields), using=using)
 
 
-def set_type(type: TypeName, collation: object, using: Expression | None = None, *, span: Span) -> Alteration:
-    return _of_column("SET_TYPE", {"type": type}, using, span=span)
+def set_type(type: TypeName, collation: Step | None, using: Expression | None = None, *, span: Span) -> Alteration:
+    return _of_column("SET_TYPE", {"type": type, "collation": _collation(collation)}, using, span=span)
 
 
 def set_default(default: Expression, *, span: Span) -> Alteration:
@@ -367,7 +435,6 @@ BUILDERS: Final[dict[str, Any]] = {
     "sequence_cycle": partial(_trait, "cycle", True),
     "sequence_name": partial(_trait, "name"),
     "primary_key": partial(_key, "PRIMARY KEY"),
-    "unique_key": partial(_key, "UNIQUE"),
     "identity_always": partial(_identity, "ALWAYS"),
     "identity_by_default": partial(_identity, "BY DEFAULT"),
     "table_constraint": partial(named_constraint, None),

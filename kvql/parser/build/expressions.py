@@ -72,7 +72,11 @@ def bracketed_part(name: str, *, span: Span) -> str:
 
 
 SCHEMAS: Final = ("pg_catalog", "public", "information_schema")
-_COLLATIONS: Final = ("c", "posix", "default", "binary", "ucs_basic", "c.utf8", "c.utf-8")
+_COLLATIONS: Final = {
+    "default": "", "binary": "", "c": "C", "posix": "POSIX", "ucs_basic": "ucs_basic", "c.utf8": "C.utf8",
+    "c.utf-8": "C.utf8",
+}  # fmt: skip
+"""The name that each collation has in the catalog."""
 
 Step = tuple[str, Any, int]
 """A part that follows an expression: ``.name``, ``[index]`` or ``::type``. The three items are its first sign, the
@@ -89,10 +93,10 @@ def slice_step(low: Expression | None, high: Expression | None, *, span: Span) -
 
 def collation(name: str, *, span: Span) -> Step:
     """Accept the collations that compare texts as KVQL does."""
-    if name.strip('"').lower() not in _COLLATIONS:
+    if (usual := _COLLATIONS.get(name.strip('"').lower())) is None:
         hint = "texts are compared by their code points; to ignore case, compare lower(…)"
         raise errors.error(errors.NOT_SUPPORTED, f"COLLATE {name[:40]} is not supported", hint=hint, span=span)
-    return "", None, span.end
+    return "", usual, span.end
 
 
 def postfix(operand: Expression, steps: list[Step], *, span: Span) -> Expression:

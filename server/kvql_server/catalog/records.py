@@ -67,6 +67,8 @@ ALWAYS: Final = "ALWAYS"
 BY_DEFAULT: Final = "BY DEFAULT"
 ON_NULL: Final = "ON NULL"
 """The identity of AUTOINCREMENT and of a lone INTEGER PRIMARY KEY: a NULL gets the next number, too."""
+COLLATIONS: Final = {"default": 100, "C": 950, "POSIX": 951, "ucs_basic": 12340, "C.utf8": 12341}
+"""The collations, with their OIDs."""
 
 
 class Grant(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -103,6 +105,8 @@ class Field(msgspec.Struct, frozen=True, omit_defaults=True):
     """Identifies a column of a table, also after it was renamed. No other column of this table ever gets the number."""
     is_mixed: bool = False
     """Whether members can have an earlier type of the column. Only HISTORY OF sets this; it is never stored."""
+    collation: str = ""
+    """The name after COLLATE. It is only shown: all collations compare code points."""
 
 
 FORMULA: Final = "\0"
@@ -131,6 +135,19 @@ class Index(msgspec.Struct, frozen=True, cache_hash=True, omit_defaults=True):
     postgres: bool = False
     """Whether the condition was declared under PostgreSQL's rules."""
     comment: str = ""
+    nulls_equal: bool = False
+    """NULLS NOT DISTINCT."""
+    included: tuple[str, ...] = ()
+    """The columns after INCLUDE. They are only shown, and so are all the attributes below."""
+    method: str = ""
+    """The word after USING, or empty for btree."""
+    collations: tuple[str, ...] = ()
+    """One for each path, or none. So are the ``operators``, which name operator classes."""
+    operators: tuple[str, ...] = ()
+    other_nulls: tuple[int, ...] = ()
+    """The positions that were declared with ASC NULLS FIRST or DESC NULLS LAST."""
+    tuning: tuple[str, ...] = ()
+    """PostgreSQL's storage parameters, such as ``fillfactor=70``."""
 
 
 class Constraint(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -156,6 +173,8 @@ class Constraint(msgspec.Struct, frozen=True, omit_defaults=True):
     not_valid: bool = False
     """Whether the rows from before the constraint are still unchecked."""
     comment: str = ""
+    nulls_equal: bool = False
+    """NULLS NOT DISTINCT."""
 
     @property
     def index_name(self) -> str:
@@ -281,6 +300,10 @@ class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
     """The highest number that a column ever had."""
     keyed_after: int = 0
     """If the table got its primary key later: the last revision at which rows can have had other keys."""
+    unlogged: bool = False
+    """Whether it was declared UNLOGGED. This is only shown, and so is ``tuning``."""
+    tuning: tuple[str, ...] = ()
+    """PostgreSQL's storage parameters, such as ``fillfactor=70``."""
 
     @cached_property
     def conversion(self) -> Conversion | None:

@@ -7,10 +7,11 @@ from typing import Final
 
 from kvql.full_names import full_name, schema_of
 from kvql.printer import words
+from kvql.printer.definitions import collate
 from kvql.values import literal
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import ALWAYS, BY_DEFAULT, ON_NULL, Constraint, Field, Index, Namespace, Sequence
-from kvql_server.sql.definitions.printing import Printer
+from kvql_server.sql.definitions.printing import Printer, with_tuning
 
 _SERIALS: Final = {"int2": "smallserial", "int4": "serial", "int8": "bigserial"}
 
@@ -71,7 +72,8 @@ class Creation:
         inline = [self._counting_key(one) for one in record.fields]
         constraints = [one for one in record.constraints if one not in inline and not self._is_added_later(one)]
         elements = [*map(self._column, record.fields), *sorted(map(self._constraint, constraints))]
-        return f"CREATE TABLE {self._name} ({', '.join(elements)})"
+        head = f"CREATE {'UNLOGGED ' * record.unlogged}TABLE {self._name}"
+        return f"{head} ({', '.join(elements)}){with_tuning(record.tuning)}"
 
     def index(self, index: Index) -> str:
         kind = "UNIQUE INDEX" if index.unique else "INDEX"
@@ -115,7 +117,8 @@ class Creation:
         name = printer.name(field.name) if name == field.name else name
         if serial := self._serial(field):
             return f"{name} {serial}"
-        text = f"{name} {printer.type(field)}{' NOT NULL' * field.not_null}"
+        collation = field.collation and f" {collate(field.collation)}"
+        text = f"{name} {printer.type(field)}{collation}{' NOT NULL' * field.not_null}"
         if key := self._counting_key(field):
             return f"{text} CONSTRAINT {printer.namespace(key.name)} PRIMARY KEY AUTOINCREMENT"
         if field.identity or (field.sequence and field.sequence not in self._sequences):

@@ -10,6 +10,7 @@ from base64 import b64decode
 from collections.abc import Callable, Iterable, Mapping
 from datetime import timedelta
 from functools import lru_cache
+from itertools import accumulate
 from typing import NamedTuple
 
 from kvql import ast
@@ -26,6 +27,7 @@ from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import CHECK, NO_ACTION, ON_NULL, Constraint, Field, Index, Namespace, View, formula_in
 from kvql_server.sql.definitions.decoding import tree_of
 from kvql_server.sql.definitions.expressions import Expressions, Place
+from kvql_server.sql.definitions.operator_classes import default_class
 from kvql_server.sql.definitions.queries import Queries, Table
 from kvql_server.sql.definitions.sources import Source, Sources
 from kvql_server.sql.definitions.spelling import USUAL, Spelling
@@ -63,6 +65,19 @@ def has_sequence_default(field: Field, reader: Dialect) -> bool:
     """Return whether a column is shown with ``DEFAULT nextval(…)``. A dump needs this for a counting key."""
     is_hidden = field.identity and (field.identity != ON_NULL or reader.numbers_integer_keys)
     return bool(field.sequence) and not is_hidden
+
+
+def with_tuning(parameters: Iterable[str]) -> str:
+    """Return a space and the clause WITH for storage parameters, or an empty text."""
+    pairs = [one.partition("=") for one in parameters]
+    texts = [f"{name}={value if quote_ident(value) == value else literal(value)}" for name, _, value in pairs]
+    return f" WITH ({', '.join(texts)})" if texts else ""
+
+
+def _is_call(text: str) -> bool:
+    """Return whether an expression is one call of a function, which an index has without further brackets."""
+    found = re.fullmatch(r"[a-z_]\w*(\(.*)\)", re.sub("'[^']*'" + '|"[^"]*"', "x", text), re.DOTALL)
+    return found is not None and all(accumulate((sign == "(") - (sign == ")") for sign in found[1]))
 
 
 class Printer:
@@ -131,7 +146,7 @@ class Printer:
         if one.kind == CHECK:
             parts = [one.kind, f"(({self.check(one)}))" if is_enclosed else f"({self.check(one)})"]
         else:
-            parts = [one.kind, self.names(one.columns)]
+            parts = [one.kind + " NULLS NOT DISTINCT" * one.nulls_equal, self.names(one.columns)]
         gap = "" if self.reader.is_standard else " "
         clauses = {
             f"REFERENCES {self.relation(one.parent)}{gap}{self.names(one.parent_columns)}": one.parent,
@@ -150,7 +165,8 @@ class Printer:
     def _indexed(self, index: Index, path: tuple[str, ...]) -> str:
         if formula := formula_in(path):
             table = self.table, self.record.fields
-            return f"({self._commented(_expression(formula, table, dialect_of(index), self.reader, None))})"
+            text = self._commented(_expression(formula, table, dialect_of(index), self.reader, None))
+            return text if self.reader.is_standard and _is_call(text) else f"({text})"
         declared = next((one for one in self.record.fields if path[:1] == (one.name,)), None)
         if declared and path[1:] and self.reader.dialect.prints_standard_sql:
             document = self.name(declared.name) + ("" if declared.type == "jsonb" else "::jsonb")
@@ -165,12 +181,30 @@ class Printer:
 
     def index(self, index: Index, *, is_enclosed: bool = False) -> str:
         """Return the part of CREATE INDEX that follows the name of the table."""
-        columns = [text + " DESC" * (at in index.descending) for at, text in enumerate(self.index_columns(index))]
-        text = f"({', '.join(columns)})"
+        columns = [f"({one})" if is_enclosed and one[0] == "(" else one for one in self.index_columns(index)]
+        columns = [text + self._after_column(index, at) for at, text in enumerate(columns)]
+        text = f"USING {quote_ident(index.method)} " if index.method else ""
+        text += f"({', '.join(columns)})"
+        text += f" INCLUDE {self.names(index.included)}" if index.included else ""
+        text += " NULLS NOT DISTINCT" * index.nulls_equal + with_tuning(index.tuning)
         if not index.condition:
             return text
         condition = self.index_condition(index)
         return f"{text} WHERE ({condition})" if is_enclosed else f"{text} WHERE {condition}"
+
+    def _after_column(self, index: Index, at: int) -> str:
+        """Return the clauses of an indexed column, without those that it would have anyway."""
+        field = next((one for one in self.record.fields if index.paths[at] == (one.name,)), None)
+        collation = index.collations[at] if index.collations else ""
+        operators = index.operators[at] if index.operators else ""
+        usual = field and default_class(index.method, named(field.type))
+        clauses = {
+            f" COLLATE {quote_ident(collation)}": collation and collation != (field and field.collation),
+            f" {quote_ident(operators)}": operators and operators != usual,
+            " DESC": at in index.descending,
+            " NULLS LAST" if at in index.descending else " NULLS FIRST": at in index.other_nulls,
+        }
+        return "".join([clause for clause, applies in clauses.items() if applies])
 
     # ── views ─────────────────────────────────────────────────────────────────────────────────────────────────
 

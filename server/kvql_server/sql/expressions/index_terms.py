@@ -49,6 +49,8 @@ UNTIL: Final = "\2"
 """All terms that begin with a certain part are less than this part followed by this character."""
 _ESCAPES: Final = {0: "\x020", 1: "\x021", 2: "\x022"}
 """Replaces the characters that have a meaning in terms. The order of texts stays the same."""
+_EQUAL_NULL: Final = "/"
+"""Stands for NULL under NULLS NOT DISTINCT, so that the engines compare it like a value. It is sorted before all."""
 _HASH_BYTES: Final = 16
 CONVERTED: Final = frozenset({Type.FLOAT, Type.TIMESTAMP, Type.BYTES, Type.INTERVAL})
 """The types of declared fields that JSON stores as another type. Times, for example, are stored as text."""
@@ -77,6 +79,8 @@ def definition(index: Index, fields: tuple[Field, ...], conversion: Conversion |
     # an expression is a conversion of the whole value
     paths = tuple([() if at in formulas else path for at, path in enumerate(index.paths)])
     term = _term_function(paths, [*conversions, *functions.items()])
+    if index.nulls_equal:
+        term = _with_equal_nulls(term)
     if index.condition:
         term = _partial(term, test(index.condition, fields, dialect))
     names = _names_in(index)
@@ -90,10 +94,11 @@ def definition(index: Index, fields: tuple[Field, ...], conversion: Conversion |
         version += 0.0625  # earlier releases counted 24 hours as a day
     steps = [] if conversion is None else _steps_for(index, fields, conversion)
     rules = [] if dialect is KVQL else [dialect.name]
+    rules += ["nulls not distinct"] if index.nulls_equal else []
     form = _hash(json.dumps([version, index.paths, index.condition, used, *rules, *steps]))
     show = partial(_shown, index.paths, functions)
     made = Definition(index, index.unique, term, index.name, show, index.id, form, conversion if steps else None)
-    if index.condition or {*map(len, paths)} != {1}:
+    if index.condition or index.nulls_equal or {*map(len, paths)} != {1}:
         return made
     members = tuple([path[0] for path in paths])
     return made._replace(members=members, many_terms=partial(_many_terms, members, conversions))
@@ -142,6 +147,14 @@ def sortable_terms(field: Field) -> Callable[[Any], Any] | None:
     """Return the function that gives the values of a column the form that an index contains, if they need one."""
     record = types.of(named(field.type))
     return record.sortable if record.has_sortable_terms else None
+
+
+def _with_equal_nulls(term: TermOf) -> TermOf:
+    def own(key: str, value: Any) -> str | None:
+        found = term(key, value)
+        return found and PART.join([_EQUAL_NULL if one == NULL else one for one in found.split(PART)])
+
+    return own
 
 
 def _partial(term: TermOf, holds: Callable[[str, Any], bool]) -> TermOf:

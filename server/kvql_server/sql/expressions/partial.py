@@ -17,6 +17,7 @@ from typing import Any, Final, TypeAlias
 from kvql import errors
 from kvql.dialects import KVQL, Dialect
 from kvql.errors import Error
+from kvql.names import exact
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import to_interval_micros
 from kvql.values.sql_types import named
@@ -139,6 +140,22 @@ def computed(formula: str, fields: Sequence[Field], dialect: Dialect) -> Callabl
         return to_interval_micros(result) if isinstance(result, timedelta) else result
 
     return of_row
+
+
+def column_name(formula: str) -> str:
+    """Return the name that an expression has as a column of an index."""
+    root = nodes_of(decoded(formula))[-1]
+    return root.name if root.op == pb.OP_CALL and root.name.isidentifier() else "expr"
+
+
+@lru_cache(maxsize=1024)
+def column_of(formula: str, fields: tuple[Field, ...], dialect: Dialect) -> Field:
+    """Return the name, type and collation of an expression of an index."""
+    builder = Builder(Scope("", fields), 0, STEPS_MAX, rules=Rules(dialect))
+    sql = builder.program(decoded(formula)).type.sql
+    names = decoded(formula).names
+    collation = next((one.collation for one in fields if one.collation and one.name in map(exact, names)), "")
+    return Field(column_name(formula), sql.cast_name if sql else "jsonb", collation=collation)
 
 
 # ── which queries can use it ──────────────────────────────────────────────────────────────────────────────────────

@@ -207,7 +207,7 @@ def for_order(record: Namespace, where: Condition, chosen: Lookup | None, orderi
 
 def _usable(record: Namespace, where: Condition, found: Sequence[Restriction]) -> Sequence[Index]:
     """Return the indexes that contain all pairs with a condition. ``found`` are the restrictions in the condition."""
-    if not any(index.condition for index in record.indexes):
+    if not any(index.condition or index.nulls_equal for index in record.indexes):
         return record.indexes
     scope = Scope("", record.fields)
     known = partial.terms(where, scope, found)
@@ -219,7 +219,11 @@ def _usable(record: Namespace, where: Condition, found: Sequence[Restriction]) -
             return False  # the two dialects differ on JSON's null
         return partial.holds(index.condition, scope, known, where.rules)
 
-    return [one for one in record.indexes if not one.condition or is_complete(one)]
+    # under NULLS NOT DISTINCT, NULL has another term than a search would have
+    valued = {one.path for one in found if one.operator == pb.OP_EQ}
+    valued -= {one.path for one in found if None in one.constants}
+    usable = [one for one in record.indexes if not one.nulls_equal or valued.issuperset(one.paths)]
+    return [one for one in usable if not one.condition or is_complete(one)]
 
 
 def _equal(index: Index, found: Sequence[Restriction], *, with_doubted: bool = False) -> list[list[str]]:

@@ -9,11 +9,12 @@ from typing import Any, Final
 from kvql.full_names import PG_CATALOG, PUBLIC
 from kvql.values.sql_types import BY_OID, SQL_TYPES, SqlType
 from kvql_server.catalog.auth import LOCAL_USER
+from kvql_server.catalog.records import COLLATIONS
 from kvql_server.sql.expressions.library import types
 from kvql_server.sql.schemas import pg_catalog, procedures
 from kvql_server.sql.schemas.layouts import LAYOUTS
 from kvql_server.sql.schemas.objects import BUILT_IN, DATABASE_OID, FIRST_USER, OWNER, OWNER_OID, SCHEMAS, Rows
-from kvql_server.sql.schemas.pg_catalog import BTREE, DEFAULT_COLLATION, DEFAULT_OPERATORS, HEAP
+from kvql_server.sql.schemas.pg_catalog import HEAP
 from kvql_server.sql.schemas.standard import names_of
 from kvql_server.sql.session_settings import DATABASE
 
@@ -25,7 +26,7 @@ PSEUDO_TYPES: Final = {
 """No value has these types, but queries about functions name them."""
 _TABLESPACE: Final = 1663
 _INTERNAL: Final = 12
-_COLLATIONS: Final = ((DEFAULT_COLLATION, "default", "d"), (950, "C", "c"), (951, "POSIX", "c"))
+_COLLATIONS: Final = [(oid, name, "d" if name == "default" else "c") for name, oid in COLLATIONS.items()]
 _STANDARD_COLLATIONS: Final = [
     names_of(PG_CATALOG, collation=name) | {"pad_attribute": "NO PAD", "character_set_name": "UTF8"}
     for _, name, _ in _COLLATIONS
@@ -83,11 +84,7 @@ _ROWS: Final[dict[str, Rows]] = {
     "pg_description": [
         {"objoid": _PUBLIC, "classoid": LAYOUTS["pg_namespace"].oid, "description": "standard public schema"}
     ],
-    "pg_am": [{"oid": HEAP, "amname": "heap", "amtype": "t"}, {"oid": BTREE, "amname": "btree", "amtype": "i"}],
-    "pg_opclass": [
-        {"oid": DEFAULT_OPERATORS, "opcmethod": BTREE, "opcname": "any_ops", "opcnamespace": _HOME,
-         "opcowner": FIRST_USER, "opcdefault": True}
-    ],
+    "pg_am": [{"oid": HEAP, "amname": "heap", "amtype": "t"}],
     "pg_tablespace": [{"oid": _TABLESPACE, "spcname": "pg_default", "spcowner": FIRST_USER}],
     "pg_collation": [
         {"oid": oid, "collname": name, "collnamespace": _HOME, "collowner": FIRST_USER, "collprovider": provider,

@@ -302,7 +302,9 @@ def index(call: Call, oid: int, column: int = 0, pretty: bool = False) -> str | 
         return None
     if not column:
         return _schema(call).index_definition(one, is_pretty=pretty)
-    return dict(enumerate(_schema(call).printer(one.table).index_columns(one.record), 1)).get(column, "")
+    printer = _schema(call).printer(one.table)
+    texts = [*printer.index_columns(one.record), *map(printer.name, one.record.included)]
+    return dict(enumerate(texts, 1)).get(column, "")
 
 
 _define(

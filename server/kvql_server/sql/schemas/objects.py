@@ -14,18 +14,30 @@ from zlib import crc32
 
 from msgspec.structs import replace
 
+from kvql.dialects import dialect_of
 from kvql.full_names import PG_CATALOG, PUBLIC, full_name, own_name, schema_of
 from kvql.names import KEY, VALUE
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog import records, schemas
 from kvql_server.catalog.auth import ADMIN, LOCAL_USER, READ, Subject
-from kvql_server.catalog.records import FOREIGN_KEY, PRIMARY_KEY, Constraint, Field, Index, Namespace, Role, User
+from kvql_server.catalog.records import (
+    FOREIGN_KEY,
+    PRIMARY_KEY,
+    Constraint,
+    Field,
+    Index,
+    Namespace,
+    Role,
+    User,
+    formula_in,
+)
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.request.context import Call
 from kvql_server.request.sessions import Sessions
 from kvql_server.sql.definitions.printing import Printer
 from kvql_server.sql.definitions.spelling import QUALIFIED, Spelling
 from kvql_server.sql.expressions.library.operand_types import OperandType
+from kvql_server.sql.expressions.partial import column_of
 from kvql_server.sql.operators.listings import Listing
 from kvql_server.sql.schemas.layouts import LAYOUTS, RESERVED
 from kvql_server.sql.session_settings import SessionSettings, settings_of
@@ -84,6 +96,9 @@ class Relation:
     record: Namespace = _NO_RECORD
     schema: str = PUBLIC
     right: int = READ
+    method: str = ""
+    tuning: tuple[str, ...] = ()
+    unlogged: bool = False
 
     @property
     def full_name(self) -> str:
@@ -104,6 +119,25 @@ class TableIndex(NamedTuple):
         declared = len(self.table.record.fields) or len(_PAIR)
         found = [0 if path[1:] else self.table.position(path[0] if path else VALUE) for path in self.record.paths]
         return [at if at <= declared else 0 for at in found]
+
+    @property
+    def included(self) -> list[int]:
+        """The numbers of the columns after INCLUDE. Fields of documents have none."""
+        return [at for at in map(self.table.position, self.record.included) if at]
+
+    def fields(self) -> Iterator[Field]:
+        """Yield the columns of the index itself."""
+        index = self.record
+        for place, at in enumerate([*self.positions, *self.included]):
+            one = self.table.fields[at - 1] if at else _computed(index, index.paths[place], self.table.record)
+            collation = index.collations[place] if place < len(index.collations) else ""
+            yield Field(one.name, one.type, one.arguments, collation=collation or one.collation)
+
+
+def _computed(index: Index, path: tuple[str, ...], table: Namespace) -> Field:
+    """Return the column of an index for an expression, or for a path inside a document."""
+    formula = formula_in(path)
+    return column_of(formula, table.fields, dialect_of(index)) if formula else Field("expr", "jsonb")
 
 
 class TableConstraint(NamedTuple):
@@ -253,7 +287,7 @@ class Schema:
         printer, one = self.printer(index.table), index.record
         table = (self.spelling if is_pretty else QUALIFIED).name(index.table.full_name)
         head = f"CREATE {'UNIQUE ' * one.unique}INDEX {printer.namespace(one.name)} ON {table}"
-        return f"{head} USING btree {printer.index(one, is_enclosed=not is_pretty)}"
+        return f"{head} {'USING btree ' * (not one.method)}{printer.index(one, is_enclosed=not is_pretty)}"
 
     def _add(self, relation: Relation) -> Relation:
         self.relations[relation.oid] = relation
@@ -277,6 +311,8 @@ class Schema:
                 record.fields or _PAIR,
                 record.comment,
                 schema=schema_of(name),
+                tuning=record.tuning,
+                unlogged=record.unlogged,
             )
             table.record, table.right = record if record.fields else _with_key(table.name, record), rights.right
             if transaction.abilities.is_near and (rights.reach is None or rights.reach.reads is None):
@@ -288,9 +324,12 @@ class Schema:
             if index.constraint != FOREIGN_KEY:
                 oid = self.oid("index", table.oid, index.name)
                 self.indexes[oid] = TableIndex(table, index)
-                columns = [table.fields[at - 1] if at else Field("expr", "jsonb") for at in self.indexes[oid].positions]
-                fields = tuple([Field(one.name, one.type, one.arguments) for one in columns])
-                self._add(Relation(oid, index.name, INDEX, table.owner, fields, index.comment, schema=table.schema))
+                fields = tuple(self.indexes[oid].fields())
+                own = Relation(oid, index.name, INDEX, table.owner, fields, index.comment, schema=table.schema)
+                own.method = index.method or "btree"
+                own.tuning = index.tuning
+                own.unlogged = table.unlogged
+                self._add(own)
         shown = [one for one in table.record.constraints if not one.parent or one.parent in self.tables]
         table.record = replace(table.record, constraints=tuple(shown))
         for one in shown:

@@ -12,9 +12,9 @@ from kvql_server.catalog.records import ALWAYS, BY_DEFAULT, CHECK, PRIMARY_KEY, 
 from kvql_server.catalog.schemas import OF_CATALOG
 from kvql_server.sql import enum_uses
 from kvql_server.sql.definitions.printing import has_sequence_default
+from kvql_server.sql.schemas import methods
 from kvql_server.sql.schemas.layouts import LAYOUTS
 from kvql_server.sql.schemas.objects import (
-    INDEX,
     TABLE,
     VIEW,
     Relation,
@@ -27,7 +27,7 @@ from kvql_server.sql.schemas.objects import (
 )
 from kvql_server.sql.session_settings import SETTINGS
 
-HEAP, BTREE, DEFAULT_COLLATION, DEFAULT_OPERATORS = 2, 403, 100, 10_000
+HEAP: Final = 2
 CLASS: Final = LAYOUTS["pg_class"].oid
 _ACTIONS: Final = {
     records.NO_ACTION: "a",
@@ -38,14 +38,15 @@ _ACTIONS: Final = {
 }
 
 
-def collation_of(sql: SqlType) -> int:
-    return DEFAULT_COLLATION if (sql.element or sql).category == "S" else 0
+def collation_of(sql: SqlType, name: str = "") -> int:
+    return records.COLLATIONS[name or "default"] if (sql.element or sql).category == "S" else 0
 
 
-def storage_of(sql: SqlType, prefix: str) -> dict[str, Any]:
+def storage_of(sql: SqlType, prefix: str, collation: str = "") -> dict[str, Any]:
     """Return the columns that ``pg_type`` and ``pg_attribute`` share."""
     return {
-        f"{prefix}len": sql.size, f"{prefix}byval": 0 < sql.size <= 8, f"{prefix}collation": collation_of(sql),
+        f"{prefix}len": sql.size, f"{prefix}byval": 0 < sql.size <= 8,
+        f"{prefix}collation": collation_of(sql, collation),
         f"{prefix}align": {1: "c", 2: "s", 8: "d"}.get(sql.size, "i"),
         f"{prefix}storage": "p" if sql.size > 0 else "m" if sql.name == "numeric" else "x",
     }  # fmt: skip
@@ -53,11 +54,13 @@ def storage_of(sql: SqlType, prefix: str) -> dict[str, Any]:
 
 def class_row(one: Relation, owner: int, home: int, count: int = -1) -> dict[str, Any]:
     record = one.record
+    persistence = "t" if is_temporary(one.full_name) else "u" if one.unlogged else "p"
     # relpages stays 0, or DuckDB would read by ctid. psql shows foreign keys only with relhastriggers.
     return {
         "oid": one.oid, "relname": one.name, "relnamespace": home, "relowner": owner,
-        "relam": {TABLE: HEAP, INDEX: BTREE}.get(one.kind, 0), "reltuples": float(count),
-        "relhasindex": bool(record.shown_indexes), "relpersistence": "t" if is_temporary(one.full_name) else "p",
+        "relam": HEAP if one.kind == TABLE else methods.method_oid(one.method), "reltuples": float(count),
+        "reloptions": list(one.tuning) or None,
+        "relhasindex": bool(record.shown_indexes), "relpersistence": persistence,
         "relkind": one.kind, "relnatts": len(one.fields), "relispopulated": True, "relhasrules": bool(record.view),
         "relchecks": sum(constraint.kind == CHECK for constraint in record.constraints),
         "relhastriggers": bool(record.foreign_keys or record.children),
@@ -74,7 +77,7 @@ def attribute_rows(one: Relation, fields: tuple[records.Field, ...], reader: Dia
             "atthasdef": bool(field.default or field.generated or has_sequence_default(field, reader)),
             "attidentity": {ALWAYS: "a", BY_DEFAULT: "d", None: ""}[identity_of(field)],
             "attgenerated": "s" if field.generated else "", "attstattarget": -1, "attcacheoff": -1, "attislocal": True,
-            **storage_of(sql, "att"),
+            **storage_of(sql, "att", field.collation),
         }  # fmt: skip
 
 
@@ -87,9 +90,11 @@ def _classes(schema: Schema) -> Rows:
 
 @rows_of("pg_attribute", varies_with=lambda schema: schema.members)
 def _attributes(schema: Schema) -> Rows:
-    return (
-        row for one in schema.relations.values() for row in attribute_rows(one, schema.columns(one), schema.dialect)
-    )
+    for one in schema.relations.values():
+        index = schema.indexes.get(one.oid)
+        for row in attribute_rows(one, schema.columns(one), schema.dialect):
+            is_included = index is not None and row["attnum"] > len(index.record.paths)
+            yield row | {"attcollation": 0} if is_included else row
 
 
 @rows_of("pg_attrdef")
@@ -106,13 +111,17 @@ def _index(schema: Schema) -> Rows:
         index, positions, count = one.record, one.positions, len(one.record.paths)
         printer = schema.printer(one.table)
         paths = [text for text, at in zip(printer.index_columns(index), positions, strict=True) if not at]
+        fields = schema.relations[oid].fields
         yield {
-            "indexrelid": oid, "indrelid": one.table.oid, "indnatts": count, "indnkeyatts": count, "indkey": positions,
+            "indexrelid": oid, "indrelid": one.table.oid, "indnatts": len(fields), "indnkeyatts": count,
+            "indkey": [*positions, *one.included], "indnullsnotdistinct": index.nulls_equal,
             "indisunique": index.unique, "indisprimary": index.constraint == PRIMARY_KEY,
             "indimmediate": True, "indisvalid": True, "indisready": True, "indislive": True,
-            "indcollation": [collation_of(type_of(field)) for field in schema.relations[oid].fields],
-            "indclass": [DEFAULT_OPERATORS] * count, "indexprs": ", ".join(paths) or None,
-            "indoption": [3 * (at in index.descending) for at in range(count)],  # the bits of DESC and NULLS FIRST
+            "indcollation": [collation_of(type_of(field), field.collation) for field in fields[:count]],
+            "indclass": [methods.class_oid(*own) for own in methods.classes_of(schema, oid)],
+            "indexprs": ", ".join(paths) or None,
+            # the bits of DESC and NULLS FIRST
+            "indoption": [3 * (at in index.descending) ^ 2 * (at in index.other_nulls) for at in range(count)],
             "indpred": f"({printer.index_condition(index)})" if index.condition else None,
         }  # fmt: skip
 

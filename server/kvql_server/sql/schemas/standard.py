@@ -80,6 +80,8 @@ def _columns(schema: Schema) -> Rows:
                 "identity_generation": identity, "identity_cycle": "NO",
                 **yes_no(is_nullable=not field.not_null, is_identity=identity, is_updatable=table.kind == TABLE),
             }  # fmt: skip
+            if field.collation:
+                row |= names_of(PG_CATALOG, collation=field.collation)
             if identity and field.sequence in sequences:
                 parts = "start", "increment", "minimum", "maximum", "cycle"
                 row |= _numbers(sequences[field.sequence], *[f"identity_{part}" for part in parts])
@@ -99,7 +101,7 @@ def _sequences(schema: Schema) -> Rows:
 def _constraints(schema: Schema) -> Rows:
     for table, one, _ in schema.constraints.values():
         flags = yes_no(is_deferrable=one.deferrable, initially_deferred=one.deferred, enforced=True)
-        flags |= yes_no(nulls_distinct=True) if one.kind == UNIQUE else {}
+        flags |= yes_no(nulls_distinct=not one.nulls_equal) if one.kind == UNIQUE else {}
         yield names_of(table.schema, constraint=one.name, table=table.name) | {"constraint_type": one.kind} | flags
 
 

@@ -14,13 +14,14 @@ from msgspec.structs import replace
 
 from kvql.dialects import KVQL, Dialect, dialect_of
 from kvql.names import RESERVED, VALUE
+from kvql.printer.definitions import collate
 from kvql.result import Notice, Result, ResultColumn, WarningNotice
 from kvql.values import Type, display, from_micros, literal, sql_types, timestamp_text
 from kvql_server.catalog.records import ON_NULL, Field, Index, Namespace, Sequence
 from kvql_server.request.context import Call
 from kvql_server.sql import enum_uses
 from kvql_server.sql.definitions.creation import Creation, sequence_options
-from kvql_server.sql.definitions.printing import Printer, dialect_of_view, spelt_type
+from kvql_server.sql.definitions.printing import Printer, dialect_of_view, spelt_type, with_tuning
 from kvql_server.sql.history import retention, room
 from kvql_server.statements.admin import sample
 from kvql_server.statements.admin.tables import constraints, sequences
@@ -116,7 +117,11 @@ def _as_declared(name: str, record: Namespace, tables: Mapping[str, Namespace]) 
         if not index.constraint:
             text = "UNIQUE " * index.unique + printer(dialect := dialect_of(index)).index(index)
             yield dialect.name, f"index {index.name}", text
+    if record.unlogged or record.tuning:
+        yield KVQL.name, "storage", f"CREATE {'UNLOGGED ' * record.unlogged}TABLE t{with_tuning(record.tuning)}"
     for field in record.fields:
+        if field.collation:
+            yield KVQL.name, f"collation {field.name}", collate(field.collation)
         if (field.default or field.generated) and (dialect := dialect_of(field)) is not KVQL:
             yield dialect.name, f"column {field.name}", printer(dialect).expression(field)
     for constraint in record.constraints:
@@ -127,10 +132,12 @@ def _as_declared(name: str, record: Namespace, tables: Mapping[str, Namespace]) 
 
 
 def _index(printer: Printer, index: Index) -> str:
-    """Return an index as released clients read it: without DESC, and with ``value.key`` for a column called so."""
+    """Return an index as released clients read it: without the clauses that are only shown, and with ``value.key`` for
+    a column called so."""
     declared = {field.name for field in printer.record.fields}
     paths = [(VALUE, *path) if path and path[0] in declared and path[0] in RESERVED else path for path in index.paths]
-    return "UNIQUE " * index.unique + printer.index(replace(index, paths=tuple(paths), descending=()))
+    plain = Index(index.name, tuple(paths), condition=index.condition, postgres=index.postgres)
+    return "UNIQUE " * index.unique + printer.index(replace(plain, nulls_equal=index.nulls_equal))
 
 
 async def _of_table(schema: Schema, printer: Printer) -> list[Row]:

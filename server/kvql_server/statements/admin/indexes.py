@@ -23,9 +23,10 @@ from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.errors import about
 from kvql_server.sql.expressions import Scope, partial
-from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.index_terms import definition
-from kvql_server.statements.admin.tables import formulas
+from kvql_server.statements import formats
+from kvql_server.statements.admin import options
+from kvql_server.statements.admin.tables import fields, formulas
 from kvql_server.statements.admin.tables.schema import NAME_LENGTH_MAX, Schema, beside, check_name, named, taken
 from kvql_server.transaction import Transaction
 
@@ -50,8 +51,8 @@ async def create(transaction: Transaction, call: Call) -> Result:
         condition = partial.encoded(command.where, scope, call.settings.expression_steps_max, call.places)
         if record.fields and own_name(namespace) in command.where.names:
             condition = formulas.renamed(condition, scope, "", "")
-    form = paths, command.unique, condition
-    alike = (index for index in record.shown_indexes if (index.paths, index.unique, index.condition) == form)
+    index = _with_clauses(Index(command.name, paths, command.unique, condition), command, scope)
+    alike = (one for one in record.shown_indexes if _form(one) == _form(index))
     known = named(record.shown_indexes, command.name) if command.name else next(alike, None)
     with about(len(command.columns) + 1, pb.PART_NAME):
         if known is not None and (command.name or command.if_not_exists):
@@ -72,10 +73,11 @@ async def create(transaction: Transaction, call: Call) -> Result:
     if sum([not index.constraint for index in record.indexes]) >= INDEXES_MAX:
         raise errors.error(errors.LIMIT, f"a namespace has at most {INDEXES_MAX} indexes")
     unused = "" if transaction.abilities.is_only_server and not record.fields else secrets.token_hex(4)
-    index = Index(command.name or new_name(namespace, record, paths), paths, command.unique, condition, unused)
-    descending = tuple([at for at, column in enumerate(command.columns) if column.descending])
     index = msgspec.structs.replace(
-        index, descending=descending, postgres=bool(condition or has_formula) and schema.dialect.postgres
+        index,
+        name=command.name or new_name(schema, namespace, record, index),
+        id=unused,
+        postgres=bool(condition or has_formula) and schema.dialect.postgres,
     )
     await build(transaction, call, namespace, index, record.fields)
     record = await _newest(transaction, namespace, record)
@@ -84,14 +86,43 @@ async def create(transaction: Transaction, call: Call) -> Result:
         from kvql_server.statements.constraints import checking
 
         await checking.validate(transaction, call, namespace, index.name)
-    notices = [f"an ordinary index was created in place of USING {short(command.method)}"] * bool(command.method)
+    notices = []
+    if command.method not in ("", "hash"):
+        notices.append(f"an ordinary index was created in place of USING {short(command.method)}")
     if has_formula and not index.unique:
         notices.append("queries use only the texts and integers among the expressions of an index")
     return Result(notices=list(map(Notice, notices)))
 
 
+def _form(index: Index) -> tuple[object, ...]:
+    return index.paths, index.unique, index.condition, index.nulls_equal
+
+
+def _with_clauses(index: Index, command: pb.CreateIndexCommand, scope: Scope) -> Index:
+    """Add NULLS NOT DISTINCT, and the clauses that are only shown."""
+    collations = tuple([fields.known_collation(one.collation) for one in command.columns])
+    operators = tuple([one.operators for one in command.columns])
+    for name in filter(None, (command.method, *operators, *command.included)):
+        check_name(name, "clause")
+    if len(command.included) > COLUMNS_MAX:
+        raise errors.error(errors.INVALID, f"an index includes at most {COLUMNS_MAX} fields")
+    return msgspec.structs.replace(
+        index,
+        descending=tuple([at for at, one in enumerate(command.columns) if one.descending]),
+        nulls_equal=command.nulls_equal,
+        included=tuple([(scope.find([name]).path or (name,))[0] for name in command.included]),
+        method=command.method,
+        collations=collations if any(collations) else (),
+        operators=operators if any(operators) else (),
+        other_nulls=tuple([at for at, one in enumerate(command.columns) if one.other_nulls]),
+        tuning=options.tuning(command.tuning),
+    )
+
+
 async def build(transaction: Transaction, call: Call, namespace: str, index: Index, fields: tuple[Field, ...]) -> None:
     """Let the engine build an index of the committed pairs. Raise 23505 for duplicates in a unique one."""
+    if index.nulls_equal:
+        formats.require(call.engine, formats.EQUAL_NULLS)
     await time_slices.expiry(call)  # expired pairs do not count as duplicates
     wanted = definition(index, fields, transaction.conversion(namespace))
     built = await transaction.build_index(namespace, wanted, call.work.turn)
@@ -156,20 +187,22 @@ async def _paths(schema: Schema, record: Namespace) -> tuple[tuple[str, ...], ..
     return tuple(out)
 
 
-def new_name(namespace: str, record: Namespace, paths: tuple[tuple[str, ...], ...]) -> str:
+def new_name(schema: Schema, namespace: str, record: Namespace, index: Index) -> str:
     """Choose a name for an index as PostgreSQL does, such as ``orders_email_idx``."""
-    parts = [own_name(namespace), *map(_word, paths)]
+    parts = [
+        own_name(namespace),
+        *map(_word, index.paths),
+        *(index.included if schema.dialect.has_global_index_names else ()),
+    ]
     name = "_".join(parts)[: NAME_LENGTH_MAX - 6] + "_idx"
-    used = {index.name for index in record.indexes}
+    used = {one.name for one in record.indexes}
     return next(new for new in (name, *[f"{name}{n}" for n in range(1, INDEXES_MAX + 1)]) if new not in used)
 
 
 def _word(path: tuple[str, ...]) -> str:
     if not formula_in(path):
         return path[-1] if path else VALUE
-    root = tree_of(partial.decoded(path[1]))
-    name = root.name if root.op == pb.OP_CALL else ""
-    return name if name.isidentifier() else "expr"
+    return partial.column_name(path[1])
 
 
 async def _duplicated(transaction: Transaction, namespace: str, built: BuiltIndex) -> Error:

@@ -45,7 +45,11 @@ async def create(transaction: Transaction, call: Call) -> Result:
         given[retention.HISTORY] = 0
         record = msgspec.structs.replace(record, on_commit=command.on_commit)
     record = msgspec.structs.replace(
-        record, options=record.options | given, published=transaction.revision if PUBLIC in given else 0
+        record,
+        options=record.options | given,
+        published=transaction.revision if PUBLIC in given else 0,
+        unlogged=command.unlogged,
+        tuning=options.tuning(command.tuning),
     )
     transaction.put(SYSTEM_NAMESPACE, NAMESPACE + name, encode(record), None)
     if not (command.fields or command.constraints or command.HasField("select") or command.table):

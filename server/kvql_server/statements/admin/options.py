@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from datetime import timedelta
 from typing import Any, Final
 
@@ -20,6 +20,7 @@ Reader = Callable[[Any], Any]
 """Checks the value of an option, and returns it in the form in which it is stored."""
 _SIZE: Final = re.compile(r"([0-9]{1,15})\s*(B|kB|MB|GB|TB)", re.IGNORECASE)
 _UNITS: Final = ("b", "kb", "mb", "gb", "tb")
+_TUNING_MAX: Final = 64
 
 
 def read(
@@ -41,6 +42,13 @@ def read(
         with about(item, pb.PART_OPTION_VALUE):
             out[name.lower()] = None if value is None else reader(value)
     return out
+
+
+def tuning(given: Sequence[str]) -> tuple[str, ...]:
+    """Check the form of PostgreSQL's storage parameters, which are only shown."""
+    if len(given) > _TUNING_MAX or not all(re.fullmatch(r"\w{1,63}=[\w.+-]{1,63}", one) for one in given):
+        raise errors.error(errors.INVALID, "invalid storage parameter")
+    return tuple(given)
 
 
 def _unknown(name: str, item: int, readers: Mapping[str, Reader]) -> Error:

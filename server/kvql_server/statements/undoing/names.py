@@ -100,7 +100,8 @@ class Translation:
             (FORMULA, self._formula(path[1])) if formula_in(path) else _renamed(path[:1], self._own) + path[1:]
             for path in index.paths
         ]
-        return replace(index, id="", paths=tuple(paths), condition=self._formula(index.condition))
+        included = _renamed(index.included, self._own)
+        return replace(index, id="", paths=tuple(paths), included=included, condition=self._formula(index.condition))
 
     def _constraint(self, constraint: Constraint) -> Constraint:
         new = replace(
@@ -122,6 +123,7 @@ class Translation:
             names = [*constraint.columns, constraint.parent, *constraint.parent_columns]
         elif (index := part.entries) is not None:
             names, texts = [path[0] for path in index.paths if path], [index.condition, *map(formula_in, index.paths)]
+            names += index.included
         scope = Scope(self._table.name, tuple(self.fields.values()))
         names += [name for text in texts if text for name in formulas.columns_in(text, scope)]
         return next((self.lacks[name] for name in names if name in self.lacks), None)

@@ -15,6 +15,7 @@ from kvql_server.statements.undoing.report import Conflict, Report
 T = TypeVar("T")
 PROPERTIES: Final = {
     "the type": ("type", "arguments"),
+    "the collation": ("collation",),
     "NOT NULL": ("not_null",),
     "the default": ("default", "sequence", "identity", "generated", "postgres"),
     "the comment": ("comment",),

@@ -116,6 +116,7 @@ def _create_index(out: Printer, index: pb.CreateIndexCommand) -> str:
         "CREATE UNIQUE INDEX" if index.unique else "CREATE INDEX",
         name(index.name),
         f"ON {out.table(index.namespace)} ({out.each(column, index.columns)})",
+        flag("NULLS NOT DISTINCT", index.nulls_equal),
         clause("WHERE", out.expression(index.where)),
     )
 
@@ -153,6 +154,7 @@ def _constraint(out: Printer, one: pb.ConstraintDefinition) -> str:
     return words(
         clause("CONSTRAINT", name(one.name)),
         one.kind,
+        flag("NULLS NOT DISTINCT", one.nulls_equal),
         f"({out.expression(one.check)})" if one.HasField("check") else out.columns(one.columns),
         f"REFERENCES {out.table(one.parent)}" if one.parent else "",
         out.columns(one.parent_columns),

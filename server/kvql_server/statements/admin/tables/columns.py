@@ -137,7 +137,8 @@ def indexes_on(table: str, record: Namespace, column: str) -> list[Index]:
     return [
         index
         for index in record.indexes
-        if any(path[:1] == (column,) for path in index.paths)
+        if column in index.included
+        or any(path[:1] == (column,) for path in index.paths)
         or any(column in formulas.columns_in(text, scope) for text in (index.condition, *map(formula_in, index.paths)))
     ]
 
@@ -185,7 +186,7 @@ async def rename(schema: Schema, table: str, old: str, new: str) -> None:
 
     def index(one: Index) -> Index:
         paths = tuple([names(path[:1]) + ((formula(path[1]),) if formula_in(path) else path[1:]) for path in one.paths])
-        return replace(one, paths=paths, condition=formula(one.condition))
+        return replace(one, paths=paths, included=names(one.included), condition=formula(one.condition))
 
     own = [replace(one, columns=names(one.columns), check=formula(one.check)) for one in record.constraints]
     columns = changed([replace(one, generated=formula(one.generated)) for one in record.fields], old, name=new)

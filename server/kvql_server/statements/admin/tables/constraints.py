@@ -61,7 +61,7 @@ async def add_all(schema: Schema, table: str, given: Sequence[pb.ConstraintDefin
     for one in sorted(given, key=lambda one: list(_ENDINGS).index(one.kind)):
         await schema.call.work.turn()
         new = await _read(schema, table, one)
-        if new.kind == UNIQUE and new.columns in keys and not new.name:
+        if new.kind == UNIQUE and new.columns in keys and not (new.name or new.nulls_equal):
             continue  # as in ``id integer PRIMARY KEY UNIQUE``
         if new.kind != CHECK:
             keys.add(new.columns)
@@ -99,6 +99,7 @@ async def _read(schema: Schema, table: str, given: pb.ConstraintDefinition) -> C
         deferrable=given.deferrable or given.deferred,
         deferred=given.deferred,
         not_valid=given.not_valid,
+        nulls_equal=given.nulls_equal and given.kind == UNIQUE,
     )
 
 
@@ -130,7 +131,7 @@ async def _add(schema: Schema, table: str, new: Constraint) -> None:
     indexes = record.indexes
     if new.kind != CHECK:
         paths = tuple([(column,) for column in new.columns])
-        index = Index(new.index_name, paths, new.kind != FOREIGN_KEY, constraint=new.kind)
+        index = Index(new.index_name, paths, new.kind != FOREIGN_KEY, constraint=new.kind, nulls_equal=new.nulls_equal)
         indexes += (await schema.built(table, record.fields, index),)
     schema.put(table, replace(record, indexes=indexes, constraints=(*record.constraints, new)))
     if new.kind == FOREIGN_KEY:

@@ -8,10 +8,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvql import errors
-from kvql.names import RESERVED
+from kvql.names import RESERVED, short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, sql_types
-from kvql_server.catalog.records import Field
+from kvql_server.catalog.records import COLLATIONS, Field
 from kvql_server.request.errors import about
 from kvql_server.request.time_slices import aside
 from kvql_server.sql.costing import costs
@@ -74,6 +74,7 @@ async def _read(schema: Schema, given: pb.FieldDefinition) -> Field:
     if bool(serial) + bool(given.identity) + given.HasField("default_value") + given.HasField("generated") > 1:
         raise errors.error(errors.SYNTAX, f'multiple default values specified for column "{given.name}"')
     field = typed(Field(given.name, "", not_null=given.not_null), serial or given.type, given.type_arguments)
+    field = collated(field, given.collation)
     return await with_default(schema, field, given.default_value) if given.HasField("default_value") else field
 
 
@@ -83,6 +84,18 @@ def typed(field: Field, name: str, arguments: Sequence[int]) -> Field:
     cast = casts.caster(field.type, field.arguments)
     cast(0 if arguments and sql_types.named(field.type).stored is Type.DECIMAL else None)
     return field
+
+
+def collated(field: Field, collation: str) -> Field:
+    """Return a column with this collation. Only texts keep one: SQLite allows it after any type."""
+    sql = sql_types.named(field.type)
+    return replace(field, collation=known_collation(collation) if (sql.element or sql).category == "S" else "")
+
+
+def known_collation(name: str) -> str:
+    if name and name not in COLLATIONS:
+        raise errors.error(errors.NO_SUCH_OBJECT, f'collation "{short(name)}" does not exist')
+    return name
 
 
 async def with_default(schema: Schema, field: Field, default: pb.Expression) -> Field:

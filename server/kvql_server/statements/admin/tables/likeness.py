@@ -43,7 +43,7 @@ async def create(schema: Schema, command: pb.CreateNamespaceCommand) -> None:
     for index in copied:
         record = await schema.get(name)
         built = await schema.built(
-            name, record.fields, replace(index, name=indexes.new_name(name, record, index.paths))
+            name, record.fields, replace(index, name=indexes.new_name(schema, name, record, index))
         )
         await schema.change(name, indexes=(*record.indexes, built))
 
@@ -61,7 +61,11 @@ def _parts(words: Iterable[str]) -> frozenset[str]:
 
 async def _copy(schema: Schema, table: str, field: Field, parts: frozenset[str]) -> None:
     given = pb.FieldDefinition(
-        name=field.name, type=field.type, type_arguments=field.arguments, not_null=field.not_null
+        name=field.name,
+        type=field.type,
+        type_arguments=field.arguments,
+        not_null=field.not_null,
+        collation=field.collation,
     )
     if (
         field.identity
@@ -88,6 +92,7 @@ def _constraints(source: Namespace, parts: frozenset[str]) -> list[pb.Constraint
             check=decoded(one.check),
             deferrable=one.deferrable,
             deferred=one.deferred,
+            nulls_equal=one.nulls_equal,
         )
         for one in source.constraints
         if one.kind != FOREIGN_KEY and ("CONSTRAINTS" if one.kind == CHECK else "INDEXES") in parts

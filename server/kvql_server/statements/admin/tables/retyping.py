@@ -90,7 +90,7 @@ async def _computed(
 ) -> columns.Computed:
     """Return a column with its new type, and how its values are computed."""
     await schema.call.work.turn()
-    new = fields.typed(old, action.field.type, action.field.type_arguments)
+    new = fields.collated(fields.typed(old, action.field.type, action.field.type_arguments), action.field.collation)
     target = named(new.type)
     using = _using(old, target, action)
     readers = await views.reading(schema, table, old.name)
