@@ -7,6 +7,7 @@ these reads let only one of the two commit.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import lru_cache
 from typing import Any, Final, TypeVar
 
@@ -62,6 +63,22 @@ class SchemaRecord(Owned, frozen=True):
 class EnumRecord(Owned, frozen=True):
     oid: int = 0
     labels: tuple[str, ...] = ()
+    ids: dict[str, str] = {}
+    """Identifies a label, also after it was renamed. The id of a label that is missing here is its text."""
+
+    @property
+    def identified(self) -> tuple[tuple[str, str], ...]:
+        """The labels, each after its id."""
+        return tuple([(self.ids.get(label, label), label) for label in self.labels])
+
+    def with_labels(self, identified: Sequence[tuple[str, str]]) -> EnumRecord:
+        ids = {label: id for id, label in identified if id != label}
+        return msgspec.structs.replace(self, labels=tuple([label for _, label in identified]), ids=ids)
+
+    def renamed_in(self, other: EnumRecord) -> dict[str, str]:
+        """Return the labels that have another text in another state of this enum, each with that text."""
+        theirs = dict(other.identified)
+        return {label: theirs[id] for id, label in self.identified if theirs.get(id, label) != label}
 
     def named(self, name: str) -> EnumType:
         return EnumType(name, self.oid, self.labels)

@@ -23,6 +23,7 @@ from kvql_server.sql.expressions import Scope
 from kvql_server.sql.expressions.fields import kvql
 from kvql_server.sql.expressions.library.assigning import is_assignable
 from kvql_server.sql.expressions.library.ordering import json_python
+from kvql_server.statements.admin.schemas.labels import Renaming
 from kvql_server.statements.admin.tables import formulas, rows
 from kvql_server.statements.admin.tables.schema import Schema
 
@@ -75,12 +76,18 @@ class Shape:
         self.fields = {names[field.number]: field for field in then if field.number in names}
         """The columns of the target that existed then, with their earlier definitions."""
         self._names = {field.name: name for name, field in self.fields.items()}
+        self.renamings: Mapping[str, Renaming] = {}
+        """The labels that have other texts now, by the columns of the target."""
 
     def cells(self, entry: Entry) -> Cells:
         """Return the cells of a row. A member that spells NULL is listed with None."""
         members = rows.members_of(self.conversion.value(entry.value, entry.revision).text)
         names = self._names
-        return {names[name]: None if cell == _NULL else cell for name, cell in members.items() if name in names}
+        row = {names[name]: None if cell == _NULL else cell for name, cell in members.items() if name in names}
+        for name, renaming in self.renamings.items():
+            if (cell := row.get(name)) is not None:
+                row[name] = renaming.in_cell(cell)
+        return row
 
 
 class _Row(NamedTuple):

@@ -16,6 +16,7 @@ from kvql_server.model import statement_lines
 from kvql_server.request.context import Call
 from kvql_server.statements.undoing import catalogs
 from kvql_server.statements.undoing.catalogs import Definitions, Id, Relation, Sides
+from kvql_server.statements.undoing.labels import Renamings
 from kvql_server.transaction import Transaction
 
 _LIST: Final = "SHOW HISTORY lists the commits that can be undone"
@@ -36,6 +37,10 @@ class Commits:
         self.title = f"revision {self.last}" if is_one else f"revisions {command.first} to {self.last}"
         self.written: list[Id] = []
         """The namespaces whose pairs the commits changed."""
+        self.renamed_before: Renamings = {}
+        """The labels from before the commits that have other texts in the target."""
+        self.renamed_after: Renamings = {}
+        """The labels from after the commits that have other texts now."""
         self.began_at = transaction.time
         """The time of the first commit."""
         self._found = bytearray()

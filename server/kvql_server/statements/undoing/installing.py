@@ -17,7 +17,7 @@ from kvql_server.model.sameness import is_same_value
 from kvql_server.statements.admin import dropped, grants
 from kvql_server.statements.admin.tables import column_changes, columns
 from kvql_server.statements.admin.tables.schema import Schema, named, token
-from kvql_server.statements.undoing import cells, differences, sequences, values
+from kvql_server.statements.undoing import cells, differences, labels, sequences, values
 from kvql_server.statements.undoing.catalogs import Id, Relation, open_table
 from kvql_server.statements.undoing.commits import Commits
 from kvql_server.statements.undoing.definitions import Target
@@ -67,6 +67,7 @@ class Installation:
         open_table(transaction, table.name, table.record)
         past = await layouts.of(transaction, table.record)
         shape = cells.Shape(past, commits.last, past.fields_at(commits.last), table.record.fields)
+        shape.renamings = labels.of_columns(commits.renamed_after, labels.following(table.record, past, commits.last))
 
         def later_write(after: Entry | None, now: Entry) -> str:
             if target is None and not table.record.fields:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from copy import copy
-from typing import TypeVar
+from typing import TypeAlias, TypeVar
 
 from msgspec.structs import replace
 
@@ -24,22 +24,26 @@ from kvql_server.sql import enum_uses
 from kvql_server.statements.admin.schemas import enums, labels, restoring
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.undoing import catalogs
+from kvql_server.statements.undoing import labels as renamed
 from kvql_server.statements.undoing.catalogs import Definitions, Id, Sides, open_table
 from kvql_server.statements.undoing.commits import Commits
 from kvql_server.statements.undoing.report import Conflict, Report
 
 _Record = TypeVar("_Record", SchemaRecord, EnumRecord)
+_Labels: TypeAlias = tuple[tuple[str, str], ...]
 
 
 def _types_of(catalog: Definitions) -> dict[int, EnumType]:
     return {one.oid: one.named(name) for name, one in catalog.enums.items()}
 
 
-def _with_types(catalog: Definitions, types: Mapping[int, EnumType]) -> Definitions:
-    """Return a catalog whose tables have these definitions of their enums."""
+def _with_types(catalog: Definitions, types: Mapping[int, EnumType], renamings: renamed.Renamings) -> Definitions:
+    """Return a catalog whose tables have these definitions of their enums, and the new texts of their labels."""
     made = copy(catalog)
     made.live = dict(catalog.live)
     for id, relation in catalog.live.items() if types else ():
+        if renamings:
+            made.live[id] = relation._replace(record=renamed.in_record(renamings, relation.name, relation.record))
         for oid, old in enum_uses.of_record(relation.record).items():
             if types.get(oid, old) != old:
                 made.live[id] = relation._replace(record=enum_uses.with_enum(made.live[id].record, old, types[oid]))
@@ -78,7 +82,17 @@ class SchemaUndo:
 
     def _show(self, now: Definitions, types: Mapping[int, EnumType]) -> None:
         before, after, _ = self._catalogs
-        self._commits.catalogs = Sides(_with_types(before, types), _with_types(after, types), now)
+        commits = self._commits
+        commits.catalogs = Sides(
+            _with_types(before, types, commits.renamed_before), _with_types(after, types, commits.renamed_after), now
+        )
+
+    def _show_target(self, now: Definitions) -> None:
+        """Show the catalogs with the enums of the target, which ``now`` has already."""
+        before, after, present = [catalog.enums.values() for catalog in self._catalogs]
+        self._commits.renamed_before = renamed.between(before, now.enums.values())
+        self._commits.renamed_after = renamed.between(after, present)
+        self._show(now, self._types.before | self._types.after | self._types.now | self._target)
 
     def _records(self, oid: int) -> list[EnumRecord | None]:
         both = zip(self._catalogs, self._types, strict=True)
@@ -108,6 +122,7 @@ class SchemaUndo:
         self._target = dict(self._types.now)
         self.tables = {}
         if not self.has_changes:
+            self._show_target(self._catalogs.now)
             return
         for prefix in (SCHEMA, TYPE):
             transaction.guard(SYSTEM_NAMESPACE, prefix, prefix_end(prefix))
@@ -124,7 +139,7 @@ class SchemaUndo:
         for record in filter(None, records.values()):
             await self._put_enum(record)
         now = await catalogs.read(transaction.look, transaction.time, self._changes.call.work.turn)
-        self._show(now, self._types.now | self._target)
+        self._show_target(now)
 
     def _merge_schema(self, name: str, report: Report) -> None:
         before, after, now = [catalog.schemas.get(name) for catalog in self._catalogs]
@@ -161,7 +176,8 @@ class SchemaUndo:
         record = before
         if after and now:
             record = _with_comment(Sides(before, after, now), name, report)
-            record = replace(record, labels=_labels(Sides(before.labels, after.labels, now.labels), name, report))
+            sides = Sides(before.identified, after.identified, now.identified)
+            record = record.with_labels(_labels(sides, name, report))
             name = report.merged(names[0], names[1], name, name, "its name")
         report.defined("ALTER" if now else "CREATE", name, f"type {name} is restored")
         self._target[oid] = record.named(name)
@@ -174,6 +190,19 @@ class SchemaUndo:
             if old != new:
                 await enums.replace_copy(self._changes, table, old, new)
                 self.tables[(await self._changes.get(table)).identity(table)] = table
+
+    async def rename_labels(self, installed: Mapping[Id, str]) -> None:
+        """Rename the labels in the rows of the tables that come back. ALTER TYPE has not reached these."""
+        commits = self._commits
+        for id, name in installed.items() if commits.renamed_after else ():
+            if id in self._catalogs.now.live:
+                continue
+            record = await self._changes.get(name)
+            keys = record.primary_key.columns if record.primary_key and id in commits.written else ()
+            for oid, renaming in commits.renamed_after.items():
+                # the history of the commits has the earlier keys
+                if not any(one.name in keys for one in labels.columns_with(record, oid)):
+                    await renaming.in_rows(self._changes, name)
 
     # ── after the tables ──────────────────────────────────────────────────────────────────────────────────────
 
@@ -223,7 +252,8 @@ class SchemaUndo:
         report.defined("DROP", name, f"schema {name} is dropped")
 
     async def _check_restored(self, table: str) -> None:
-        """Raise 55000 if rows have come back with a label that a later commit has renamed."""
+        """Raise 55000 if rows have come back with a label that a later commit has renamed, and that they could not
+        follow."""
         await restoring.ensure_enums(self._changes, table)
         for oid, new in enum_uses.of_record(await self._changes.get(table)).items():
             if set(self._types.before.get(oid, new).labels) <= set(new.labels):
@@ -238,10 +268,10 @@ def _with_comment(sides: Sides[_Record], name: str, report: Report) -> _Record:
     return replace(now, comment=report.merged(before.comment, after.comment, now.comment, name, "the comment"))
 
 
-def _labels(sides: Sides[tuple[str, ...]], name: str, report: Report) -> tuple[str, ...]:
-    """Merge the labels. If the commits have only added some, those of later commits stay."""
+def _labels(sides: Sides[_Labels], name: str, report: Report) -> _Labels:
+    """Merge the labels. If the commits have only added some, the changes of later commits stay."""
     before, after, now = sides
-    added = set(after) - set(before)
-    if added <= set(now) and tuple([label for label in after if label not in added]) == before:
-        return tuple([label for label in now if label not in added])
+    added = {id for id, _ in after} - {id for id, _ in before}
+    if added <= {id for id, _ in now} and tuple([one for one in after if one[0] not in added]) == before:
+        return tuple([one for one in now if one[0] not in added])
     return report.merged(before, after, now, name, "a label")

@@ -121,6 +121,7 @@ class Undo:
         if self._defines:
             await target.merge(self._changed)
             installed = await installation.run()
+        await self._schemas.rename_labels({id: target.relations[id].name for id in installed})
         await installation.note_values(installed)
         for id in commits.written:
             if id in commits.catalogs.after.live and id in commits.catalogs.now.dropped and id not in report.withdrawn:

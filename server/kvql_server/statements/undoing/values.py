@@ -24,7 +24,7 @@ from kvql_server.model.sameness import is_same_value
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.constraints import declared
 from kvql_server.statements.constraints.rules import completer
-from kvql_server.statements.undoing import cells, tables
+from kvql_server.statements.undoing import cells, labels, tables
 from kvql_server.statements.undoing.catalogs import Sides
 from kvql_server.statements.undoing.cells import Cast, Cell, Cells, Shape
 from kvql_server.statements.undoing.commits import Commits
@@ -117,6 +117,9 @@ class Rows(Documents):
         self._before = Shape(past, commits.before, records.before.fields, target.fields)
         self._after = Shape(past, commits.last, records.after.fields, target.fields)
         self._now = Shape(past, UNCOMMITTED, records.now.fields, target.fields)
+        following = labels.following(target, past, commits.before)
+        self._before.renamings = labels.of_columns(commits.renamed_before, following)
+        self._after.renamings = labels.of_columns(commits.renamed_after, following)
         plain = [field.name for field in target.fields if not field.generated]
         self._compared = [name for name in plain if name in self._after.fields and name in self._now.fields]
         self._merged = [name for name in self._compared if name in self._before.fields]
@@ -124,7 +127,9 @@ class Rows(Documents):
         self._required = [one.name for one in target.fields if one.not_null and self._was_required(one)]
         self._retyped: dict[str, _Retyped] = {}
         self._transformed = [
-            one.name for one in target.fields if one.name in self._merged and past.is_computed_since(one, commits.last)
+            one.name
+            for one in target.fields
+            if one.name in self._merged and one.name not in following and past.is_computed_since(one, commits.last)
         ]
         """The columns whose values a later ALTER has computed with more than a cast."""
         # the CHECKs that come back are validated afterwards, so that DO NOTHING can leave them out
@@ -133,7 +138,8 @@ class Rows(Documents):
         enforced = msgspec.structs.replace(target, constraints=tuple([one for one in checks if one.name in present]))
         self._complete = completer(name, enforced, schema.zone)
         is_as_before = records.before.fields == target.fields and {*checks} <= {*records.before.constraints}
-        self.is_verbatim = is_as_before and not any(change.is_retyped for change in past.since(commits.last))
+        is_retyped = any(change.is_retyped for change in past.since(commits.last))
+        self.is_verbatim = is_as_before and not is_retyped and not self._before.renamings
         self.changes_all = any(
             field.name not in self._now.fields or not cells.has_type_of(field, self._now.fields[field.name])
             for field in target.fields

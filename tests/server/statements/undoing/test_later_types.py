@@ -32,9 +32,8 @@ def test_old_values_follow_a_cast(store: Store) -> None:
     assert store(f"{undo}; SELECT total FROM orders WHERE id = 1") == [("9.99",)]
 
 
-@pytest.mark.parametrize("later", [CENTS, DOUBLE, "ALTER TYPE size RENAME VALUE 's' TO 'small'"])
+@pytest.mark.parametrize("later", [CENTS, DOUBLE])
 def test_an_undone_change_does_not_count_until_it_is_redone(store: Store, later: str) -> None:
-    store("CREATE TYPE size AS ENUM ('s'); ALTER TABLE orders ADD size size DEFAULT 's'")
     state = store.state()
     undo = store.happen("DELETE FROM orders WHERE id = 1")
     redo = store.happen(store.happen(later))

@@ -10,8 +10,6 @@ from itertools import count
 from typing import Final
 from zlib import crc32
 
-from msgspec.structs import replace
-
 from kvql import errors
 from kvql.full_names import PUBLIC, is_temporary, schema_of
 from kvql.names import short
@@ -28,7 +26,7 @@ from kvql_server.sql import enum_uses
 from kvql_server.statements import formats
 from kvql_server.statements.admin.schemas import labels, owning
 from kvql_server.statements.admin.tables import column_changes, columns, constraints, views
-from kvql_server.statements.admin.tables.schema import Schema, new_name
+from kvql_server.statements.admin.tables.schema import Schema, new_name, token
 from kvql_server.transaction import Transaction
 
 LABELS_MAX: Final = 2_000
@@ -99,21 +97,23 @@ def _position(record: EnumRecord, label: str) -> int:
 
 async def alter(changes: Schema, name: str, action: pb.Alteration) -> None:
     record = await owning.own_enum(changes, name)
-    own = list(record.labels)
+    own = list(record.identified)
     match action.action, list(action.labels):
         case _DO.OWNER, []:
             schemas.put(changes.transaction, name, await owning.given(changes, record, action.new_name))
         case _DO.RENAME | _DO.SET_SCHEMA, []:
             await rename(changes, name, new_name(name, action))
-        case _DO.ADD_VALUE | _DO.ADD_VALUE_BEFORE, [label, *_] if label in own:
+        case _DO.ADD_VALUE | _DO.ADD_VALUE_BEFORE, [label, *_] if label in record.labels:
             changes.skip(_label_exists(label), allowed=action.if_exists)
         case _DO.ADD_VALUE | _DO.ADD_VALUE_BEFORE, [label, *neighbours]:
             at = _position(record, neighbours[0]) if neighbours else len(own)
-            own.insert(at + 1 if action.action == _DO.ADD_VALUE else at, label)
-            await _store(changes, name, replace(record, labels=_checked(own)))
+            id = label + token() if label in dict(own) else label
+            own.insert(at + 1 if action.action == _DO.ADD_VALUE else at, (id, label))
+            await _store(changes, name, record.with_labels(own))
         case _DO.RENAME_VALUE, [old, new]:
-            own[_position(record, old)] = new
-            await _store(changes, name, replace(record, labels=_checked(own)), labels.Renaming(record.oid, old, new))
+            at = _position(record, old)
+            own[at] = own[at][0], new
+            await _store(changes, name, record.with_labels(own), labels.Renaming(record.oid, {old: new}))
         case _:
             raise errors.error(errors.INVALID, "unknown action of ALTER TYPE")
 
@@ -136,6 +136,7 @@ async def users(changes: Schema, oid: int) -> dict[str, EnumType]:
 
 
 async def _store(changes: Schema, name: str, record: EnumRecord, renaming: labels.Renaming | None = None) -> None:
+    _checked(record.labels)
     schemas.put(changes.transaction, name, record)
     for table, copy in (await users(changes, record.oid)).items():
         before = await changes.get(table)

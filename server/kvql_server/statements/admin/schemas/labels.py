@@ -1,9 +1,9 @@
-"""Rename a label of an enum in the rows and the stored expressions of a table, which contain it as a text."""
+"""Rename labels of an enum in the rows and the stored expressions of a table, which contain them as texts."""
 
 from __future__ import annotations
 
 from base64 import b64decode
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -65,7 +65,7 @@ async def are_in_definition(changes: Schema, table: str, oid: int, labels: Itera
     """Return whether an expression of a table, or one of its views, may need one of these labels."""
     for label in labels:
         try:
-            if await Renaming(oid, label, f"{label}?").in_definition(changes, table) != await changes.get(table):
+            if await Renaming(oid, {label: f"{label}?"}).in_definition(changes, table) != await changes.get(table):
                 return True
         except errors.Error as e:
             if e.sqlstate != errors.STILL_NEEDED:
@@ -76,8 +76,12 @@ async def are_in_definition(changes: Schema, table: str, oid: int, labels: Itera
 
 class Renaming(NamedTuple):
     oid: int
-    old: str
-    new: str
+    names: Mapping[str, str]
+    """The new text of each label that changes."""
+
+    @property
+    def _title(self) -> str:
+        return f'rename label "{next(iter(self.names))}"'
 
     async def in_rows(self, changes: Schema, table: str) -> bool:
         """Return whether any row has changed."""
@@ -88,22 +92,26 @@ class Renaming(NamedTuple):
 
         def change(key: str, entry: Entry, members: rows.Members) -> rows.Members:
             for name in names & members.keys():
-                members[name] = rows.member(self._member(msgspec.json.decode(members[name])))
+                members[name] = self.in_cell(members[name])
             return members
 
         key = record.primary_key if record.keyed else None
         return await rows.rewrite(changes, table, change, moves=key is not None and not names.isdisjoint(key.columns))
 
+    def in_cell(self, cell: msgspec.Raw) -> msgspec.Raw:
+        member = msgspec.json.decode(cell)
+        return cell if (new := self._member(member)) == member else rows.member(new)
+
     def _member(self, member: Any) -> Any:
         if type(member) is list:
             return [self._member(item) for item in member]
-        return self.new if member == self.old else member
+        return self.names.get(member, member) if type(member) is str else member
 
     def _constant(self, value: Any) -> Any:
         """Rename the label in a constant, which can be an array or the text of one."""
         if type(value) is Json:
             return Json.dump(self._member(value.load()))
-        if type(value) is str and value != self.old and value.startswith("{"):
+        if type(value) is str and value not in self.names and value.startswith("{"):
             texts = types.of(named("text[]"))
             try:
                 array = texts.cast(value)
@@ -116,7 +124,10 @@ class Renaming(NamedTuple):
         record = await changes.get(table)
         for name in (table, *record.readers):
             if (view := (await changes.get(name)).view) is not None and self._is_in_query(view.query):
-                views.check_none([name], f'rename label "{self.old}"')
+                views.check_none([name], self._title)
+        return self.in_record(table, record)
+
+    def in_record(self, table: str, record: Namespace) -> Namespace:
         scope = Scope(table, record.fields)
         fields = [replace(one, default=self._formula(one.default, scope, one.type)) for one in record.fields]
         record = replace(record, fields=tuple(fields))
@@ -148,7 +159,7 @@ class Renaming(NamedTuple):
         values = []
         for node in [one for one in nodes if one.op == pb.OP_CONSTANT]:
             if self._has_label(node.value) and not wanted[id(node)]:
-                message = f'cannot rename label "{self.old}" because an expression of table {scope.namespace} has it'
+                message = f"cannot {self._title} because an expression of table {scope.namespace} has it"
                 raise errors.error(errors.STILL_NEEDED, message, hint="declare it again, with a cast on the label")
             is_label = self.oid in enum_uses.of_types([wanted[id(node)]])
             values.append(self._constant(node.value) if is_label else node.value)

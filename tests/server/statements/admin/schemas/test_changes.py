@@ -89,11 +89,11 @@ def test_undo_keeps_a_later_label(con):
 
 
 @pytest.mark.parametrize("accident", ["DELETE FROM jobs WHERE id = 2", "DROP TABLE jobs"])
-def test_no_row_comes_back_with_a_renamed_label(con, accident):
+def test_rows_come_back_with_the_present_label(con, accident):
     undo = undo_of(con, accident)
     con.execute("ALTER TYPE state RENAME VALUE 'done' TO 'over'")
-    with pytest.raises(kvql.Error, match='"done"'):
-        con.execute(undo)
+    con.execute(undo)
+    assert con.execute("SELECT state FROM jobs WHERE id = 2").fetchall() == [("over",)]
 
 
 @pytest.mark.parametrize(
