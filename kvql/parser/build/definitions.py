@@ -172,7 +172,7 @@ def _tuning(options: Iterable[ast.Option]) -> tuple[str, ...]:
     for option in options:
         match option.value:
             case ast.Literal(value) | ast.Column((value,)):
-                found.append(f"{option.name.text}={value}".lower())
+                found.append(f"{option.name.text}={value!s}".lower())
             case _:
                 message = f'the value of "{option.name.text[:40]}" must be a constant'
                 raise errors.error(errors.INVALID, message, span=option.span)

@@ -31,7 +31,7 @@ from kvql_server.sql.expressions.trees import Node, Slot, blamed
 from kvql_server.sql.operators.base import Batches, Operator, chained, columnar, peeked
 from kvql_server.sql.operators.batches import BATCH_ROWS, Batch, with_nulls
 from kvql_server.sql.operators.rows import KEY_BYTES
-from kvql_server.sql.operators.sources import Given, Scan
+from kvql_server.sql.operators.sources import Given, Listed, Scan
 from kvql_server.sql.reading import index_choice
 
 if TYPE_CHECKING:
@@ -47,6 +47,8 @@ _LOOK_UP_COST: Final = 100
 """How many pairs can be put into a hash table of vectors in the time that it takes to look up one."""
 _INDEX_COST: Final = 50
 """How many pairs can be put into a hash table in the time that it takes to find those of one value by an index."""
+_LISTED_COST: Final = 20
+"""How many rows can be put into a hash table in the time that it takes to read a table of the catalog once more."""
 _INDEX_FREE: Final = 16 * _INDEX_COST
 _PAIRS_FREE: Final = 1_000_000
 """The number of combinations before the limit is checked, so that a query with LIMIT can end."""
@@ -200,6 +202,8 @@ class HashJoin(Join):
         """While indexes find the rows for the hash table: their scan, and the probe for it or for each branch."""
         self.for_few_rows: tuple[Scan, Sequence[Probe]] | None = None
         """The arguments for ``look_up``, in case a later clause needs only the first rows."""
+        self.listed: tuple[Listed, Sequence[Equality]] | None = None
+        """While a table of the catalog gives only the partners of each batch: its source, and the equalities."""
         self._looked_up = 0
 
     def look_up(self, scan: Scan, probes: Sequence[Probe]) -> None:
@@ -227,6 +231,14 @@ class HashJoin(Join):
             self.indexed = scan.lookup = None
             scan.branches = [one for one in scan.branches if one not in searches]
             scan.prepare()
+        self._rows = None
+
+    def _choose_listed(self, batch: Batch, source: Listed, on: Sequence[Equality]) -> None:
+        self._looked_up += batch.size + _LISTED_COST
+        is_few = not batch.is_columnar and self._looked_up <= source.size
+        source.asked = [(one.right, batch[one.left]) for one in on if is_few]
+        if not is_few:
+            self.listed = None
         self._rows = None
 
     def keep_unmatched_partners(self, left: Sequence[Slot]) -> None:
@@ -326,11 +338,14 @@ class HashJoin(Join):
         async for batch in left:
             if self.indexed is not None:
                 self._choose_pairs(batch, *self.indexed)
+            elif self.listed is not None:
+                self._choose_listed(batch, *self.listed)
             if self._rows is None:
                 self.memory.free()
                 fits, batches = await self.buffered(right := self.inputs[1].batches(), [*self._kept, *hashed], hashed)
                 if not fits:
-                    rest = left if self.indexed is None else None  # an index has found only the partners of this batch
+                    # an index has found only the partners of this batch
+                    rest = left if self.indexed is None and self.listed is None else None
                     async for joined in self._spilled(chained([batch], rest), chained(batches, right)):
                         yield joined
                     if rest is None:

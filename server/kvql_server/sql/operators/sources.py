@@ -274,22 +274,28 @@ class Listed(Operator):
         super().__init__(context, [])
         self._listing = rows if isinstance(rows, Listing) else Listing(rows)
         self.is_kept = self._listing is rows
-        self.chosen: tuple[Slot, frozenset[Any]] | None = None
-        """A column, and its values in all rows that the query needs."""
+        self.chosen: list[list[int]] = []
+        """Lists of the numbers of rows. Each has all that the query needs."""
+        self.asked: list[tuple[Slot, Sequence[Any]]] = []
+        """Columns, each with its values in all rows that a join needs at the moment."""
         self.added = added
         self.size = len(self._listing.rows)
         self.detail = f"the rows of {name}"
 
+    def choose(self, slot: Slot, values: Sequence[Any]) -> None:
+        """Note that the query needs only rows with these values in a column."""
+        self.chosen.append(self._listing.places(self.added.index(slot), values))
+        self.size = min(self.size, len(self.chosen[-1]))
+
     async def run(self) -> Batches:
-        whole = Batch({}, len(self._listing.rows))
+        listing = self._listing
+        whole = Batch({}, len(listing.rows))
         for at, slot in enumerate(self.added):
             if slot in self.wanted:
                 await self.work.turn()
-                whole.columns[slot] = self._listing.column(at)
-        if self.chosen is not None:
-            slot, values = self.chosen
-            column = self._listing.column(self.added.index(slot))
-            whole = whole.take([at for at, value in enumerate(column) if value in values], self.wanted)
+                whole.columns[slot] = listing.column(at)
+        if found := self.chosen + [listing.places(self.added.index(slot), values) for slot, values in self.asked]:
+            whole = whole.take(min(found, key=len), self.wanted)
         for start in range(0, whole.size, FEW_PAIRS):
             await self.work.turn()
             yield whole.part(start, start + FEW_PAIRS)

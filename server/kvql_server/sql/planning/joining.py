@@ -28,6 +28,7 @@ from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import SUBQUERY, VOLATILE, Node, Slot, terms_of, walk
 from kvql_server.sql.operators.base import Context, Operator
 from kvql_server.sql.operators.joins import Equality, HashJoin, Join, KeyJoin, Probe, Test
+from kvql_server.sql.operators.rows import Compute
 from kvql_server.sql.operators.sources import Given, Listed, OneRow, Scan
 from kvql_server.sql.planning import access, implied, narrowing
 from kvql_server.sql.planning.flow import Flow, share
@@ -76,6 +77,8 @@ class Unit:
         start = None if self.source is None else narrowing.start_of(self.source)
         if isinstance(self.source, Scan):
             self.start, (self.read, self.rows) = start, access.narrowed(self.source, self.filters)
+        elif self.listed is not None and self.listed.chosen:
+            self.read = self.rows = self.listed.size
         elif start is not None and not start.scan.searches:
             read, rows = access.narrowed(start.scan, start.own(self.filters))
             if read < min(self.read, start.scan.table.size):
@@ -83,6 +86,14 @@ class Unit:
             if self.is_stable and not any(one.is_repeated for one in start.shared):
                 self.start = start
         self.rows = max(1, self.rows)
+
+    @property
+    def listed(self) -> Listed | None:
+        """The table of the catalog that the source is. An outer join adds a column to it."""
+        source = self.source
+        if isinstance(source, Compute) and not source.evaluator.slots:
+            source = source.inputs[0]
+        return source if isinstance(source, Listed) and source.is_kept and source.added[0] in self.slots else None
 
     def index_for(self, node: Node) -> Index | None:
         return self.start and access.index_for(self.start.scan, self.start.inner(node))
@@ -205,6 +216,8 @@ class Joiner:
             if unit.attach is None and unit.source is not self._nest.outer:
                 own = waiting if unit.on is None else unit.on
                 unit.filters = _taken(own, unit.slots, lambda one: bool(one.slots) or len(units) == 1)
+                if unit.listed is not None:
+                    narrowing.choose_listed(unit.listed, unit.filters)
         return waiting
 
     def _read(self, unit: Unit) -> Flow:
@@ -219,9 +232,7 @@ class Joiner:
         else:
             flow = self._full(unit)
         flow.filter(unit.filters)
-        if isinstance(unit.source, Listed):
-            narrowing.choose_listed(unit.source, unit.filters)
-        elif unit.source is not None:
+        if unit.source is not None and unit.listed is None:
             narrowing.narrow(unit.source, unit.filters)
         return flow
 
@@ -263,6 +274,8 @@ class Joiner:
             right, either = self._read(unit), {} if links else _either(conditions, unit)
             probes = [*map(Probe, either.values(), flow.slots([link.known for link in either]))]
             join, rest = self._hashed(flow, right, unit.slots, conditions)
+            if unit.listed is not None:
+                narrowing.join_listed(join, unit.listed)
             if (start := unit.start) is not None and start.scan.path.keys is None and start.scan.chosen is None:
                 found = [(unit.index_for(link.own), one) for link, one in zip(links, join.on, strict=True)]
                 probes = probes or [Probe(index, one.left) for index, one in found if index and not one.reads_times][:1]
@@ -437,6 +450,8 @@ def _step(unit: Unit, rows: float, joined: dict[Slot, Unit], conditions: Sequenc
         factor /= max([_values(link, unit, joined) for link in links]) * 2 ** (len(links) - 1)
         if any(unit.index_for(link.own) for link in links):
             read = min(read, rows * _INDEX_COST)
+        elif unit.listed is not None:
+            read = min(read, rows * max(1, factor))
     elif either := _either(ready, unit):
         factor *= min(1, sum([1 / _values(link, unit, joined) for link in either]))
         read = min(read, rows * _INDEX_COST * len(either))

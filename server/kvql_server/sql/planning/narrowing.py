@@ -9,12 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.sql.expressions.library.operand_types import OperandType
 from kvql_server.sql.expressions.trees import VOLATILE, Node, Nodes, Slot, rebuilt
 from kvql_server.sql.operators.aggregation import Aggregate
-from kvql_server.sql.operators.base import Operator
+from kvql_server.sql.operators.base import Context, Operator
 from kvql_server.sql.operators.joins import HashJoin, Join
 from kvql_server.sql.operators.rows import Compute, Distinct, Filter, Limit, Pass
 from kvql_server.sql.operators.sorting import Sort
@@ -77,19 +78,40 @@ def _traced(last: Operator) -> Start | None:
 
 
 def choose_listed(source: Listed, conditions: Sequence[Node]) -> None:
-    """Let the first ``column = constant`` or ``column IN (…)`` choose the rows of a table of the catalog."""
-    for one in conditions if source.is_kept else ():
+    """Let each ``column = constant`` and ``column IN (…)`` choose the rows of a table of the catalog."""
+    for one in conditions:
         if one.op not in (pb.OP_EQ, pb.OP_IN) or one.step.flags or one.contains or len(one.children) > _CHOSEN_MAX:
             continue
         column, *others = one.children
         slot = column.plain
         if slot is None or slot not in source.added or any(other.slots for other in others):
             continue
-        items = [source.context.builder.translate(other) for other in others]
-        kind = _plain_kind(slot.type)
-        if kind is not None and all(item.kind is kind and _plain_kind(item.type) is kind for item in items):
-            source.chosen = slot, frozenset([item.value for item in items])
-            return
+        if (kind := _plain_kind(slot.type)) is not None:
+            values = [_value(source.context, other, kind) for other in others]
+            if all(type(value) is kind for value in values):
+                source.choose(slot, values)
+
+
+def _value(context: Context, node: Node, kind: object) -> object:
+    """Return the value of a constant of this kind, or of a cast such as ``'t'::regclass``. Otherwise return None."""
+    item = context.builder.translate(node)
+    if _plain_kind(item.type) is not kind:
+        return None
+    is_cast = node.op == pb.OP_CAST and node.children[0].op == pb.OP_CONSTANT
+    if item.is_constant or not is_cast or context.describes or context.is_prepared:
+        return item.value
+    try:
+        return context.builder.compiled(item.code)(None, None)
+    except Error:  # the filter reports it
+        return None
+
+
+def join_listed(join: HashJoin, source: Listed) -> None:
+    """Let the first input of a join choose the rows of a table of the catalog."""
+    on = [one for one in join.on if one.right in source.added and _plain_kind(one.right.type) is not None]
+    on = [one for one in on if _plain_kind(one.left.type) is _plain_kind(one.right.type)]
+    if on:
+        join.listed = source, on
 
 
 def _plain_kind(type: OperandType) -> object:

@@ -93,7 +93,7 @@ class From:
         if len(stack) > 1:
             raise malformed("the sources are not joined")
         side = stack[0] if stack else Side(Group([], []))
-        if len(side.members) == 1:
+        if len(side.members) == 1 and not isinstance(side.members[0], Rows):
             side = side._replace(columns=side.members[0].star(is_alone=True))
         return side.group, self._names(side)
 
