@@ -73,7 +73,7 @@ def encode_metas(metas: list[Meta]) -> tuple[list[Meta], bytes]:
 
     Return a list with each different item once, and for each pair the index of its item in this list.
     """
-    if metas and (first := metas[0]) is metas[-1] and metas.count(first) == len(metas):
+    if metas and (first := metas[0]) == metas[-1] and metas.count(first) == len(metas):
         return [first], bytes(2 * len(metas))
     ids = list(map(id, metas))
     distinct = dict(zip(ids, metas, strict=True))

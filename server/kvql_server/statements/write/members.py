@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from decimal import Decimal
+from functools import lru_cache
 from typing import Any, Final
 
 import msgspec
@@ -37,16 +38,47 @@ def with_members(
     if _is_rewritten(text):
         return None
     try:
+        if len(paths) == len(paths[0]) == 1 and (texts := _replaced(text, paths[0][0], _pieces(columns[0], 1))):
+            return list(map(Json, texts)), [len(texts)]
         objects = _decode(text)
         counts = [_set(objects, path, _pieces(one, len(path))) for path, one in zip(paths, columns, strict=True)]
         if order and min(counts) < len(objects):
             objects = [{name: one[name] for name in order if name in one} for one in objects]
-        between = [_BETWEEN] * (2 * len(objects) - 1)
-        between[::2] = objects
-        texts = msgspec.json.format(_encode(between), indent=0)[1:-1].decode().split(_SHOWN_BETWEEN)
+        texts = _formatted(objects).decode().split(_SHOWN_BETWEEN)
     except (msgspec.MsgspecError, UnicodeError, Error, RecursionError):
         return None
     return (list(map(Json, texts)), counts) if len(texts) == len(values) else None
+
+
+def _formatted(values: Sequence[Any]) -> bytes:
+    """Return the texts of values as they are stored, with ``_SHOWN_BETWEEN`` between them."""
+    between = [_BETWEEN] * (2 * len(values) - 1)
+    between[::2] = values
+    return msgspec.json.format(_encode(between), indent=0)[1:-1]
+
+
+@lru_cache(maxsize=64)
+def _member_reader(name: str) -> Callable[[bytes], list[Any]]:
+    fields = [("piece", msgspec.Raw, msgspec.field(name=name))]
+    return msgspec.json.Decoder(msgspec.defstruct("Member", fields, gc=False)).decode_lines
+
+
+def _replaced(lines: bytes, name: str | int, column: Sequence[Any]) -> list[str] | None:
+    """Replace one member in the text of each object, which takes half as long as building the objects again. Return
+    None unless each object has the member, and its name occurs nowhere else."""
+    if not (isinstance(name, str) and name.isascii() and name.isidentifier()):
+        return None
+    label = f'"{name}": '.encode()
+    first, *rests = lines.split(label)
+    new = _formatted(column).split(_SHOWN_BETWEEN.encode())
+    if not len(rests) == len(new) == len(column):
+        return None
+    try:
+        olds = _member_reader(name)(lines)
+    except msgspec.ValidationError:
+        return None
+    rests = [piece + rest[len(old.piece) :] for piece, rest, old in zip(new, rests, olds, strict=True)]
+    return label.join([first, *rests]).decode().split("\n")
 
 
 def _is_rewritten(text: bytes) -> bool:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import errno
 import os
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from itertools import accumulate, islice
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -16,7 +16,7 @@ from kvql_server.engines import threads
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import Files, write_all
 from kvql_server.engines.disk.log import FULL
-from kvql_server.engines.hashtable.archive.encoding import encode, sizes_of
+from kvql_server.engines.hashtable.archive.encoding import BulkVolume, encode, sizes_of
 from kvql_server.engines.hashtable.archive.reading import MAGIC
 from kvql_server.engines.hashtable.archive.space import Space
 from kvql_server.engines.hashtable.layers.file import Damaged
@@ -65,6 +65,48 @@ class Binder:
         listed, data = encode(self._steps[:count], self._sizes[:count], self._now)
         del self._steps[:count], self._sizes[:count]
         self._bytes = sum(self._sizes)
+        return replace(listed, scrubbed=self._scrubbed), data
+
+
+class BulkBinder:
+    """Takes the changes of one bulk commit in the order of their keys, and makes volumes."""
+
+    def __init__(self, now: int, scrubbed: int) -> None:
+        self._now = now
+        self._scrubbed = scrubbed
+        self._volume = BulkVolume()
+        self._waiting: list[list[Any]] = [[], [], []]
+        """The keys, new entries and old entries that do not fill a block yet."""
+        self._block_steps = 1
+
+    def add(
+        self, keys: Sequence[str], entries: Sequence[Any], olds: Sequence[Any]
+    ) -> Iterator[tuple[manifest.Volume, bytes]]:
+        """Yield the volumes that become full."""
+        for column, more in zip(self._waiting, (keys, entries, olds), strict=True):
+            column += more
+        return self._bind(ends=False)
+
+    def end(self) -> Iterator[tuple[manifest.Volume, bytes]]:
+        yield from self._bind(ends=True)
+        if self._volume.size:
+            yield self._take()
+
+    def _bind(self, *, ends: bool) -> Iterator[tuple[manifest.Volume, bytes]]:
+        keys, entries, olds = self._waiting
+        at = 0
+        while len(keys) - at >= (1 if ends else self._block_steps):
+            part = slice(at, min(len(keys), at + self._block_steps))
+            is_added, self._block_steps = self._volume.add_block(keys[part], entries[part], olds[part])
+            if is_added:
+                at = part.stop
+            if self._volume.size >= VOLUME_BYTES:
+                yield self._take()
+        self._waiting = [keys[at:], entries[at:], olds[at:]]
+
+    def _take(self) -> tuple[manifest.Volume, bytes]:
+        listed, data = self._volume.finish(self._now)
+        self._volume = BulkVolume()
         return replace(listed, scrubbed=self._scrubbed), data
 
 

@@ -19,7 +19,14 @@ from kvql_server.engines.definitions import DEFINITIONS, Purge
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.manifest import History
 from kvql_server.engines.entries import Meta
-from kvql_server.engines.hashtable.archive.draft import SHARED_BYTES, SMALL_BYTES, VOLUME_BYTES, Binder, Draft
+from kvql_server.engines.hashtable.archive.draft import (
+    SHARED_BYTES,
+    SMALL_BYTES,
+    VOLUME_BYTES,
+    Binder,
+    BulkBinder,
+    Draft,
+)
 from kvql_server.engines.hashtable.archive.volume import GivenUp, read_bytes
 from kvql_server.engines.hashtable.layers.file import Damaged
 from kvql_server.engines.journal_records import Record, Step, steps_in
@@ -256,14 +263,14 @@ class Edit:
 
 def _scrubbed(steps: Iterable[Step], scrubs: list[Scrub]) -> Iterable[Step]:
     """Remove the values of dropped columns from the old states."""
+    return (replace(step, previous=_stripped(step.previous, scrubs)) for step in steps) if scrubs else steps
 
-    def strip(step: Step) -> Step:
-        for scrub in scrubs:
-            if (old := step.previous) is not None and old.revision < scrub.revision:
-                step = replace(step, previous=replace(old, value=scrub.strip(old.value, old.revision)))
-        return step
 
-    return map(strip, steps) if scrubs else steps
+def _stripped(old: Any, scrubs: list[Scrub]) -> Any:
+    for scrub in scrubs:
+        if old is not None and old.revision < scrub.revision:
+            old = replace(old, value=scrub.strip(old.value, old.revision))
+    return old
 
 
 class BulkHistory:
@@ -275,18 +282,20 @@ class BulkHistory:
         self.draft = Draft(keeper.folder.files, keeper.folder.path, keeper.space)
         self._keeper = keeper
         self._now = now
-        self._binders: dict[str, Binder] = {}
+        self._binders: dict[str, BulkBinder] = {}
         self._system: list[Step] = []
 
-    def add(self, namespace: str, keys: Sequence[str], entries: Sequence[Any], olds: Sequence[Any] | None) -> None:
-        """Add changes in any order. A removed pair has None in ``entries``, and a new one in ``olds``."""
-        steps: Iterable[Step] = map(Step, repeat(0), repeat(self._UNKNOWN), keys, entries, olds or repeat(None))
+    def add(self, namespace: str, keys: Sequence[str], entries: Sequence[Any], olds: Sequence[Any]) -> None:
+        """Add changes, whose keys must ascend over all calls for a namespace. A removed pair has None in ``entries``,
+        and a new one in ``olds``."""
         if namespace == SYSTEM_NAMESPACE:
-            self._system += steps
+            self._system += map(Step, repeat(0), repeat(self._UNKNOWN), keys, entries, olds)
         elif namespace not in self.draft.lost:
-            scrubbed = self._keeper.scrubbed(namespace, self._now)
-            binder = self._binders.setdefault(namespace, Binder(self._now, VOLUME_BYTES, scrubbed))
-            self.draft.add(namespace, binder.add(_scrubbed(steps, self._keeper.scrubs(namespace, self._now))))
+            if namespace not in self._binders:
+                self._binders[namespace] = BulkBinder(self._now, self._keeper.scrubbed(namespace, self._now))
+            if scrubs := self._keeper.scrubs(namespace, self._now):
+                olds = [_stripped(old, scrubs) for old in olds]
+            self.draft.add(namespace, self._binders[namespace].add(keys, entries, olds))
 
     def flush(self) -> None:
         """Write all changes that were added."""

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import accumulate, compress
 from operator import itemgetter
 from typing import Any, Final
 from zlib import crc32
 
 import msgspec
+from msgspec.structs import replace
 
 from kvql_server.engines import threads
 from kvql_server.engines.disk import manifest
@@ -56,13 +57,24 @@ def encode(steps: list[Step], sizes: list[int], now: int) -> tuple[manifest.Volu
     for start in starts:
         part = slice(start, start + PAGE_STEPS)
         pieces.append(_page(steps[part], revisions[part], kinds[part], numbers[part]))
+    pages = [(steps[at].revision, steps[at].meta.time) for at in starts]
+    listed, data = _joined(pieces, firsts, keys[order[-1]], oldest, pages)
+    first, last = steps[0], steps[-1]
+    times = {"first_time": first.meta.time, "last_time": last.meta.time, "written": now}
+    return replace(listed, steps=len(steps), first=first.revision, last=last.revision, **times), data
+
+
+def _joined(
+    pieces: list[bytes], firsts: list[str], last: str, oldest: array[int], pages: list[tuple[int, int]]
+) -> tuple[manifest.Volume, bytes]:
+    """Put a directory before the blocks and pages. The entry for MANIFEST has only the lengths and the checksum."""
     directory = Directory(
         ends=numbers_bytes(array("q", accumulate(map(len, pieces)))),
         checksums=numbers_bytes(array("I", map(crc32, pieces))),
         firsts=firsts,
-        last=keys[order[-1]],
+        last=last,
         oldest=numbers_bytes(oldest),
-        pages=[(steps[at].revision, steps[at].meta.time) for at in starts],
+        pages=pages,
     )
     head = _encode(directory)
     data = b"".join([head, *pieces])
@@ -72,12 +84,12 @@ def encode(steps: list[Step], sizes: list[int], now: int) -> tuple[manifest.Volu
         length=len(data),
         head=len(head),
         checksum=crc32(head),
-        steps=len(steps),
-        first=steps[0].revision,
-        last=steps[-1].revision,
-        first_time=steps[0].meta.time,
-        last_time=steps[-1].meta.time,
-        written=now,
+        steps=0,
+        first=0,
+        last=0,
+        first_time=0,
+        last_time=0,
+        written=0,
     )
     return listed, data
 
@@ -114,3 +126,54 @@ def _page(steps: list[Step], revisions: array[int], kinds: bytes, blocks: array[
     texts: dict[str, int] = {}
     rows = [(meta.time, meta.user, meta.comment, texts.setdefault(meta.statements, len(texts))) for meta in metas]
     return _encode(Page(numbers_bytes(revisions), kinds, numbers_bytes(blocks), which, rows, list(texts)))
+
+
+class BulkVolume:
+    """A volume of a commit whose revision and time are not known yet. Its keys ascend, so each block is encoded at
+    once, while its old states are in the CPU's cache."""
+
+    def __init__(self) -> None:
+        self.size = 0
+        """An estimate as that of :func:`sizes_of`."""
+        self._blocks: list[bytes] = []
+        self._firsts: list[str] = []
+        self._last = ""
+        self._oldest = array("q")
+        self._kinds = bytearray()
+        self._numbers = array("H")
+
+    def add_block(self, keys: Sequence[str], entries: Sequence[Any], olds: Sequence[Any]) -> tuple[bool, int]:
+        """Add the changes as a block, unless they are far too large for one. Return whether they were added, and how
+        many changes of their size fit into a block."""
+        threads.pace()
+        previous = list(filter(None, olds))
+        if not previous or (len(previous) == len(keys) and all(entries)):
+            kinds = bytes([UPDATED if previous else INSERTED]) * len(keys)
+        else:
+            pairs = zip(olds, entries, strict=True)
+            kinds = bytes([INSERTED if old is None else DELETED if new is None else UPDATED for old, new in pairs])
+        removals = kinds.count(DELETED)
+        states = _encode((encode_states(previous), [(0, "", "")] if removals else [], bytes(2 * removals)))
+        block = _encode(Block(list(keys), kinds, bytes(8 * len(keys)), msgspec.Raw(states)))
+        size = len(block) + _STEP_BYTES * (len(keys) + len(previous))
+        fits = size <= 2 * BLOCK_BYTES or len(keys) == 1
+        if fits:
+            self._numbers += array("H", [len(self._blocks)]) * len(keys)
+            self._blocks.append(block)
+            self._firsts.append(keys[0])
+            self._last = keys[-1]
+            self._oldest.append(min([state.revision for state in previous], default=NO_STATE))
+            self._kinds += kinds
+            self.size += size
+        return fits, max(1, len(keys) * BLOCK_BYTES // size)
+
+    def finish(self, now: int) -> tuple[manifest.Volume, bytes]:
+        """Return the same as :func:`encode`."""
+        pages = []
+        for start in range(0, len(self._kinds), PAGE_STEPS):
+            part = slice(start, start + PAGE_STEPS)
+            kinds, blocks = bytes(self._kinds[part]), numbers_bytes(self._numbers[part])
+            page = Page(bytes(8 * len(kinds)), kinds, blocks, bytes(2 * len(kinds)), [(0, "", "", 0)], [""])
+            pages.append(_encode(page))
+        listed, data = _joined(self._blocks + pages, self._firsts, self._last, self._oldest, [(0, 0)] * len(pages))
+        return replace(listed, steps=len(self._kinds), written=now), data
