@@ -158,6 +158,7 @@ class AsyncCursor:
         """
         self._begin()
         tally = await self.connection._run_rows(statement, rows, timeout)
+        self.connection._client.finish_load()
         self._count = tally.row_count
         self._changes = tally.changes
         if tally.error is not None:
@@ -185,6 +186,7 @@ class AsyncCursor:
         except Error:
             self._begin()
             raise
+        self.connection._client.finish_load()
         return self
 
     def setinputsizes(self, sizes: Sequence[Any]) -> None:

@@ -159,6 +159,7 @@ class Cursor:
         """
         self._begin()
         tally = self.connection._run_rows(statement, rows, timeout)
+        self.connection._client.finish_load()
         self._count = tally.row_count
         self._changes = tally.changes
         if tally.error is not None:
@@ -186,6 +187,7 @@ class Cursor:
         except Error:
             self._begin()
             raise
+        self.connection._client.finish_load()
         return self
 
     def setinputsizes(self, sizes: Sequence[Any]) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
@@ -94,6 +95,12 @@ class BaseClient:
     @dialect.setter
     def dialect(self, dialect: Dialect) -> None:
         self._lane.dialect = dialect
+
+    def finish_load(self) -> None:
+        """Tell a store in this process that a call with many writes has ended."""
+        if (finish := getattr(self._transport, "finish_load", None)) is not None:
+            with self._shield or nullcontext():
+                finish()
 
     def on_commit(self, function: OnCommit | None) -> None:
         """Call ``function`` after each commit of a statement with BATCHES, to show its progress. None ends this."""

@@ -82,7 +82,9 @@ class Call:
     def run(self, client: Client, is_cancelled: Callable[[], bool]) -> Result:
         host, self._is_local = self._host(client, is_cancelled), client.is_local
         if transfers(self._statement):
-            return self._transfer(host)
+            result = self._transfer(host)
+            client.finish_load()
+            return result
         with ExitStack() as closing:
             files = closing.enter_context(self._open(host))
             return _with_files(client.run(files.statement, *self._rest()), files, closing)
@@ -112,6 +114,7 @@ class Call:
                 await work
             raise
         if isinstance(done, Result):
+            client.finish_load()
             return done
         with ExitStack() as closing:
             closing.enter_context(done)

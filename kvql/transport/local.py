@@ -168,6 +168,10 @@ class LocalTransport:
     def progress(self, lane: int) -> tuple[int, int, int]:
         return getattr(self._lanes.get(lane), "progress", (0, 0, 0))
 
+    def finish_load(self) -> None:
+        if not self._closed and (finish := getattr(self._store, "finish_load", None)) is not None:
+            finish()
+
     def interpose(self, wrap: Callable[[LocalStore], T]) -> T:
         """Send all later requests to the store that ``wrap`` makes of the present one. No transaction may be open."""
         for session in self._lanes.values():

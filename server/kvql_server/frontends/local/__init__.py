@@ -210,6 +210,11 @@ class LocalStore:
         """Whether this process keeps other programs from writing."""
         return self._shared.sharing is not None and self._shared.sharing.holds
 
+    def finish_load(self) -> None:
+        """Do the upkeep that the requests of one call have put off."""
+        if not self._closed:
+            self._shared.finish_load()
+
     def session(self) -> LocalSession:
         """Return a new session. Each session has its own current namespace and transaction."""
         from kvql_server.frontends.local.session import LocalSession

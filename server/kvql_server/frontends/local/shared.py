@@ -193,6 +193,11 @@ class Shared:
         finally:
             self.lock.release()
 
+    def finish_load(self) -> None:
+        if self._layered is not None and not self.is_inherited:
+            with self.lock:
+                self._layered.finish_load()
+
     def tick(self) -> None:
         """Run the store's maintenance, such as the removal of expired pairs. The caller must hold the lock."""
         self.engine.tick()

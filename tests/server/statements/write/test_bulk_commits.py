@@ -167,6 +167,30 @@ def test_a_backfill_of_many_rows_stores_what_one_of_few_does(monkeypatch, kind, 
     assert found[0] == found[1] != []
 
 
+@pytest.mark.parametrize(
+    "odd",
+    [
+        '{"a": "é", "b": "ü"}',
+        '{"b": {"a": 1}, "a": [1, {"c": 2}]}',
+        '{"b": {"a": 1}}',
+        '{"b": 1}',
+        '{"x\\"a": 1}',
+        '{"b": "\\"a\\": 1", "a": null}',
+        '[{"a": 1}]',
+    ],
+)
+@pytest.mark.parametrize("new", ["2", "NULL", "'\"a\": ö'", "e'1\\n2'", """'{"a": [1, 2.50]}'::json"""])
+def test_one_member_is_set_in_many_rows_as_in_few(monkeypatch, odd, new):
+    found = []
+    for many in (2, 10**9):
+        monkeypatch.setattr(assignments, "_MANY", many)
+        with kvql.connect(":memory:", autocommit=True) as con:
+            texts = ['{"a": 1}', odd, '{"c": 1.0, "a": 10, "d": []}']
+            con.executemany("PUT ? ?", [(f"k{n}", Json.parse(text)) for n, text in enumerate(texts)])
+            found.append([outcome(con, f"UPDATE main SET a = {new}"), answer(con, "SELECT value::text")])
+    assert found[0] == found[1]
+
+
 BULK_PROGRAM = """
 import sys, kvql
 from kvql_server.transaction import write_set

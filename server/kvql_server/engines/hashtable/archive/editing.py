@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from kvql_server.engines.hashtable.archive.keeper import Keeper, Unsaved
 
 MERGE_BYTES = 2 << 20
-"""The most that one save writes again in order to merge volumes."""
+"""The most that one save writes again in order to merge volumes. Its layers use up to three quarters of this."""
 FAN: Final = 4
 _TINY_BYTES: Final = 2 << 10
 _PARTS: Final = 8
@@ -103,7 +103,8 @@ class Edit:
 
     # ── saving ────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def save(self, unsaved: Unsaved) -> None:
+    def save(self, unsaved: Unsaved, layer_bytes: int) -> None:
+        self._merged = min(layer_bytes, MERGE_BYTES * 3 // 4)
         for name, floor in unsaved.floors.items():
             self.raise_floor(name, *floor)
         pair_bytes = unsaved.pair_bytes

@@ -93,10 +93,11 @@ class Keeper:
                 found.floors[name] = changed, now
         return found
 
-    def save(self, unsaved: Unsaved, *, erases: bool = False) -> tuple[History, ...]:
-        """Add changes to the archive, and convert an older store. If it ``erases``, also remove all that has ended."""
+    def save(self, unsaved: Unsaved, *, erases: bool = False, layer_bytes: int = 0) -> tuple[History, ...]:
+        """Add changes to the archive, and convert an older store. If it ``erases``, also remove all that has ended.
+        The more ``layer_bytes`` the save has written, the less history is merged."""
         with closing(self.edit(unsaved.now)) as edit:
-            edit.save(unsaved)
+            edit.save(unsaved, layer_bytes)
             if erases:
                 edit.erase(written_by=unsaved.now, size=2**62)
             return edit.finish()

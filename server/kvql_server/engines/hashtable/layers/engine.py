@@ -50,6 +50,8 @@ CLOSING = (256, 32 << 10)
 """The commits, or the bytes of log, from which a running and a closing program write a layer."""
 LOAD_BYTES: Final = 32 << 20
 """The same in bytes during a bulk load, if the memory and the disk allow it."""
+CALL_BYTES = 2 << 20
+"""One call of a program that has written so many bytes of log saves them before it returns."""
 IMPORT_PAIRS = 8192
 """If few commits of a bulk load have written so many pairs of a table, as IMPORT does, it leaves the memory."""
 LOG_FILES: Final = 16
@@ -101,6 +103,8 @@ class LayeredEngine(HashTableEngine):
         self._has_written = False
         self._has_loaded = False
         """Whether a write since the last upkeep had several commits, or was large."""
+        self._call_bytes = 0
+        """The bytes of log since the last :meth:`finish_load`."""
         self._owes_erasure = False
         self._looked_at = clock.steady() - _LOOK_US
         self._room = room.Room(folder, clock, self._interval_us)
@@ -190,6 +194,7 @@ class LayeredEngine(HashTableEngine):
                 self._give_way(size)
             self._keeper.space.attempt(partial(super()._reserve, size, revisions), size)
         self._has_written = True
+        self._call_bytes += size
         self._has_loaded |= size >= _LOAD_WRITE_BYTES or 1 < revisions < size  # a group reserves more
         self._note_growth(size)
 
@@ -240,6 +245,14 @@ class LayeredEngine(HashTableEngine):
         """Copy the pairs of a large TRUNCATE to the history now, so that no later statement waits for this."""
         self.has_truncated = False
         if self.failed is None and self._keeper.has_large_sweep:
+            self.tick()
+
+    def finish_load(self) -> None:
+        """After a call with many statements, save the rest of a large load, so that no later statement waits for it."""
+        size, self._call_bytes = self._call_bytes, 0
+        if self.failed is None and size >= CALL_BYTES:
+            self._has_loaded = False
+            self._tended = self._store.revision, self._log.segment.end
             self.tick()
 
     def _drive_checkpoints(self) -> None:
@@ -524,7 +537,7 @@ class LayeredEngine(HashTableEngine):
             with self._merger.output(self._stack, changes.revision, changes.now) as output:
                 output.reserve = self._reserve_layer
                 layers = output.finish(changes.write(output), self._folder.manifest.layers)
-                history = self._keeper.save(unsaved, erases=erases)
+                history = self._keeper.save(unsaved, erases=erases, layer_bytes=output.written)
         finally:
             self._store.threads.inside(changes.close)
         found = self._folder.manifest

@@ -221,6 +221,41 @@ def test_no_statement_waits_for_much_upkeep(tmp_path, monkeypatch):
     assert sum(path.stat().st_size for path in tmp_path.glob("*.kvt")) < 160 * FILE_BYTES
 
 
+@pytest.mark.long
+def test_a_close_shares_its_upkeep_between_layers_and_history(tmp_path, monkeypatch):
+    monkeypatch.setattr(output, "FILE_BYTES", 2 << 20)
+    fill(tmp_path)
+    disk = SmallDisk(tmp_path, 1 << 40, monkeypatch.setattr)
+    for number in range(10):
+        with kvql.connect(tmp_path, autocommit=True) as con:
+            con.execute("BEGIN")
+            for key in KEYS[:7]:
+                con.execute("UPSERT ? ?", [key, bytes([number]) * FILE_BYTES])
+            for at in range(20):
+                con.execute("PUT ? ?", [f"new{number}_{at}", bytes(FILE_BYTES)])
+            con.execute("COMMIT")
+            disk.written = 0
+        assert disk.written < 4_000_000
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("way", ["executemany", "IMPORT", "script"])
+def test_no_later_statement_waits_for_a_load(way, tmp_path, monkeypatch):
+    monkeypatch.setattr(output, "FILE_BYTES", 2 << 20)
+    rows = [(f"k{n}", "x" * 150) for n in range(30_000)]
+    (tmp_path / "rows.csv").write_text("key,value\n" + "".join(f"{key},{value}\n" for key, value in rows))
+    with kvql.connect(tmp_path / "store", autocommit=True, files=tmp_path) as con:
+        if way == "executemany":
+            con.executemany("PUT ? ?", rows)
+        elif way == "IMPORT":
+            con.execute("IMPORT FROM 'rows.csv' INTO main")
+        else:
+            con.executescript("SELECT 1; IMPORT FROM 'rows.csv' INTO main")
+        disk = SmallDisk(tmp_path / "store", 1 << 40, monkeypatch.setattr)
+        assert con.execute("COUNT").fetchall() == [(len(rows),)]
+    assert disk.written < 2_000_000
+
+
 @pytest.mark.parametrize("script", ["TRUNCATE main", "BEGIN; TRUNCATE main; COMMIT"])
 def test_no_later_statement_waits_for_a_truncation(script, tmp_path, monkeypatch):
     monkeypatch.setattr(output, "FILE_BYTES", 2 << 20)
