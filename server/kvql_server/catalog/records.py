@@ -27,6 +27,7 @@ from kvql.full_names import is_temporary
 from kvql.recent import Recent
 from kvql.values import Json
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Pause, at_once
+from kvql_server.engines.entries import Meta
 from kvql_server.engines.row_layouts import UNCOMMITTED, Conversion, Scrub, Step
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.transaction import Transaction
@@ -202,6 +203,7 @@ class ColumnChange(msgspec.Struct, frozen=True, omit_defaults=True):
     time: int = 0
     """The time of that commit, which is stored in the same way."""
     user: str = ""
+    comment: str = ""
     position: int = 0
     """The place that a dropped column had."""
     fill: str = ""
@@ -309,7 +311,8 @@ class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
     def conversion(self) -> Conversion | None:
         """The conversion that gives the stored rows today's columns, or None if they have these."""
         steps = [change.step for change in dropwhile(lambda change: not change.keeps_rows, self.changes)]
-        return Conversion([step for step in steps if step.old != step.new], self.fill_times) if steps else None
+        commits = {one.step.revision: Meta(one.time, one.user, one.comment) for one in self.changes if one.keeps_rows}
+        return Conversion([step for step in steps if step.old != step.new], self.fill_times, commits) if steps else None
 
     @property
     def fill_times(self) -> dict[int, int]:

@@ -7,7 +7,7 @@ revision. The revision 0 stands for a write of the running transaction, which al
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import cached_property
 from typing import Any, Final, NamedTuple
 
@@ -15,10 +15,11 @@ import msgspec
 from msgspec.structs import replace
 
 from kvql.values import Json
-from kvql_server.engines.entries import ChangedEntry
+from kvql_server.engines.entries import ChangedEntry, Meta
 
 UNCOMMITTED: Final = 2**63 - 1
 """The revision of a step of the running transaction. All committed rows are older."""
+_NULL: Final = msgspec.Raw(b"null")
 _members: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
@@ -35,7 +36,7 @@ class Step(NamedTuple):
 
 
 class Scrub(NamedTuple):
-    """Asks an engine to remove the members of dropped columns from its files, at the time ``due_us`` and not before.
+    """Asks an engine to remove the values of dropped columns from its files, at the time ``due_us`` and not before.
 
     Only entries before ``revision`` have such members. ``strip`` takes the value and the revision of an entry, and
     returns the same object if there is nothing to remove. Any thread may call it."""
@@ -43,6 +44,19 @@ class Scrub(NamedTuple):
     revision: int
     due_us: int
     strip: Callable[[Any, int], Any]
+
+
+class AlteredEntry(ChangedEntry, gc=False):
+    """A row that the commit ``altered`` has changed without writing it, or the running transaction if that is 0. Its
+    ``meta`` is that of this commit. Its ``revision`` stays the stored one, which guards and layouts need."""
+
+    altered: int
+
+
+def shown_revision(entry: Any) -> int:
+    """Return the revision of the last change of a pair, as users see it. It is 0 until this is committed."""
+    revision: int = entry.altered if type(entry) is AlteredEntry else entry.revision
+    return revision
 
 
 class _Labels(dict[str, bytes]):
@@ -85,10 +99,8 @@ class Mapping:
         return cls({old: new for old, new in names.items() if old != new}, fills)
 
     @cached_property
-    def dropping(self) -> Mapping | None:
-        """The mapping that only removes the dropped members, if there are any."""
-        dropped = {old: "" for old, new in self.names.items() if not new}
-        return Mapping(dropped, {}) if dropped else None
+    def dropped(self) -> frozenset[str]:
+        return frozenset([old for old, new in self.names.items() if not new])
 
     def stored_name(self, column: str) -> str:
         """Return the member that has the values of a column, or "" if these rows have none."""
@@ -112,17 +124,27 @@ class Conversion:
     """Converts rows of any revision to the layout after some steps, which are in the order of their revisions.
 
     ``fill_times`` has the revisions and times of the commits that added a default without writing rows. Each counts as
-    a version of all rows that were created before it. The engine does not count these, not even in a later write."""
+    a version of all rows that were created before it. The engine does not count these, not even in a later write.
+
+    ``commits`` has each commit that changed columns without writing rows. A row shows the last one that changed it."""
 
     def __init__(
-        self, steps: Sequence[Step], fill_times: dict[int, int] | None = None, *, revives: bool = False
+        self,
+        steps: Sequence[Step],
+        fill_times: dict[int, int] | None = None,
+        commits: dict[int, Meta] | None = None,
+        *,
+        revives: bool = False,
     ) -> None:
         self.changes = tuple(steps)
         self.revisions = [step.revision for step in steps]
         self._newest = max(self.revisions, default=0)
         self._fill_times = {at: time for at, time in (fill_times or {}).items() if at <= self._newest}
         self._times = list(self._fill_times.values())
+        self._commits = commits or {}
         self._revives = revives
+        self._causes: dict[int, list[tuple[str, int]]] = {}
+        self._stored_labels = _Labels()
         self._mappings: dict[int, Mapping] = {}
         self._earlier: dict[int, Conversion] = {}
 
@@ -146,7 +168,9 @@ class Conversion:
         if count == len(self.changes):
             return self
         if count and count not in self._earlier:
-            self._earlier[count] = Conversion(self.changes[:count], self._fill_times, revives=self._revives)
+            self._earlier[count] = Conversion(
+                self.changes[:count], self._fill_times, self._commits, revives=self._revives
+            )
         return self._earlier.get(count)
 
     def mapping(self, revision: int) -> Mapping:
@@ -163,11 +187,16 @@ class Conversion:
         ]
 
     def stripped(self, value: Any, revision: int) -> Any:
-        """Remove the dropped members from a value that was written at a revision, and keep its layout otherwise."""
-        if type(value) is not Json or (dropping := self.mapping(revision).dropping) is None:
+        """Set the dropped members to null in a value that was written at a revision. Their names stay, because they
+        show that the drop has changed this row."""
+        if type(value) is not Json or not (dropped := self.mapping(revision).dropped):
             return value
-        row = dropping.convert(value)
-        return value if len(row.text) == len(value.text) else row
+        members = _members(value.text)
+        if all(members.get(name, _NULL) == _NULL for name in dropped):
+            return value
+        labels = self._stored_labels
+        pieces = [labels[name] + (_NULL if name in dropped else piece) for name, piece in members.items()]
+        return Json(f"{{{b', '.join(pieces).decode()}}}")
 
     def value(self, value: Any, revision: int) -> Any:
         """Convert a value that was written at a revision. Return the same object if nothing changes."""
@@ -177,10 +206,28 @@ class Conversion:
         return mapping.convert(value) if mapping.changes_rows else value
 
     def entry(self, entry: Any) -> Any:
-        """Convert the value and the version of an entry. None and removals stay as they are."""
+        """Convert the value and the metadata of an entry. None and removals stay as they are."""
         if entry is None or (entry.revision >= self._newest and not self._times):
             return entry
-        return self._with(entry, self.value(entry.value, entry.revision))
+        new = self._with(entry, self.value(entry.value, entry.revision))
+        if not (altered := self._altered(entry)):
+            return new
+        meta, altered = (entry.meta, 0) if altered == UNCOMMITTED else (self._commits[altered], altered)
+        return AlteredEntry(new.value, new.revision, meta, new.version, new.created_at, new.expires_at, None, altered)
+
+    def _altered(self, entry: Any) -> int:
+        """Return the last of the ``commits`` that has changed a stored row, or 0."""
+        if not self._commits or type(entry.value) is not Json:
+            return 0
+        first = bisect_right(self.revisions, entry.revision or UNCOMMITTED)
+        if first not in self._causes:
+            self._causes[first] = [one for one in _causes(self.changes[first:]) if one[1] in self._commits][::-1]
+        causes = self._causes[first]
+        members = _members(entry.value.text) if causes and causes[0][0] else ()
+        for member, revision in causes:
+            if not member or member in members:
+                return revision
+        return 0
 
     def state(self, entry: Any) -> Any:
         """Do the same for a state in the history, which keeps the version of its own time."""
@@ -193,6 +240,18 @@ class Conversion:
             version = entry.version + len(times) - bisect_right(times, created_at)
             return ChangedEntry(value, entry.revision, entry.meta, version, created_at, entry.expires_at, None)
         return entry if value is entry.value else replace(entry, value=value)
+
+
+def _causes(steps: Iterable[Step]) -> Iterator[tuple[str, int]]:
+    """For each step that can change an older row, yield the stored member that the row needs for this, and the
+    revision. The member is "" if the step changes all rows."""
+    origins: dict[int, Step] = {}
+    for step in steps:
+        origin = origins.setdefault(step.number, step)
+        if origin.old or origin.fill:
+            yield origin.old, step.revision
+        if not step.new:
+            del origins[step.number]
 
 
 _NO_STEPS: Final = Conversion(())

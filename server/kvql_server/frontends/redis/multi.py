@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql import errors
 from kvql.errors import Error
 from kvql.result import Result
+from kvql_server.engines.row_layouts import shown_revision
 from kvql_server.frontends.redis import channels, client, info
 from kvql_server.frontends.redis.replies import NO_ARRAY, OK, Refusal, Status, error_text
 from kvql_server.frontends.redis.requests import ARGUMENT_BYTES
@@ -106,7 +107,7 @@ async def watch(connection: Connection, *keys: bytes) -> Any:
 
     async def read(transaction: Transaction, call: Call) -> Result:
         for name, entry in zip(names, await session.pairs(transaction, call).get_many(names), strict=True):
-            state.watched.setdefault((session.namespace, name), 0 if entry is None else entry.revision)
+            state.watched.setdefault((session.namespace, name), 0 if entry is None else shown_revision(entry))
         return Result()
 
     await session.execute(read, len(names), writes=False)
@@ -136,7 +137,7 @@ async def exec_(connection: Connection) -> Any:
             await call.work.turn()
             pairs.use(namespace)
             entry = await pairs.get(key)
-            if revision != (0 if entry is None else entry.revision):
+            if revision != (0 if entry is None else shown_revision(entry)):
                 return Result()
         pairs.use(start)
         replies = []

@@ -11,6 +11,7 @@ from typing import Any, Final
 from kvql.values import Json, encoded_size, from_micros, interval_of, type_of
 from kvql_server.engines.base import Removed
 from kvql_server.engines.foreign import ForeignEntry, without
+from kvql_server.engines.row_layouts import shown_revision
 from kvql_server.model import rules
 from kvql_server.sql.expressions import fields
 from kvql_server.sql.expressions.library import glue, operators, readings
@@ -34,10 +35,10 @@ def size_of(entry: Any) -> int:
 
 
 def revision_of(entry: Any) -> int | None:
-    """Return the revision of the commit that wrote a pair, or None if it is not committed yet."""
+    """Return the revision of the commit that last changed a pair, or None if it is not committed yet."""
     if isinstance(entry, ForeignEntry):
         raise without("revision")
-    return entry.revision or None
+    return shown_revision(entry) or None
 
 
 def event_of(state: Any) -> str:

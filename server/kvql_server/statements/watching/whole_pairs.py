@@ -11,6 +11,7 @@ from typing import Any
 
 from kvql.codec import NULL, TIMESTAMP, encode_values
 from kvql.v1 import kvql_pb2 as pb
+from kvql_server.engines.row_layouts import shown_revision
 from kvql_server.statements.watching.events import INITIAL, InitialPairs
 
 
@@ -31,7 +32,7 @@ def encode_whole(rows: Sequence[tuple[Any, ...]]) -> pb.Rows:
         _short(old_value) if old_value[0] is None else old_value,  # 1 and 1.0 are equal, but not the same value
         value,
         _short(by),
-        _short([entry.revision for entry in entries]),
+        _short(list(map(shown_revision, entries))),
         _short([entry.version for entry in entries]),
     ):
         encode_values(column, out.columns.add())

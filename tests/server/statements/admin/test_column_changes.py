@@ -39,6 +39,10 @@ def revision(con):
     return rows(con, "SELECT max(key.revision) FROM posts")[0][0]
 
 
+def last_written(con):
+    return rows(con, "SELECT max(key.revision) FROM HISTORY OF posts")[0][0]
+
+
 @pytest.mark.parametrize(
     "change",
     [
@@ -50,9 +54,9 @@ def revision(con):
     ],
 )
 def test_rows_are_counted_but_not_written(con, change):
-    before = revision(con)
+    before = last_written(con)
     assert [(one.table, one.updated) for one in con.execute(f"ALTER TABLE posts {change}").changes] == [("posts", 2)]
-    assert revision(con) == before
+    assert last_written(con) == before < revision(con)
 
 
 @pytest.mark.parametrize(
@@ -68,7 +72,7 @@ def test_rows_are_written_where_a_promise_needs_it(con, reason):
     con.execute(reason)
     with con.watch("WATCH posts", timeout=WAIT_S) as events:
         con.execute("ALTER TABLE posts ADD n int DEFAULT 0")
-        assert next(events).revision == revision(con)
+        assert next(events).revision == revision(con) == last_written(con)
 
 
 def test_a_running_watch_learns_of_each_row(con):
@@ -270,6 +274,40 @@ def test_an_added_default_is_a_new_version(con, monkeypatch, spills):
     assert rows(con, "SELECT key.version FROM posts") == [(14,), (4,), (3,)]
     states = rows(con, "SELECT key.event, key.version FROM HISTORY OF posts WHERE key = 'b'")
     assert states == [("PUT", 1), ("UPDATE", 3)]
+
+
+@pytest.mark.parametrize(
+    ("change", "changed"),
+    [
+        ("ADD n int DEFAULT 0", "abc"),
+        ("ADD n int", ""),
+        ("RENAME title TO heading", "abc"),
+        ("RENAME late TO later", "b"),
+        ("DROP late", "b"),
+        ("ADD n int DEFAULT 0, DROP late", "abc"),
+    ],
+)
+def test_changed_rows_show_the_commit_of_the_change(tmp_path, monkeypatch, change, changed):
+    query = "SELECT key, key.revision, key.updated_at, key.created_at FROM posts"
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        con.executescript(f"""{TABLE}; INSERT INTO posts VALUES ('c', 'three'); ALTER TABLE posts ADD late text;
+            UPDATE posts SET late = 'z' WHERE id = 'b'""")
+        before, seen = rows(con, query), revision(con)
+        altered = con.execute(f"ALTER TABLE posts {change}").revision
+        after = rows(con, query)
+        for old, new in zip(before, after, strict=True):
+            assert (new[1] == altered and new[2] > old[2] and new[3] == old[3]) if old[0] in changed else new == old
+        assert rows(con, f"SELECT key FROM posts WHERE key.revision > {seen}") == list(zip(changed, strict=True))
+        assert rows(con, f"{query} AS OF REVISION {seen}") == before
+        assert rows(con, f"{query} AS OF REVISION {altered}") == after
+    shift_clock(monkeypatch, 8 * 86_400)
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        con.execute("VACUUM")
+        assert rows(con, query) == after
+        write = "UPDATE posts SET secret = 'new' WHERE id = ? AND key.revision = ?"
+        for key, old, *_ in before * 3:  # the later ones are prepared
+            assert con.execute(write, [key, altered if key not in changed else old]).rowcount == 0
+        assert [con.execute(write, row[:2]).rowcount for row in after] == [1, 1, 1]
 
 
 def test_a_rename_leaves_the_earlier_table_of_that_name_alone(con):

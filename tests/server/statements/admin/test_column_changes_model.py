@@ -228,6 +228,25 @@ def test_with_bulk_commits(tmp_path: Path, seed: int, monkeypatch: pytest.Monkey
     assert revisions
 
 
+@pytest.mark.quick(1)
+@pytest.mark.parametrize("seed", range(40, 46))
+def test_revisions_are_those_of_a_store_that_writes_the_rows(tmp_path: Path, seed: int) -> None:
+    found = []
+    for place in (":memory:", tmp_path):
+        with columns.forced(columns.IN_LAYERS if seed % 2 else {}):
+            made = Migrations(partial(kvql.connect, place, autocommit=True), seed)
+            changed = []
+            with closing(made.con):
+                for _ in range(40):
+                    [(seen,)] = rows_of(made.con, "SELECT max(key.revision) FROM t")
+                    made.random.choice([made.change, made.change, made.drop, made.block])()
+                    made.run("VACUUM")
+                    changed.append(rows_of(made.con, "SELECT id FROM t WHERE key.revision > ? ORDER BY id", seen))
+                    changed.append(rows_of(made.con, "SELECT id FROM t ORDER BY key.revision, id"))
+            found.append(changed)
+    assert found[0] == found[1]
+
+
 @pytest.mark.long
 def test_on_a_server(server: Server) -> None:
     for seed in range(20, 23):

@@ -57,7 +57,8 @@ async def apply(schema: Schema, table: str, changes: Sequence[ColumnChange]) -> 
     if schema.call.request.mode == pb.MODE_DRY_RUN:
         return  # its result shows the old rows with the old columns
     await _forget_ended(schema, table)
-    made = [replace(change, user=transaction.user, keeps_rows=keeps_rows) for change in changes]
+    comment = transaction.writes.comment if keeps_rows else ""
+    made = [replace(change, user=transaction.user, comment=comment, keeps_rows=keeps_rows) for change in changes]
     await schema.change(table, changes=(*(await schema.get(table)).changes, *made))
     record = await schema.get(table)
     transaction.open(table, record.storage_of(table), transaction.reach(table), record.conversion)
