@@ -136,6 +136,7 @@ def test_a_row_is_edited_by_column(open_console, admin):
     console = open_console(admin.port)
     console.click("people")
     expect(console["[role=gridcell]"]).to_contain_text(["1990-01-05"])
+    expect(console[".field"].filter(has_text="born")).to_have_text("borndate1990-01-05")
     open_row(console, "Edit")
     expect(console["[name=born]"]).to_have_value("1990-01-05")
     expect(console["[name=twice]"]).to_be_disabled()

@@ -52,7 +52,8 @@ async function read(namespace) {
   const [fields, left] = [[], []];
   const add = async (row, name, expression, depth) => {
     if (fields.length === FIELDS_MAX) return left.push(name);
-    fields.push({ name, expression, ...described(row, sample) });
+    const declared = depth === 1 ? shape.columns.find((column) => column.name === name)?.type : undefined;
+    fields.push({ name, expression, ...described(row, sample, declared) });
     if (depth === DEPTH_MAX || shape.isView || !row.slice(6).some(isObject)) return;
     const path = !isDeclared && /^value\./.test(expression) ? expression : `${shape.value}.${expression}`;
     for (const inner of await summarize(`${path}.*`).catch(() => []))
@@ -67,7 +68,7 @@ async function read(namespace) {
   return { fields, sample, out: left.length, about: shape.isView ? ["A view"] : shape.constraints };
 }
 
-function described([name, type, count, nulls, , distinct, ...ends], isSample) {
+function described([name, type, count, nulls, , distinct, ...ends], isSample, declared) {
   const isNumber = /^(integer|decimal|float| or )+$/.test(type);
   const isTime = ["text", "timestamp"].includes(type) && ends.map(timeOf).every(Number.isFinite);
   const sort = isNumber ? "number" : isTime ? "time" : type === "json" ? "json" : "text";
@@ -86,7 +87,7 @@ function described([name, type, count, nulls, , distinct, ...ends], isSample) {
     low,
     high,
     isUnique: distinct === count - nulls,
-    kind: distinct ? type + (nulls ? ` · ${share}% NULL` : "") : "",
+    kind: distinct ? (declared || type) + (nulls ? ` · ${share}% NULL` : "") : "",
     summary: distinct ? values : isSample ? "no value in the sample" : "no value",
   };
 }
