@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import nullcontext
 from itertools import chain, islice
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from kvql_server.engines import base
 from kvql_server.engines.base import Absent, Conflict, Engine, Guard, Put, RangeUnchanged, Unchanged
@@ -29,6 +29,9 @@ from kvql_server.transaction.writing import Writing
 if TYPE_CHECKING:
     from kvql_server.engines.index_entries import Index
     from kvql_server.transaction.checks import Checks
+
+DROPPED_READS = 4096
+"""The number of reads that a commit frees without a pause."""
 
 
 class Transaction(Writing):
@@ -164,11 +167,26 @@ class Transaction(Writing):
                 outcome = await bulk_writes.commit(self._engine, head, self._first_revision, writes, built, work)
                 if outcome is None:
                     outcome = await (self._commit_pages(work) if work.yields else self._commit_at_once(at_once, None))
+            if work.yields and type(outcome) is int and len(head.guards) > DROPPED_READS:
+                await self._drop_reads(cast("list[Guard]", head.guards), work)
             return outcome
         finally:
             self.close()
             writes.file = file
             self._remove_file()
+
+    async def _drop_reads(self, guards: list[Guard], work: Work) -> None:
+        """Free the guards and reads of a commit in steps, as ``WriteSet.drop_all`` does. Those of the catalog stay."""
+        while guards:
+            del guards[-DROPPED_READS:]
+            await work.pause()
+        reads = list(self._reads)
+        while reads:
+            for read in reads[-DROPPED_READS:]:
+                if read[0] != base.SYSTEM_NAMESPACE:
+                    del self._reads[read]
+            del reads[-DROPPED_READS:]
+            await work.pause()
 
     async def _head(self, work: Work, time: int = 0) -> base.Transaction:
         """Return the commit without its writes."""

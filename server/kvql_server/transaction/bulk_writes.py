@@ -37,8 +37,9 @@ async def commit(
         namespaces.append(SortedWrites(name, partial(_pages, own), is_cleared, is_small))
     head = replace(head, writes=list(writes.of(SYSTEM_NAMESPACE).values()))
     bulk = Bulk(head, revision, namespaces, writes.new_file, built, work.check, work.pause)
-    checked = {guard.index for guard in head.guards if isinstance(guard, base.NoDuplicates)}
-    has_choice = all(index.name in checked for index in built if index.unique)  # only a bulk commit checks the others
+    unique = {index.name for index in built if index.unique}
+    checked = {guard.index for guard in head.guards if type(guard) is base.NoDuplicates} if unique else set()
+    has_choice = unique <= checked  # only a bulk commit checks the others
     work.renew(math.inf)  # as in PostgreSQL, the time limit of a statement ends before its commit
     try:
         outcome = await cast(BulkEngine, engine).commit_bulk(bulk) if names else None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, ItemsView, Iterator, Mapping, MutableMapping, ValuesView
+from collections.abc import Collection, Generator, ItemsView, Iterator, Mapping, MutableMapping, ValuesView
 from copy import copy
 from itertools import chain, repeat
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from kvql.values import Json
 from kvql_server.engines.base import Delete, Put
 from kvql_server.transaction.batches import Batch, Batches, Page, merged, runs_of
+from kvql_server.transaction.write_set import finished
 
 if TYPE_CHECKING:
     from kvql_server.system.temporary import TemporaryFile
@@ -43,10 +44,18 @@ class SpilledDict(MutableMapping[str, V]):
 
     def flushed(self) -> SpilledDict[V]:
         """Return a copy that has all items in the file."""
+        return finished(self.flushing())
+
+    def flushing(self) -> Generator[None, None, SpilledDict[V]]:
+        """Do the same as :meth:`flushed` in steps. This dict must not change meanwhile."""
         twin = copy(self)
         twin.recent = {}
         twin.batches = dict(self.batches)
-        keys = sorted(self.recent)
+        keys = list(self.recent)
+        for at in range(0, len(keys), BATCH_KEYS) if len(keys) > BATCH_KEYS else ():
+            keys[at : at + BATCH_KEYS] = sorted(keys[at : at + BATCH_KEYS])
+            yield
+        keys.sort()
         twin._ascends = self._ascends and (not keys or keys[0] > self.stored.highest)
         twin._near = {}
         for at in range(0, len(keys), BATCH_KEYS):
@@ -55,6 +64,7 @@ class SpilledDict(MutableMapping[str, V]):
             twin.batches[batch.number] = batch
             twin.stored_keys += len(some)
             twin.stored_bytes += batch.offsets[-1] - batch.offsets[0]
+            yield
         return twin
 
     def get(self, key: str, default: Any = None) -> Any:
@@ -174,8 +184,15 @@ class _WriteBatches(Batches):
         ]
 
 
-def spill(items: Mapping[str, V], file: TemporaryFile, namespace: str | None = None) -> SpilledDict[V]:
-    """Return a copy that has all items in the file. Pass a ``namespace`` if the values are writes to it."""
+def spilling(
+    items: Mapping[str, V], file: TemporaryFile, namespace: str | None = None
+) -> Generator[None, None, SpilledDict[V]]:
+    """Return, in steps, a copy that has all items in the file. Pass a ``namespace`` if the values are writes to it."""
     if not isinstance(items, SpilledDict):
         items = SpilledDict(Batches(file) if namespace is None else _WriteBatches(file, namespace), dict(items))
-    return items.flushed()
+    return items.flushing()
+
+
+def spill(items: Mapping[str, V], file: TemporaryFile) -> SpilledDict[V]:
+    """Do the same without a pause."""
+    return finished(spilling(items, file))

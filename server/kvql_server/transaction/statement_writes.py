@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, MutableMapping
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, MutableMapping
 from itertools import islice
 from typing import Any, Final
 
@@ -56,8 +56,9 @@ class StatementWrites:
         """Record writes to keys that the statement has not written before."""
         self._effects.setdefault(table, {}).update(dict.fromkeys(keys, effect))
 
-    def lighten(self, lightened: Callable[[Any], Any]) -> None:
-        self._effects = {table: lightened(effects) for table, effects in self._effects.items()}
+    def lighten(self, lightening: Callable[[Any], Generator[None, None, Any]]) -> Iterator[None]:
+        for table, effects in self._effects.items():
+            self._effects[table] = yield from lightening(effects)
 
     def add_unlisted(self, changes: Changes) -> None:
         """Record changes without their keys, as for TRUNCATE. The user must have the right to read these pairs."""

@@ -11,10 +11,10 @@ and undo them. Writes to the system namespace stay in memory.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from itertools import islice
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from itertools import chain, islice
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, TypeVar
 
 from kvql import errors
 from kvql.values import encoded_size
@@ -27,6 +27,8 @@ if TYPE_CHECKING:
     from kvql_server.system.temporary import TemporaryFile
     from kvql_server.transaction.spilled import SpilledDict
 
+T = TypeVar("T")
+
 PAGE_WRITES: Final = 256
 """The maximum number of writes that a commit handles without a pause. Between such pages of a larger commit, other
 requests can run."""
@@ -38,6 +40,8 @@ SPILL_BYTES = 6 << 20
 """The size of the writes at which they first spill."""
 BATCH_WRITES = 4096
 """After that, they also spill if there are so many, so that it never takes long."""
+AHEAD_WRITES = 2048
+"""Fewer writes spill so quickly that a server need not do it ahead, in turns."""
 _SPILLED_ENTRY_BYTES: Final = 40
 """The estimated memory that a write still takes after it has spilled: the hashes of its key and terms."""
 _NO_LIMIT: Final = 2**62
@@ -48,6 +52,16 @@ Own: TypeAlias = "dict[str, Put | Delete] | SpilledDict[Put | Delete]"
 
 def has_none(items: dict[str, Any] | SpilledDict[Any], keys: Collection[str]) -> bool:
     return items.keys().isdisjoint(keys) if isinstance(items, dict) else items.lacks(keys)
+
+
+def finished(steps: Generator[None, None, T]) -> T:
+    """Make all steps without a pause, and return their result."""
+    try:
+        while True:
+            next(steps)
+    except StopIteration as stop:
+        result: T = stop.value
+        return result
 
 
 def in_memory(own: Own) -> dict[str, Put | Delete]:
@@ -350,6 +364,15 @@ class WriteSet:
         is_heavy = self.bytes - moved.bytes + self._weight >= SPILL_BYTES
         return is_heavy or 0 < moved.writes <= self._count - BATCH_WRITES
 
+    def would_spill(self, count: int) -> bool:
+        """Return whether so many more writes of the usual size would soon make many spill."""
+        moved = self._moved
+        recent = self._count - moved.writes
+        if self.new_file is None or recent < AHEAD_WRITES:
+            return False
+        is_heavy = (self.bytes - moved.bytes + self._weight) * (recent + 2 * count) >= SPILL_BYTES * recent
+        return is_heavy or (moved.writes > 0 and recent + count >= BATCH_WRITES)
+
     def weigh(self, size: int) -> None:
         """Let the writes spill as if they had ``size`` more bytes, such as those of the values that they delete."""
         self._weight += size
@@ -363,17 +386,17 @@ class WriteSet:
         finally:
             self.new_file = new_file
 
-    def spill(self) -> None:
-        """Move the writes to the file. If the first attempt fails, they stay in memory, within the usual limits."""
-        from kvql_server.transaction.spilled import spill
+    def spilling(self) -> Iterator[None]:
+        """Move the writes to the file. If the first attempt fails, they stay in memory, within the usual limits.
+        Other requests can run at each ``yield``, and the caller may stop there."""
+        from kvql_server.transaction.spilled import spilling
 
         assert self.new_file is not None
+        writes: dict[str, Own] = {}
         try:
             file = self.file = self.file or self.new_file()
-            writes: dict[str, Own] = {
-                name: dict(own) if name == SYSTEM_NAMESPACE else spill(own, file, name)
-                for name, own in self.writes.items()
-            }
+            for name, own in self.writes.items():
+                writes[name] = dict(own) if name == SYSTEM_NAMESPACE else (yield from spilling(own, file, name))
         except errors.Error:
             if self.is_spilled:
                 raise
@@ -382,12 +405,16 @@ class WriteSet:
         if self.on_spill is not None:
             self.on_spill()
         cleared = frozenset(self.cleared)
+        dropped = list(chain.from_iterable([in_memory(own).values() for own in self.writes.values()]))
         if self._marks:
             self._fold_log(self._marks[-1])
         kept = self._count * _SPILLED_ENTRY_BYTES + sum(one.memory_bytes for one in self._log if type(one) is _Spilled)
         for write in writes.get(SYSTEM_NAMESPACE, {}).values():
             kept += _ENTRY_BYTES + (encoded_size(write.value) if isinstance(write, Put) else 0)
         self._replace(writes, cleared, _Moved(self._count, self.bytes, self.bytes - kept))
+        while dropped:  # to free them all at once would take long
+            yield
+            del dropped[-BATCH_WRITES:]
 
     def _fold_log(self, mark: Mark) -> None:
         """Go back to the newest mark, and log that state as a whole."""

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, MutableMapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Generator, Iterator, Mapping, MutableMapping, Sequence
 from contextlib import contextmanager
 from itertools import repeat
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from kvql import errors
 from kvql.changes import Changes
@@ -13,10 +13,11 @@ from kvql.values import Json, encoded_size
 from kvql_server.engines import base
 from kvql_server.engines.base import Delete, Entry, Put
 from kvql_server.model.key_ranges import denied
+from kvql_server.transaction.interfaces import Work
 from kvql_server.transaction.moving import Parent
 from kvql_server.transaction.reading import Reading
 from kvql_server.transaction.statement_writes import DELETED, INSERTED, UPDATED, StatementWrites
-from kvql_server.transaction.write_set import Mark, PutNew, has_none
+from kvql_server.transaction.write_set import Mark, PutNew, finished, has_none
 
 if TYPE_CHECKING:
     from kvql_server.transaction.checks import Checks
@@ -284,24 +285,48 @@ class Writing(Reading):
     def lightened(self, items: MutableMapping[str, V], least: int = 0) -> MutableMapping[str, V]:
         """Return a dict to use in place of ``items``. If the writes have spilled and it has many items in memory, or at
         ``least`` so many, it is a ``SpilledDict``. Call this after each page for a dict that grows with the rows."""
+        return finished(self._lightening(items, least))
+
+    async def lighten(self, items: MutableMapping[str, V], turn: base.Pause) -> MutableMapping[str, V]:
+        """Do the same as ``lightened``, in turns."""
+        steps = self._lightening(items)
+        while True:
+            try:
+                next(steps)
+            except StopIteration as stop:
+                return cast("MutableMapping[str, V]", stop.value)
+            await turn()
+
+    def _lightening(
+        self, items: MutableMapping[str, V], least: int = 0
+    ) -> Generator[None, None, MutableMapping[str, V]]:
         file = self.writes.file
         if file is None or not self.writes.is_spilled or len(getattr(items, "recent", items)) < (least or SCRATCH_KEYS):
             return items
-        from kvql_server.transaction.spilled import spill
+        from kvql_server.transaction.spilled import spilling
 
-        return spill(items, file)
+        return (yield from spilling(items, file))
+
+    async def spill_ahead(self, count: int, work: Work) -> None:
+        """Call this before a page of ``count`` writes. If they would spill, a server does this now, in turns."""
+        if work.yields and self.writes.would_spill(count):
+            for _ in self._spilling():
+                await work.turn()
 
     def _spill(self) -> None:
-        self.writes.spill()
+        finished(self._spilling())
+
+    def _spilling(self) -> Generator[None, None, None]:
+        yield from self.writes.spilling()
         if not self.writes.is_spilled:
             return
         if self.statement_writes is not None:
-            self.statement_writes.lighten(self.lightened)
+            yield from self.statement_writes.lighten(self._lightening)
         for storage, earlier in () if self._checks is None else self._checks.touched.items():
             has_values = any(getattr(earlier, "recent", earlier).values())
-            self.checks.touched[storage] = self.lightened(earlier, 1 if has_values else 0)
+            self.checks.touched[storage] = yield from self._lightening(earlier, 1 if has_values else 0)
         for storage, keys in () if self._uses is None else self._uses.unchecked.items():
-            self.uses.unchecked[storage] = self.lightened(keys)
+            self.uses.unchecked[storage] = yield from self._lightening(keys)
         self.widen_guards()
 
     def widen_guards(self) -> None:

@@ -5,13 +5,16 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from decimal import Decimal
+from itertools import islice
 
 import pytest
+from kvql_server.engines.base import Put
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.request.context import Work
 from kvql_server.system.temporary import Quota, TemporaryFile
 from kvql_server.tools.examine import examine
 from kvql_server.transaction.spilled import spill
+from kvql_server.transaction.write_set import WriteSet
 
 import kvql
 from tests.servers import Server
@@ -218,6 +221,24 @@ def test_each_version_of_a_spilled_dict_keeps_its_items(monkeypatch):
         start, end = sorted(choices.sample(keys, 2))
         found = [item for page in spilled.pages(start, end, reverse=True) for item in zip(*page, strict=True)]
         assert found == sorted([item for item in plain.items() if start <= item[0] < end], reverse=True)
+
+
+@pytest.mark.parametrize("steps", range(0, 16, 2))
+def test_a_spill_goes_in_steps_and_may_stop_at_each(monkeypatch, steps):
+    spill_early(monkeypatch, 5000)
+    writes = WriteSet()
+    writes.new_file = lambda: TemporaryFile(Quota(2**62))
+    puts = [Put("t", f"k{number * 7 % 300:03}", number) for number in range(300)]
+    for at, put in enumerate(puts):
+        if at == 100:
+            mark = writes.mark()
+        writes.add(put, 0)
+    assert writes.would_spill(1)
+    made = len(list(islice(writes.spilling(), steps)))
+    assert made == min(steps, 13) and writes.is_spilled == (steps > 12)
+    assert dict(writes.of("t").items()) == {put.key: put for put in puts}
+    list(writes.back_to(mark))
+    assert dict(writes.of("t").items()) == {put.key: put for put in puts[:100]}
 
 
 def test_values_of_all_types_come_back(tmp_path, monkeypatch):

@@ -176,9 +176,9 @@ class _Checker:
                 page = {key: (_first(written.get(key), old), new) for key, (old, new) in page.items()}
             written.update(page)
             moves.update(moved)
-            written = transaction.lightened(written)
-            changes = transaction.lightened(changes)
-            moves = transaction.lightened(moves)
+            written = await transaction.lighten(written, self._turn)
+            changes = await transaction.lighten(changes, self._turn)
+            moves = await transaction.lighten(moves, self._turn)
         self._written[table] = written
         return changes, moves
 

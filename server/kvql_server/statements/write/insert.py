@@ -234,6 +234,7 @@ async def write_rows(
     for at in range(0, len(keys), size):
         await call.work.turn()
         some, rows = keys[at : at + size], proposed[at : at + size]
+        await transaction.spill_ahead(len(some), call.work)
         # only DO UPDATE must tell the rows of earlier pages from older ones
         conflicts.seen = {} if conflicts.updates is None else transaction.lightened(conflicts.seen)
         distinct = dict.fromkeys(some)

@@ -255,6 +255,7 @@ class _Restoring:
             found = found if wanted is None else [one for one in found if one.key in wanted]
             if some is None and self.record.fields:
                 async for piece in self.call.work.pieces(found, _PIECE):
+                    await transaction.spill_ahead(len(piece), self.call.work)
                     await self._write_rows(piece)
                 continue
             for at, difference in enumerate(found):

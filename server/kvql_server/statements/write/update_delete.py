@@ -107,6 +107,7 @@ class Change:
             if not page:
                 continue
             keys, olds, rows = zip(*page, strict=True)
+            await transaction.spill_ahead(len(page), work)
             transaction.writes.weigh(_OLD_ENTRY_BYTES * len(page))
             if assignments is None:
                 if transaction.abilities.commits_bulk:

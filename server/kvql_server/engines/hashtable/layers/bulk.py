@@ -47,16 +47,19 @@ _Page: TypeAlias = tuple[list[str], list[Any], list[Any]]
 class BulkGuards:
     """The guards of a bulk commit. One for a key needs a look-up, so it is checked only if the key may have changed."""
 
-    def __init__(self, store: Store, bulk: Bulk) -> None:
+    def __init__(self, store: Store, revision: int, guards: Sequence[base.Guard] = ()) -> None:
         self._store = store
-        self._revision = bulk.revision
+        self._revision = revision
         self._keyed: dict[tuple[str, type], list[Any]] = {}
         self._others: list[base.Guard] = []
-        for (namespace, kind), guards in groupby(bulk.transaction.guards, attrgetter("namespace", "__class__")):
+        self.add(guards)
+
+    def add(self, guards: Sequence[base.Guard]) -> None:
+        for (namespace, kind), some in groupby(guards, attrgetter("namespace", "__class__")):
             if namespace != SYSTEM_NAMESPACE and hasattr(kind, "key"):
-                self._keyed.setdefault((namespace, kind), []).extend(guards)
+                self._keyed.setdefault((namespace, kind), []).extend(some)
             else:
-                self._others += guards
+                self._others += some
 
     def conflict(self) -> base.Conflict | None:
         store, doubtful = self._store, list(self._others)

@@ -26,6 +26,7 @@ T = TypeVar("T")
 
 _LAST_SAVES: Final = 2
 """The worker saves so often before the last step, which then has only the commits of a moment to save."""
+_PAGE_GUARDS: Final = 4096
 _WAIT_S: Final = 0.005
 _ALL: Final = 2**62
 
@@ -48,7 +49,10 @@ class BulkServing(LayeredEngine):
         store = self._store
         if not store.threads.may_wait:  # the statement runs alone
             return None
-        guards = BulkGuards(store, bulk)
+        guards = BulkGuards(store, bulk.revision)
+        for at in range(0, len(bulk.transaction.guards), _PAGE_GUARDS):
+            guards.add(bulk.transaction.guards[at : at + _PAGE_GUARDS])
+            await bulk.pause()
         async with self._bulk_lock:
             while self.expire_due():
                 await bulk.pause()

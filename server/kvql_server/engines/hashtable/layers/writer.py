@@ -44,6 +44,7 @@ COLUMN_PAIRS = 4096
 """A part gets columns if it has so many keys, so that a program which writes little does not import numpy. If the
 section is large, a thirty-second of them is enough."""
 UNLIMITED: Final = 2**62
+_SORT_SLOTS: Final = 2048
 _BUFFER_BYTES: Final = 1 << 20
 
 encode: Final = msgspec.msgpack.Encoder().encode
@@ -215,7 +216,11 @@ def expiring_of(keys: Sequence[str], entries: Sequence[Entry]) -> list[tuple[int
 
 def hash_table(slots: list[int], count: int = 0) -> list[bytes]:
     """Sort the slots, and return ``count`` buckets of equal length, or a suitable number of them."""
+    for at in range(0, len(slots), _SORT_SLOTS):  # one long sort would keep Python's lock from the event loop
+        slots[at : at + _SORT_SLOTS] = sorted(slots[at : at + _SORT_SLOTS])
+        pace()
     slots.sort()
+    pace()
     wanted = count or -(-len(slots) // BUCKET_SLOTS)
     # the lowest hash of bucket n is n * 2**32 / wanted, rounded up
     borders = [bisect_left(slots, -(-(n << 32) // wanted) << 32) for n in range(wanted + 1)]

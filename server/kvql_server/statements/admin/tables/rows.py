@@ -85,6 +85,7 @@ async def rewrite(
     has_changed = False
     moved: MutableMapping[str, tuple[str, Json, int | None, int]] = {}
     async for piece, cost in _pieces(schema, table, steps):
+        await transaction.spill_ahead(len(piece), schema.call.work)
         values = await aside(schema.call.work, cost, partial(_new_values, schema, record, change, piece))
         changed = []
         for (key, entry), value in zip(piece, values, strict=True):
