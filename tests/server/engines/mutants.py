@@ -574,7 +574,8 @@ def judges(seeds: int) -> dict[str, list[Callable[[], object]]]:
 
 
 def caught(mutant: Mutant, seeds: int) -> str | None:
-    """Return the first error that the suites raise with this fault, or None."""
+    """Return the first error that the suites raise with this fault, or None. Raise ``TimeoutError`` if the time limit
+    of the test ends them first."""
     suites = judges(seeds)
     first = suites.pop(mutant.judge)
     suites = {name: suite for name, suite in suites.items() if not name.startswith("etcd")}
@@ -583,7 +584,9 @@ def caught(mutant: Mutant, seeds: int) -> str | None:
         for judge in [*first, *(judge for suite in suites.values() for judge in suite)]:
             try:
                 judge()
-            except (Exception, pytest.fail.Exception) as e:  # noqa: BLE001 - a store with a fault may fail in any way
+            except (Exception, pytest.fail.Exception) as e:
+                if isinstance(e, pytest.fail.Exception) and str(e).startswith("Timeout"):
+                    raise TimeoutError(str(e)) from e
                 return f"{type(e).__name__}: {e}".splitlines()[0]
     return None
 

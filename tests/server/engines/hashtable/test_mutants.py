@@ -23,7 +23,10 @@ DURABLE = {"sync", "sync_folder", "rename"}
 @pytest.mark.parametrize("mutant", [m for m in MUTANTS if not m.equivalent], ids=lambda mutant: mutant.what)
 @pytest.mark.sampled(3)
 def test_the_fault_is_caught(mutant: Mutant) -> None:
-    seen = mutants.caught(mutant, seeds=1)
+    try:
+        seen = mutants.caught(mutant, seeds=1)
+    except TimeoutError as e:  # the machine may be busy; `make mutants` has no time limit
+        pytest.skip(f"undecided: {e}")
     assert seen is not None, f"nobody notices that {mutant.what}"
     print(seen)
 
@@ -38,6 +41,13 @@ def test_the_fault_still_fits_the_source(mutant: Mutant) -> None:
 def test_a_layer_that_is_not_read_back_is_caught() -> None:
     (mutant,) = [each for each in MUTANTS if each.what == "a layer is not read back"]
     assert "DID NOT RAISE" in str(mutants.caught(mutant, seeds=0))
+
+
+def test_a_time_limit_is_no_catch(monkeypatch: pytest.MonkeyPatch) -> None:
+    mutant = MUTANTS[0]
+    monkeypatch.setattr(mutants, "judges", lambda _: {mutant.judge: [lambda: pytest.fail("Timeout (>300.0s)")]})
+    with pytest.raises(TimeoutError):
+        mutants.caught(mutant, seeds=0)
 
 
 def test_each_judge_gets_its_arguments() -> None:
