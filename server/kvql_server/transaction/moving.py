@@ -40,8 +40,9 @@ class Reads(Struct):
     parents: dict[Parent, int] = {}
 
     def add(self, later: Reads) -> None:
-        for read, revision in later.keys.items():
-            self.keys.setdefault(read, revision)
+        first = {read: self.keys[read] for read in self.keys.keys() & later.keys.keys()}
+        self.keys |= later.keys  # a loop over the reads of a large statement would hold up other requests
+        self.keys |= first
         self.ranges |= later.ranges
         self.indexes |= later.indexes
         self.parents |= later.parents
