@@ -108,25 +108,25 @@ class InProcess(Newest):
     def run_at_once(
         self, namespace: str, template: Template, values: list[Any], shield: Any, begun_s: float
     ) -> Result | None:
-        """Run a read, or a write inside a transaction, with the reader of the statement before.
+        """Run a read, or a write inside a transaction.
 
         The caller needs only the store's lock, and an exception of a signal handler may interrupt this anywhere.
         """
         statement = template.prepared.get(namespace)
         transaction = self._lane.transaction
-        if statement is None or transaction is not self._transaction:
+        if statement is None:
             return None
         if transaction is None:
             io = self._io
-            if io is None or template.writes or not self._renew(io.direct, begun_s):
+            if io is None or self._transaction is not None or template.writes or not self._renew(io.direct, begun_s):
                 return None
             if io.direct.revision != self._checked_at:
                 self._check_catalog(io)
             result: Result | None = statement.run(io, values)
-        elif self._inner is None or statement.counts or self._inner.direct.revision != transaction.revision:
+        elif statement.counts or not statement.variants or not (inner := self._reader_of(transaction, shield)):
             return None
         else:
-            result = self._run_inside(transaction, self._inner, template, statement, values, shield)
+            result = self._run_inside(transaction, inner, template, statement, values, shield)
         if result is None:
             self._has_tried = True
             return None
@@ -164,13 +164,12 @@ class InProcess(Newest):
             request.namespace = namespace
             call = self._executor.call(request, self._lane, LOCAL, work)
             statement.prepare(call, template.changing, is_shared=False, is_lenient=template.is_lenient)
+            self._inner = None  # a failed attempt has dropped the guards that this reader would not add again
         transaction = self._lane.transaction
-        self._transaction = self._inner = None
         if transaction is None:
+            self._transaction = self._inner = None
             result = self._run_alone(template, statement, values, shield, work)
-        elif io := self._reader_of(transaction, shield or NO_SHIELD):
-            self._inner = io
-            self._transaction = transaction
+        elif io := self._reader_of(transaction, shield):
             if statement.counts and self._sharing is not None:
                 self._sharing.try_hold()
                 io.postponed = self._counters()
@@ -184,9 +183,15 @@ class InProcess(Newest):
         return result
 
     def _reader_of(self, transaction: Transaction, shield: Any) -> TransactionReader | None:
-        from kvql_server.transaction.direct import reader_of
+        """Return the reader of the statement before, unless the transaction is new or has moved."""
+        io = self._inner
+        if io is None or transaction is not self._transaction or io.direct.revision != transaction.revision:
+            from kvql_server.transaction.direct import reader_of
 
-        return reader_of(transaction, self._executor.clock.now, shield, weighs=False)
+            self._transaction = None
+            io = self._inner = reader_of(transaction, self._executor.clock.now, shield or NO_SHIELD, weighs=False)
+            self._transaction = transaction
+        return io
 
     def _run_alone(
         self, template: Template, statement: Statement, values: list[Any], shield: Any, work: Work
