@@ -80,12 +80,9 @@ class OsFile:
 
     def read_cached(self, length: int, offset: int) -> bytes | None:
         """Return all these bytes if the system's cache has them, or else None. This never waits for the disk."""
-        data = bytearray(length)
-        try:
-            count = os.preadv(self._fd, [data], offset, os.RWF_NOWAIT)
-        except (OSError, AttributeError, NotImplementedError):  # only Linux can do this, and not on all file systems
-            return None
-        return bytes(data) if count == length else None
+        from kvql_server.engines.disk.system_cache import read
+
+        return read(self._fd, length, offset)
 
     def size(self) -> int:
         return os.fstat(self._fd).st_size
