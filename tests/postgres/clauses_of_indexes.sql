@@ -11,6 +11,8 @@ CREATE INDEX hashed ON t USING hash (a)
 CREATE INDEX ranges ON t USING brin (f) WITH (pages_per_range = 32)
 CREATE INDEX computed ON t (lower(a) text_pattern_ops, (c + 1) DESC) INCLUDE (id)
 CREATE INDEX ordered ON t (c NULLS FIRST, length(a))
+CREATE TYPE mood AS ENUM ($$it's$$, $q$b$q$)
+CREATE TABLE v (role text CHECK (role IN ('a', 'b')), m mood)
 CREATE TABLE alike (LIKE t INCLUDING ALL)
 
 ALTER TABLE t RENAME COLUMN f TO moment

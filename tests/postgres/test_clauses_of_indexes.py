@@ -40,5 +40,5 @@ def test_the_catalog_and_a_dump_have_all_clauses() -> None:
                 assert not differences(ours, theirs), "\n".join([statements[-1], *differences(ours, theirs)])
             environment = port.environment(port.options(server))
             dump = subprocess.check_output([programs / "pg_dump", "--no-owner"], env=environment, text=True)
-            peer.run(f"DROP TABLE t, u, alike; {dump}")
+            peer.run(f"DROP TABLE t, u, v, alike; DROP TYPE mood; {dump}")
             assert not differences(ours, theirs)

@@ -24,8 +24,8 @@ COLUMN_CHANGES: Final = 11
 """The first format of a folder whose rows can have earlier columns than their table."""
 SCHEMAS: Final = 11
 """The first format of a folder with schemas, enums and temporary tables."""
-EQUAL_NULLS: Final = 11
-"""The first format of a folder whose indexes can have NULLS NOT DISTINCT."""
+INDEX_CLAUSES: Final = 11
+"""The first format of a folder whose indexes can have NULLS NOT DISTINCT, or a condition that computes."""
 
 
 def has(engine: object, needed: int) -> bool:

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.full_names import own_name, schema_of
 from kvql.result import Notice
 from kvql_server.sql.describing import Column
 from kvql_server.sql.expressions.library.types.base import decoded
@@ -240,13 +241,15 @@ def copy_begins(kind: bytes, width: int, is_binary: bool) -> bytes:
 def failure(error: Error, severity: str = "ERROR") -> bytes:
     facts = error.facts
     detail = facts.get("detail")
+    table = facts.get("table")
     fields = {
         "C": facts.get("specific_sqlstate") or _CODES.get(error.sqlstate, error.sqlstate),
         "M": error.message,
         "D": detail and f"{detail[0].upper()}{detail[1:]}.",
         "H": None if error.hint == detail else error.hint,
         "W": "\n".join(getattr(error, "__notes__", ())),
-        "t": facts.get("table"),
+        "s": table and schema_of(table),
+        "t": table and own_name(table),
         "c": facts.get("column"),
         "n": facts.get("constraint"),
         "R": facts.get("routine"),

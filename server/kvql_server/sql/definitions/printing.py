@@ -16,7 +16,7 @@ from typing import NamedTuple
 from kvql import ast
 from kvql.dialects import Dialect, dialect_of
 from kvql.errors import Error
-from kvql.names import KEY, VALUE, part, quoted
+from kvql.names import KEY, VALUE, exact, part, quoted
 from kvql.node import replaced
 from kvql.parser import parse
 from kvql.printer import unparse, words
@@ -90,6 +90,7 @@ class Printer:
         self.table = name
         self.record = record
         self.reader = Reader(dialect, is_standard or dialect.prints_standard_sql, spelling)
+        self._has_arrays = is_standard and dialect.prints_standard_sql  # only in the catalog, so that copies keep IN
         self.doubts: list[str] = []
 
     def name(self, name: str) -> str:
@@ -139,7 +140,9 @@ class Printer:
 
     def check(self, constraint: Constraint) -> str:
         table = self.table, self.record.fields
-        return self._commented(_expression(constraint.check, table, dialect_of(constraint), self.reader, _BOOLEAN))
+        return self._commented(
+            _expression(constraint.check, table, dialect_of(constraint), self.reader, _BOOLEAN, self._has_arrays)
+        )
 
     def constraint(self, one: Constraint, *, is_enclosed: bool = False) -> str:
         """Return a constraint as ALTER TABLE … ADD takes it. ``is_enclosed`` doubles the brackets of a CHECK."""
@@ -259,12 +262,16 @@ def _place(table: _Columns | None) -> Place:
 
 
 @lru_cache(maxsize=4096)
-def _expression(stored: str, table: _Columns | None, source: Dialect, reader: Reader, sql: SqlType | None) -> _Text:
+def _expression(
+    stored: str, table: _Columns | None, source: Dialect, reader: Reader, sql: SqlType | None, has_arrays: bool = False
+) -> _Text:
     def rewrite(expressions: Expressions) -> ast.Expression:
         node: ast.Expression = expressions.rewritten(tree_of(stored), _place(table))
         if sql is not None:
             node = expressions.translation.assigned(node, sql)
         node = replaced(node, ast.Literal, _spelt)
+        if has_arrays and table is not None:
+            node = _with_array(node, table[1])
         return node
 
     return _printed(source, reader, rewrite)
@@ -296,6 +303,17 @@ def _select_of(view: View) -> ast.Select:
 def _tables_of(view: View, records: Mapping[str, Namespace]) -> tuple[tuple[str, Table], ...]:
     widths = zip(view.reads, view.widths, strict=True)
     return tuple([(name, Table(records[name].fields, width)) for name, width in widths if name in records])
+
+
+def _with_array(node: ast.Expression, fields: Iterable[Field]) -> ast.Expression:
+    """Write ``column IN ('a', 'b')`` as PostgreSQL does. ORMs find the labels of their enums in this form."""
+    match node:
+        case ast.In(ast.Column((name,)) as column, items, False, None) if len(items) > 1:
+            is_text = any(one.name == exact(name) and one.type == "text" for one in fields)
+            if is_text and all(isinstance(one, ast.Literal) and type(one.value) is str for one in items):
+                texts = tuple([ast.Cast(one, ast.TypeName("text")) for one in items])
+                return ast.Quantified("=", column, ast.Array(texts))
+    return node
 
 
 def _spelt(constant: ast.Literal) -> ast.Literal:

@@ -50,6 +50,11 @@ Term: TypeAlias = tuple[Any, ...]
 usually equal."""
 
 
+def only_compares(where: pb.Expression) -> bool:
+    """Return whether the condition of an index of a table has only operators that ``holds`` can compare."""
+    return all(step.op in _IN_TABLES for step in where.steps)
+
+
 def encoded(where: pb.Expression, scope: Scope, steps_max: int, places: dict[str, int]) -> str:
     """Check the condition of a CREATE INDEX, and return it as the catalog stores it. Raise 0A000 for an operator that
     is not allowed."""
@@ -171,6 +176,8 @@ def terms(where: pb.Expression | Condition, scope: Scope, found: Sequence[Restri
 
 def holds(condition: str, scope: Scope, known: frozenset[Term], rules: Rules = OWN) -> bool:
     """Return whether a query with the terms ``known`` needs only pairs that belong to the partial index."""
+    if not only_compares(decoded(condition)):
+        return False
     texts = (
         decoded(condition).constants.texts if rules.zone or (rules.dialect.types_documents and not scope.fields) else ()
     )

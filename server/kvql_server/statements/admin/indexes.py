@@ -47,7 +47,10 @@ async def create(transaction: Transaction, call: Call) -> Result:
     has_formula = any(map(formula_in, paths))
     scope = Scope(namespace, record.fields)
     condition = ""
-    if command.HasField("where"):
+    if record.fields and not partial.only_compares(command.where):
+        formats.require(call.engine, formats.INDEX_CLAUSES)
+        condition = await formulas.for_index(schema, scope, command.where, is_truth=True)
+    elif command.HasField("where"):
         condition = partial.encoded(command.where, scope, call.settings.expression_steps_max, call.places)
         if record.fields and own_name(namespace) in command.where.names:
             condition = formulas.renamed(condition, scope, "", "")
@@ -122,7 +125,7 @@ def _with_clauses(index: Index, command: pb.CreateIndexCommand, scope: Scope) ->
 async def build(transaction: Transaction, call: Call, namespace: str, index: Index, fields: tuple[Field, ...]) -> None:
     """Let the engine build an index of the committed pairs. Raise 23505 for duplicates in a unique one."""
     if index.nulls_equal:
-        formats.require(call.engine, formats.EQUAL_NULLS)
+        formats.require(call.engine, formats.INDEX_CLAUSES)
     await time_slices.expiry(call)  # expired pairs do not count as duplicates
     wanted = definition(index, fields, transaction.conversion(namespace))
     built = await transaction.build_index(namespace, wanted, call.work.turn)

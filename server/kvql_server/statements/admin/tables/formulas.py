@@ -30,6 +30,7 @@ STEPS_MAX: Final = 1_000
 _BYTES_MAX: Final = 50_000
 _INDEX_STEPS_MAX: Final = 30
 _INDEX_GROWTH_MAX: Final = 32
+_OF_INDEX: Final = "index expression"
 _GENERATE: Final = "index a column that is GENERATED ALWAYS AS (…) STORED"
 
 
@@ -60,7 +61,8 @@ async def stored(
     builder.clause = f"{what}s"
     item = await aside(schema.call.work, costs([expression]), lambda: builder.program(expression))
     if is_truth and Type.BOOLEAN not in item.types and item.types - {Type.NULL}:
-        raise errors.error(errors.TYPE_MISMATCH, "argument of CHECK must be type boolean")
+        clause = "WHERE" if what == _OF_INDEX else "CHECK"
+        raise errors.error(errors.TYPE_MISMATCH, f"argument of {clause} must be type boolean")
     if schema.dialect.infers_literal_types and (field is not None or is_truth):
         from kvql_server.sql.expressions.postgres.pinning import pinned
 
@@ -81,7 +83,7 @@ def _changes(name: str, count: int) -> bool:
     return function is not None and (function.volatility is not Volatility.IMMUTABLE or function.reads_clock(count))
 
 
-async def for_index(schema: Schema, scope: Scope, expression: pb.Expression) -> str:
+async def for_index(schema: Schema, scope: Scope, expression: pb.Expression, *, is_truth: bool = False) -> str:
     """Check an expression of an index. The engine computes it inside each commit, so it must never take long."""
     if not scope.fields:
         raise errors.error(
@@ -90,7 +92,7 @@ async def for_index(schema: Schema, scope: Scope, expression: pb.Expression) -> 
     if count_steps(expression) > _INDEX_STEPS_MAX:
         message = f"an index expression has at most {_INDEX_STEPS_MAX} operators and operands"
         raise errors.error(errors.TOO_COMPLEX, message, hint=_GENERATE)
-    formula = await stored(schema, scope, expression, "index expression")
+    formula = await stored(schema, scope, expression, _OF_INDEX, is_truth=is_truth)
     reduced(tree_of(expression), _growth)
     return formula
 
@@ -99,7 +101,7 @@ def _growth(node: Node, operands: list[float]) -> float:
     """Return how many times longer than the row a result can be. Raise 0A000 for what an index cannot compute."""
     growth = max(operands, default=1)
     function = functions.find(node.name) if node.op == pb.OP_CALL else None
-    if node.op in (pb.OP_MATCH, pb.OP_LIKE, pb.OP_ANY):
+    if node.op in (pb.OP_MATCH, pb.OP_ANY) or (node.op == pb.OP_LIKE and not _is_prefix(node.children[1].value)):
         raise _refused("a search", "it can be slow")
     if isinstance(function, Scalar):
         # a field of unknown type could be a pattern
@@ -112,6 +114,10 @@ def _growth(node: Node, operands: list[float]) -> float:
         if growth > _INDEX_GROWTH_MAX:
             raise _refused(node.name, "its result can be much longer than the row")
     return growth
+
+
+def _is_prefix(pattern: object) -> bool:
+    return type(pattern) is str and "%" not in pattern.removesuffix("%")
 
 
 def _refused(what: str, why: str) -> errors.Error:
