@@ -42,6 +42,7 @@ _ALLOWED: Final = frozenset({
 })  # fmt: skip
 _IN_TABLES: Final = _ALLOWED | {pb.OP_CAST, pb.OP_ANY, pb.OP_JSON_ARRAY}
 """pg_dump writes constants with casts, and IN as ``= ANY (ARRAY[…])``."""
+_COMPUTING: Final = frozenset(pb.Op.values()) - _IN_TABLES
 _ORDERINGS: Final = frozenset({pb.OP_LT, pb.OP_LE, pb.OP_GT, pb.OP_GE, pb.OP_BETWEEN, pb.OP_ANY})
 _TEXTS: Final = ("text", "varchar", "character varying")
 
@@ -52,7 +53,7 @@ usually equal."""
 
 def only_compares(where: pb.Expression) -> bool:
     """Return whether the condition of an index of a table has only operators that ``holds`` can compare."""
-    return all(step.op in _IN_TABLES for step in where.steps)
+    return not uses(where, _COMPUTING)
 
 
 def encoded(where: pb.Expression, scope: Scope, steps_max: int, places: dict[str, int]) -> str:
