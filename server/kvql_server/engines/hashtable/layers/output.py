@@ -70,6 +70,7 @@ class Output:
     def expect(self, name: str, size: int) -> None:
         """Announce about so many bytes of a section. The catalog and large namespaces share no layer with others."""
         namespace = namespace_of(name)
+        size = max(size, self.written - self._ended_bytes)
         is_apart = size >= FILE_BYTES // SHARED or namespace == SYSTEM_NAMESPACE or SYSTEM_NAMESPACE in self._namespaces
         if is_apart and namespace not in self._namespaces:
             self.end_file()

@@ -84,6 +84,14 @@ def test_layers_are_bounded_and_the_catalog_is_apart(open_folder):
         store.engine.checkpoint()
 
 
+@pytest.mark.parametrize("count", [60, 100, 260])
+def test_a_small_namespace_joins_no_large_layer(count):
+    store = Aging(as_program, [])
+    store.change(*[Put("a", key, "x" * 400) for key in KEYS[:count]], Put("b", "counter", 1))
+    [layer] = [layer for layer, usage in store.engine._stack.usage.items() if "b" in usage.namespaces]
+    assert layer.size < FILE_BYTES // 3
+
+
 @both_ways
 def test_erasure_rewrites_only_the_layers_with_ended_values(open_folder):
     store = Aging(open_folder)
