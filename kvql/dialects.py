@@ -86,6 +86,8 @@ class Dialect:
     """A lone INTEGER PRIMARY KEY counts by itself, as in SQLite."""
     replaces_view_types: bool = True
     """CREATE OR REPLACE VIEW can change the type of a column, unless another view reads it."""
+    drops_including_indexes: bool = False
+    """DROP COLUMN also drops an index that has the column only after INCLUDE."""
     prints_standard_sql: bool = False
     """A printed definition avoids KVQL's own syntax where it can, because PostgreSQL itself may read it."""
     copies_keys: bool = True
@@ -144,6 +146,7 @@ class _Postgres(Dialect):
     nulls_missing_rows = True
     numbers_integer_keys = False
     replaces_view_types = False
+    drops_including_indexes = True
     prints_standard_sql = True
     copies_keys = False
     prefers_catalog = True

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
@@ -53,6 +53,18 @@ def test_an_index_that_comes_back_includes_the_renamed_column() -> None:
         undo = store.happen("DROP INDEX wide")
         store(f"ALTER TABLE t RENAME COLUMN b TO other; {undo}")
         assert "INCLUDE (other)" in store("SELECT pg_get_indexdef('wide'::regclass)")[0][0]
+
+
+@pytest.mark.parametrize(("rules", "rows"), [("kvql", 1), ("postgres", 2)])
+def test_only_postgres_drops_an_index_with_an_included_column(rules: str, rows: int) -> None:
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.executescript(
+            f"""PRAGMA rules = {rules}; CREATE TABLE t (a int, b int); CREATE UNIQUE INDEX ON t (a) INCLUDE (b);
+            INSERT INTO t VALUES (1, 1); ALTER TABLE t DROP b"""
+        )
+        with suppress(kvql.IntegrityError):
+            con.execute("INSERT INTO t VALUES (1)")
+        assert con.execute("SELECT count(*) FROM t").fetchall() == [(rows,)]
 
 
 @pytest.mark.long

@@ -162,12 +162,22 @@ async def drop(schema: Schema, table: str, column: str, *, cascade: bool) -> Non
     for constraint in reversed(record.constraints):
         if column in constraint.columns:
             await constraints.drop(schema, table, constraint.name, cascade=cascade)
+    if not schema.dialect.drops_including_indexes:
+        await _exclude(schema, table, column)
     for index in indexes_on(table, await schema.get(table), column):
         await constraints.drop_index(schema, table, index, cascade=cascade)
     await views.remove_field(schema, table, column)
     for name in await sequences.owned(schema, table, column):
         await sequences.drop(schema, name, cascade=cascade)
     await column_changes.follow(schema, table, record.fields)
+
+
+async def _exclude(schema: Schema, table: str, column: str) -> None:
+    """Remove a column from the INCLUDE of all indexes."""
+    indexes = (await schema.get(table)).indexes
+    kept = tuple([replace(one, included=tuple([name for name in one.included if name != column])) for one in indexes])
+    if kept != indexes:
+        await schema.change(table, indexes=kept)
 
 
 async def rename(schema: Schema, table: str, old: str, new: str) -> None:
