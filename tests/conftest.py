@@ -74,6 +74,8 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
 def pytest_collection_finish() -> None:
     """Import all modules now. One that is imported while a test patches another would keep the patch for ever."""
     imports.load_all()
+    for name in ("editing", "conversion"):  # that list leaves out the engines, and these two copy limits
+        imports.load(f"kvql_server.engines.hashtable.archive.{name}")
 
 
 @pytest.fixture(autouse=True)
