@@ -1,4 +1,4 @@
-"""Measure a server on a large store: its memory at the start, and GETs beside saves, merges and queries."""
+"""Measure a server on a large store: its memory at the start, and GETs beside a load, a save and a merge."""
 
 from __future__ import annotations
 
@@ -26,10 +26,8 @@ def _write(server: Server, count: int) -> None:
 
 def _latencies(server: Server) -> dict[str, dict[str, float]]:
     with beside.gets(server) as reader, server.connect("large") as connection:
-        query = 'SELECT "group", sum(n) GROUP BY 1'
         quiet = beside.p99(beside.during(reader, lambda: time.sleep(2)))
         busy = {
-            "queries": beside.during(reader, lambda: [connection.execute(query).fetchall() for _ in range(30)]),
             "a load": beside.during(reader, lambda: _write(server, _PAIRS // 3)),
             "a save and a merge": beside.during(reader, lambda: connection.execute("VACUUM")),
         }

@@ -69,7 +69,7 @@ def where() -> list[Figure]:
         connection.execute("PUT ? ?", ["long", "a" * 10_000])
 
         def like(pattern: str) -> None:
-            connection.execute("SELECT key WHERE value LIKE ?", [pattern]).fetchall()
+            connection.execute("SELECT key WHERE key = 'long' AND value LIKE ?", [pattern]).fetchall()
 
         for n in range(5):
 
