@@ -37,7 +37,7 @@ _QUESTIONS = {
 }
 
 
-def _document(number: int, choices: random.Random) -> str:
+def document(number: int, choices: random.Random) -> str:
     """Return the text of a JSON document. Its email depends on ``number``, and the other fields are random."""
     return json.dumps({
         "id": number,
@@ -54,7 +54,7 @@ def _changes() -> Callable[[], tuple[str, Json]]:
     """Return a function that returns a random key with a new document. To make each document anew would take more time
     than to write it, on the same cores as the server."""
     choices = random.Random(5)
-    texts = [_document(-1, choices) for _ in range(20_000)]
+    texts = [document(-1, choices) for _ in range(20_000)]
 
     def change() -> tuple[str, Json]:
         number = choices.randrange(DOCUMENTS)
@@ -103,7 +103,7 @@ def _medians(connection: Any) -> dict[str, float]:
 
 def measure() -> list[Figure]:
     choices = random.Random(1)
-    pairs = ((f"order{number:07d}", Json.parse(_document(number, choices))) for number in range(DOCUMENTS))
+    pairs = ((f"order{number:07d}", Json.parse(document(number, choices))) for number in range(DOCUMENTS))
     with tempfile.TemporaryDirectory() as folder:
         server = Server(Path(folder)).start()
         try:
