@@ -169,7 +169,7 @@ class Map(msgspec.Struct, array_like=True, frozen=True):
 class Stamp(msgspec.Struct, array_like=True, frozen=True):
     """The commit of all pairs in a layer that was written before its revision and time were known."""
 
-    revision: Annotated[int, msgspec.Meta(gt=0, le=2**62)]
+    revision: Annotated[int, msgspec.Meta(gt=0, lt=2**62)]
     meta: Meta
 
 
@@ -183,7 +183,7 @@ class Directory(msgspec.Struct, array_like=True, frozen=True):
     expired: Expiry
     """All pairs that come before this one in the order of expiry are removed."""
     sections: list[Section]
-    number: Annotated[int, msgspec.Meta(ge=0, le=2**62)] = 0
+    number: Annotated[int, msgspec.Meta(ge=0, lt=2**62)] = 0
     """The number of saves and merges up to this one. It is 0 in the layers of older formats."""
     before: list[str] | None = None
     """In the last layer of a save or merge: the names of all other layers of the store."""
