@@ -76,6 +76,43 @@ def test_a_child_that_is_forked_during_the_first_statement_of_a_thread(place: st
     assert (done.returncode, done.stdout, done.stderr) == (0, "[(2,)]\n", "")
 
 
+SEARCHING = """
+import os, random, signal, threading
+import kvql
+
+TEXT = "".join(random.Random(0).choices("ab", k=20_000))  # RE2 holds its lock while it builds ever new states
+
+def search(con):
+    return con.execute("SELECT ? ~ '[ab]*a[ab]{20}(c|d)'", [TEXT]).fetchall()
+
+def keep_searching():
+    with kvql.connect(":memory:", autocommit=True) as con:
+        while not ended.is_set():
+            search(con)
+            begun.set()
+
+begun, ended = threading.Event(), threading.Event()
+(thread := threading.Thread(target=keep_searching)).start()
+begun.wait()
+for _ in range(30):
+    if (child := os.fork()) == 0:
+        signal.alarm(20)
+        print(search(kvql.connect(":memory:")), flush=True)
+        os._exit(0)
+    if os.waitpid(child, 0)[1]:
+        break
+ended.set()
+thread.join()
+"""
+
+
+@pytest.mark.long
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="this system has no fork")
+def test_a_child_can_use_a_regular_expression_that_a_thread_was_using() -> None:
+    done = run(SEARCHING)
+    assert (done.stdout, done.stderr) == ("[(False,)]\n" * 30, "")
+
+
 EXIT = """
 import json, sys
 import kvql

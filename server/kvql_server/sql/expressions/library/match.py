@@ -8,11 +8,13 @@ of the text; ``(?-s)`` and ``(?m)`` change that.
 
 from __future__ import annotations
 
+import os
 import re
 import time
 from collections.abc import Callable, Iterator
 from functools import lru_cache, partial
 from typing import Any, Final
+from weakref import WeakSet
 
 from kvql import errors
 from kvql.errors import Error
@@ -44,13 +46,26 @@ class Regex:
     53400 if the text is too long for this regular expression. ``size`` is the number of instructions into which the
     library RE2 has compiled it."""
 
-    __slots__ = ("_fixed", "_length_max", "_search", "size")
+    __slots__ = ("__weakref__", "_compile", "_fixed", "_length_max", "_search", "size")
 
-    def __init__(self, search: Callable[..., Any], size: int, fixed: bytes = b"") -> None:
-        self._search = search
+    def __init__(self, compile: Callable[[], Any], fixed: bytes = b"") -> None:
+        compiled = compile()
+        self._compile = compile
+        self._search: Callable[..., Any] = compiled.search
         self._fixed = fixed
-        self._length_max = _STEPS_MAX // size
-        self.size = size
+        self.size: int = compiled.programsize
+        self._length_max = _STEPS_MAX // self.size
+        _in_use.add(self)
+
+    def renew(self) -> None:
+        """Compile the expression again before its next search."""
+
+        def first_search(*arguments: Any) -> Any:
+            self._search = self._compile().search
+            return self._search(*arguments)
+
+        _inherited.append(self._search)
+        self._search = first_search
 
     def __call__(self, text: str) -> bool:
         # search the text as UTF-8 bytes, because RE2 is slower with a str: it converts the position of the match
@@ -81,6 +96,23 @@ class Regex:
                     at += 1
 
 
+_in_use: Final = WeakSet[Regex]()
+_inherited: Final[list[object]] = []
+"""The expressions of the parent process. They are never freed, because they may be half changed."""
+
+
+def _after_fork() -> None:
+    """Replace all expressions. RE2 has a lock in each, which another thread of the parent may have held."""
+    if regexes := list(_in_use):
+        _library().purge()
+    for regex in regexes:
+        regex.renew()
+
+
+if hasattr(os, "register_at_fork"):  # Windows has no fork
+    os.register_at_fork(after_in_child=_after_fork)
+
+
 @lru_cache(maxsize=256)
 def compiled_regex(pattern: str, insensitive: bool, *, captures: bool = False) -> Regex:
     """Compile a regular expression, or take it from a cache. Raise error 2201B if it is invalid and 22023 if it is too
@@ -95,11 +127,11 @@ def compiled_regex(pattern: str, insensitive: bool, *, captures: bool = False) -
 
         pattern = for_re2(pattern)
     re2 = _library()
+    compile = partial(re2.compile, pattern, options=_options(re2, insensitive, captures))
     try:
-        compiled = re2.compile(pattern, options=_options(re2, insensitive, captures))
+        return Regex(compile, b"" if insensitive else fixed_text(pattern))
     except re2.error as e:
         raise _invalid(e) from None
-    return Regex(compiled.search, compiled.programsize, b"" if insensitive else fixed_text(pattern))
 
 
 class _ForAllScripts(Regex):
