@@ -60,10 +60,6 @@ with connect() as con:
     for name in ("cold", "warm"):
         timed(name, lambda: list(map(con.get, keys)), len(keys) / 1e6)
 """
-SCAN = """
-with connect() as con:
-    timed("scan", lambda: con.execute("SELECT count(*) WHERE city = 'c7' AND n > 500").fetchall())
-"""
 CAPPED = f"""
 resource.setrlimit(resource.RLIMIT_DATA, ({CAP_BYTES}, {CAP_BYTES}))
 with connect() as con:
@@ -105,9 +101,6 @@ def measure() -> list[Figure]:
         figures.append(
             _figure("GET from the layers", "µs", "from memory", [(one["cold"], one["warm"]) for one in gets])
         )
-        streamed = 'os.environ["KVQL_MEMORY_BYTES"] = "50000000"' + SCAN
-        scans = [(_run(streamed, large, DOCUMENTS)["scan"], _run(SCAN, large, DOCUMENTS)["scan"]) for _ in range(3)]
-        figures.append(_figure("a filter over the layers", "s", "loading, then the filter", scans))
         for folder, count in ((large, DOCUMENTS), (small, 10_000)):
             _run(CREATE_INDEX, folder, count)
         figures += _opening("open, find a pair by an index, and close", large, small, FIND)
