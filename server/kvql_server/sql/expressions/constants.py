@@ -2,7 +2,8 @@
 
 A prepared statement runs the same generated Python code with other constants (``statements.prepared``). That is right
 only if the code takes the constants from variables, and does not depend on them in any other way. So the class
-``Known`` notices who reads a constant while code is generated.
+``Known`` notices who reads a constant while code is generated. Its Python type may be read freely: the function
+computes each derived value again and checks its type, even if the rest of the code does not use it.
 """
 
 from __future__ import annotations

@@ -95,6 +95,8 @@ class Code:
         self._numbers = count(1)
         self._parameters = {hole: f"p{at}" for at, hole in enumerate(changing)}
         self._checks: list[str] = []
+        self._in_expressions: set[int] = set()
+        """The indexes of the parameters that are constants of expressions. Keys and stored values can have any type."""
         self._values: list[Any] = []
         self._first: dict[tuple[int, str], int] = {}
         self._places = list(holes.places(call.request))
@@ -124,6 +126,8 @@ class Code:
             if ties and step.arity and any(at != hole and is_same(self._values[at], value) for _, at in steps):
                 step.arity = 0
                 self._checks.append(f"if not is_same({self._parameters[hole]}, {self.bind(value)}): return None")
+            if step.arity:
+                self._in_expressions.add(step.arity - 1)
 
     def translate(self) -> Constants:
         """Get ready for expressions. Call this before a builder is made."""
@@ -210,6 +214,7 @@ class Code:
 
     def _around(self, constants: Constants) -> tuple[list[str], list[str]]:
         """Return the lines that compute what follows from the parameters, and those that look for notices."""
+        from kvql_server.sql.expressions.access_path import Path
         from kvql_server.sql.expressions.fields import present
         from kvql_server.sql.expressions.runtime import ttl_of
 
@@ -219,15 +224,14 @@ class Code:
         # a row has no number here, and its slots are plain variables
         self.lines = [re.sub(r"\b(s\d+)\[e\]", r"\1", line) for line in (*functions, *self.lines)]
         used, derived = set(_NAME.findall("\n".join(self.lines))), list[str]()
+        # The builder may have decided by the type of any value, or by its not failing, and then have dropped it. So all
+        # are computed and checked, except an unused range of keys: it has one type, and cannot fail.
         for known in reversed(constants.derived):
-            if known.name in used or known.is_read:
-                made_by = known.made_by
-                if not isinstance(made_by, str):
-                    made_by = f"{self.bind(made_by)}({', '.join(map(self.known, known.operands))})"
-                derived[:0] = [f"{known.name} = {made_by}", *self._tests(known)]
-                used.update(_NAME.findall(made_by))
-        translated = [one for one in constants.parameters if one.name in self.variables]
-        self._checks += [line for known in translated for line in self._tests(known)]
+            if known.name in used or known.is_read or known.kind is not Path:
+                line = self._derivation(known)
+                derived[:0] = [line, *self._tests(known)]
+                used.update(_NAME.findall(line))
+        self._checks += [line for at in sorted(self._in_expressions) for line in self._tests(constants.parameters[at])]
         before = [*self.lines[: len(functions)], *["k = e = o = None"] * bool(used & {"k", "e", "o"}), *derived]
         self.lines, after = self.lines[len(functions) :], list[str]()
         absent: list[str] = []
@@ -260,6 +264,12 @@ class Code:
             self.variables[path.name + "m"] = _member(path, present)
         self.variables["present"] = present
         return before, after
+
+    def _derivation(self, known: Known[Any]) -> str:
+        """Return the line that computes a value from the parameters."""
+        if isinstance(known.made_by, str):
+            return f"{known.name} = {known.made_by}"
+        return f"{known.name} = {self.bind(known.made_by)}({', '.join(map(self.known, known.operands))})"
 
     def _tests(self, known: Known[Any]) -> list[str]:
         """Return the lines that check whether a value is like the one for which the code was generated."""

@@ -436,3 +436,24 @@ def test_constants_that_only_python_calls_equal_do_not_share_a_function(first, s
         con.executescript("CREATE TABLE t (x INTEGER); INSERT INTO t VALUES (1)")
         found = [con.execute("SELECT x FROM t WHERE x = ANY (?)", [one]).fetchall() for one in [first] * 6 + [second]]
         assert found == [[(1,)]] * 6 + [[]]
+
+
+@pytest.mark.parametrize("special", range(1, 4))
+@pytest.mark.parametrize(
+    "expression",
+    ["jsonb_set(d, '{{a}}', '{}')", "jsonb_insert(d, '{{b}}', '{}')", "jsonb_typeof('{}')", "d -> 'a' @> '{}'"],
+)
+def test_a_constant_that_the_builder_has_dropped_is_still_checked(expression, special, monkeypatch):
+    constants = ["null" if at == special else str(at) for at in range(6)]
+
+    def answers(after):
+        monkeypatch.setattr(kept, "AFTER", after)
+        with kvql.connect(":memory:", autocommit=True) as con:
+            con.executescript("CREATE TABLE t (d JSONB); INSERT INTO t VALUES ('{\"a\": 4}')")
+            executor = executor_of(con)
+            for one in constants:
+                request = compile_statement(kvql.parse_statement(f"SELECT {expression.format(one)} FROM t"))
+                request.postgres = True
+                yield list(step(executor.execute(request, Lane("n"), LOCAL, executor.work())).rows)
+
+    assert list(answers(3)) == list(answers(NEVER))
