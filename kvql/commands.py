@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from kvql.handled import ENVELOPE, SETTINGS, Handled
+
 if TYPE_CHECKING:
     from kvql.v1 import kvql_pb2 as pb
 
@@ -152,13 +154,24 @@ COMMANDS: Final[dict[str, Command]] = {
     "rotate_key": Command({"RotateKey": "key replaced"}, writes=True, audit=True, right="ADMINISTRATOR"),
 }
 
-_GROUPED: Final = frozenset({"write", "insert", "update_rows", "delete_rows", "delete", "expire", "rename"})
+_GROUPED: Final = Handled(
+    Request=f"{ENVELOPE} {SETTINGS} queries inputs resolves locks_rows "
+    "write insert update_rows delete_rows delete expire rename",
+    WriteCommand="mode keys values statement_sizes each ttl_ms tell_revisions",
+    InsertCommand="namespace columns values width ttl_ms on_conflict returning select alias default_values overriding "
+    "resolution",
+    UpdateRowsCommand="namespace assignments where returning alias sources",
+    DeleteRowsCommand="namespace where returning alias sources",
+    DeleteCommand="keys",
+    ExpireCommand="key ttl_ms",
+    RenameCommand="key new_key",
+)
 _GROUPED_KEYS: Final = 100
 
 
 def may_be_grouped(request: pb.Request) -> bool:
     """Return whether a request is a write of pairs that can wait for the store together with the next ones."""
     command = request.WhichOneof("command")
-    if command not in _GROUPED or request.mode or request.standalone or len(request.write.keys) > _GROUPED_KEYS:
+    if command is None or request.standalone or len(request.write.keys) > _GROUPED_KEYS:
         return False
-    return not (request.update_rows.HasField("batch_size") or request.delete_rows.HasField("batch_size"))
+    return _GROUPED.covers(getattr(request, command)) and _GROUPED.covers(request)

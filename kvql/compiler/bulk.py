@@ -18,6 +18,7 @@ from kvql.compiler.operands import pair_value
 from kvql.compiler.parameters import Given, Parameters, encodable, key_of
 from kvql.compiler.statements import PairWrite, Prepared, compile_statement, pairs_of, write_request
 from kvql.errors import Error
+from kvql.handled import Handled
 from kvql.node import found
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, check_decimal, sum_in
@@ -30,6 +31,10 @@ Larger messages are not faster, and they delay other clients: a GET takes 1.9 ms
 and 5.6 ms while it writes 5,000.
 """
 BYTES_MAX: Final = 1024 * 1024
+_HANDLED: Final = Handled(
+    Put="pairs ttl comment", Upsert="pairs ttl comment", UpdateKey="pair comment", Pair="key value"
+)
+"""A further clause must also be part of ``Run._form``, and ``merges`` must refuse a parameter in it."""
 
 
 class Run:
@@ -57,7 +62,7 @@ class Run:
         It does not fit if the message is full, or if it differs from the other statements in its kind, time to live or
         comment.
         """
-        if not isinstance(statement, PairWrite):
+        if not isinstance(statement, PairWrite) or not _HANDLED.covers(statement):
             return False
         pairs, form = pairs_of(statement), (type(statement), getattr(statement, "ttl", None), statement.comment)
         if type(statement) is not ast.Put and len(pairs) == 1:
@@ -81,6 +86,8 @@ class Run:
             return False
         keys, values, size = [], [], self._bytes
         for pair in pairs:
+            if not _HANDLED.covers(pair):
+                return False
             key, value = pair.key, pair.value
             if type(key) is not ast.Literal or type(key.value) is not str or type(value) is not ast.Literal:
                 return False
@@ -189,7 +196,7 @@ class Message(NamedTuple):
 
 def merges(statement: ast.Statement) -> TypeGuard[PairWrite]:
     """Return whether many executions of a statement can become one request, as those of ``PUT ? ?`` can."""
-    if not isinstance(statement, PairWrite):
+    if not isinstance(statement, PairWrite) or not all(map(_HANDLED.covers, (statement, *pairs_of(statement)))):
         return False
     clauses = getattr(statement, "ttl", None), statement.comment
     kinds = [(type(pair.key), type(pair.value)) for pair in pairs_of(statement)]

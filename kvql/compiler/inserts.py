@@ -13,20 +13,21 @@ from kvql.compiler.expressions import encode_constants
 from kvql.compiler.operands import pair_value
 from kvql.compiler.parameters import Given, Parameters
 from kvql.compiler.statements import Prepared, compile_statement
+from kvql.handled import Handled
 from kvql.v1 import kvql_pb2 as pb
 
 ROWS_MIN: Final = 32
 _VALUES_MAX: Final = 16_384
 _BYTES_MAX: Final = 2 << 20
 _PLAIN: Final = frozenset({str, int, bool, bytes, type(None)})
+_HANDLED: Final = Handled(Insert="namespace columns rows alias overriding resolution")
 
 
 def merges(statement: ast.Statement) -> bool:
     """Return whether a statement inserts one row of parameters and constants, and does nothing else."""
     if not isinstance(statement, ast.Insert) or len(statement.rows) != 1:
         return False
-    others = statement.on_conflict, statement.returning, statement.ttl, statement.comment, statement.with_
-    return not any(others) and {*map(type, statement.rows[0])} in ({ast.Param}, {ast.Param, ast.Literal})
+    return _HANDLED.covers(statement) and {*map(type, statement.rows[0])} in ({ast.Param}, {ast.Param, ast.Literal})
 
 
 def chunks(statement: Any, rows: Iterable[Given]) -> Iterator[list[Given]]:

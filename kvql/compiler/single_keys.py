@@ -15,6 +15,7 @@ from kvql import ast
 from kvql.compiler.parameters import Given
 from kvql.compiler.statements import MODES
 from kvql.errors import Error
+from kvql.handled import Handled
 from kvql.values import from_python
 from kvql.values.json_text import length_of
 from kvql.values.limits import check_text
@@ -25,6 +26,7 @@ GET: Final = 0
 TEXT_LENGTH_MAX: Final = 4096
 """The maximum length of a TEXT, JSON or BYTES value for a statement that shares a request with others. A statement with
 a longer value is sent in a request of its own, which costs little in comparison."""
+_HANDLED: Final = Handled(Get="keys", Put="pairs", Upsert="pairs", Pair="key value")
 
 
 @dataclass(slots=True)
@@ -77,13 +79,15 @@ class SingleKeyTemplate(NamedTuple):
 
 def single_key_template(statement: ast.Statement) -> SingleKeyTemplate | None:
     """Return a reusable form of a GET, PUT or UPSERT of one key. Return None for any other statement."""
+    if not _HANDLED.covers(statement):
+        return None
     value: ast.Expression = ast.Literal(None)
     if type(statement) is ast.Get:
         if len(statement.keys) != 1:
             return None
         mode, key = GET, statement.keys[0]
     elif isinstance(statement, ast.Put | ast.Upsert):
-        if len(statement.pairs) != 1 or statement.ttl is not None or statement.comment is not None:
+        if len(statement.pairs) != 1 or not _HANDLED.covers(statement.pairs[0]):
             return None
         mode, pair = MODES[type(statement)], statement.pairs[0]
         key, value = pair.key, pair.value

@@ -99,6 +99,7 @@ class Template:
         self._parameters: list[tuple[Callable[[Any], Any], Any]] = []
         self._places: list[tuple[holes.Place, list[Any], list[int]]] = []
         """The places with parameters, each with its values and the indexes of those to replace."""
+        self._names = set(marks)
         first = 0
         for place in holes.places(self.request):
             values, convert = place.read(), _CONVERT[place.name]
@@ -123,6 +124,13 @@ class Template:
         except (Error, KeyError, TypeError):
             return None
 
+    def stands_for(self, request: pb.Request, given: Any) -> bool:
+        """Return whether all parameters are holes. ``request`` is the statement, compiled with ``given``."""
+        if self._names != {name for _, name in self._parameters}:
+            return False  # the compiler may have decided by the value of another parameter
+        values = self.values(given)
+        return values is not None and self.bind(values) == request
+
     def bind(self, values: list[Any]) -> pb.Request:
         """Return the request for a result of ``values``."""
         request, rest = pb.Request(), iter(values)
@@ -144,5 +152,4 @@ def template_of(statement: ast.Statement, given: Given, request: pb.Request) -> 
         made = Template(statement, given)
     except Error:
         return None
-    values = made.values(given)
-    return made if values is not None and made.bind(values) == request else None
+    return made if made.stands_for(request, given) else None

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 from kvql import ast, errors
+from kvql.handled import Handled
 from kvql.node import changed
 from kvql.parser.dumps import postgres, sqlite
 from kvql.parser.matching import total
@@ -20,6 +21,7 @@ ROWS_MAX: Final = 2_000
 _CHARACTERS_MAX: Final = 1 << 19
 """The most rows, and about the longest text of rows, in one INSERT."""
 _SINGLE_MAX: Final = 500
+_JOINED: Final = Handled(Insert="namespace columns rows alias overriding")
 
 _blank: Final = total(r"(?:[\s;]++|--[^\n]*+\n|(?!))*+")
 _SHARED: Final = r"""'[^']*+'|"[^"]*+"|--[^\n]*+\n|-(?!-)|/(?!\*)"""
@@ -211,5 +213,4 @@ def _merged(items: Iterator[Parsed]) -> Iterator[Parsed]:
 def _plain_row(node: ast.Statement | None) -> tuple[ast.Expression, ...]:
     if type(node) is not ast.Insert or len(node.rows) != 1 or set(map(type, node.rows[0])) != {ast.Literal}:
         return ()
-    has_clauses = node.on_conflict or node.returning or node.ttl or node.comment or node.resolution or node.with_
-    return () if has_clauses else node.rows[0]
+    return node.rows[0] if _JOINED.covers(node) else ()

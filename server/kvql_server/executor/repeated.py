@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from time import monotonic
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql.compiler.templates import Template
+from kvql.handled import SETTINGS, Handled
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
@@ -24,6 +25,8 @@ from kvql_server.transaction.direct import CHARACTERS, Opened, Reader, Relied
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.direct import Direct
+
+_WITHOUT_EXECUTOR: Final = Handled(Request=f"{SETTINGS} queries update_rows")
 
 
 class ServerReader(Reader):
@@ -65,7 +68,7 @@ class Repeated:
         self._template = template
         self._account = lane.account
         self._shape, self._holes = shape_of(request, lane.namespace)
-        self._is_plain_update = request.update_rows.HasField("where") and not request.comment
+        self._is_plain_update = request.update_rows.HasField("where") and _WITHOUT_EXECUTOR.covers(request)
 
     def read(self, principal: Principal, values: list[Any]) -> Result | None:
         """Return the result of a short query. It can neither conflict nor wait."""

@@ -9,6 +9,7 @@ from typing import Final
 
 from kvql.changes import of_table, summed
 from kvql.errors import Error
+from kvql.handled import ENVELOPE, SETTINGS, Handled
 from kvql.result import Result
 from kvql_server.request import idempotency
 from kvql_server.request.context import Call, Statement
@@ -21,6 +22,10 @@ from kvql_server.transaction import Transaction
 Autocommit = Callable[[Call, Statement, Remembered | None], Awaitable[Result]]
 """A function that carries out a statement in a transaction of its own, and commits it."""
 _WRITE: Final = partial(texts.recording, writes.write)
+_AS_RUN: Final = Handled(
+    Request=f"{ENVELOPE} {SETTINGS} write", WriteCommand="mode keys values statement_sizes each ttl_ms tell_revisions"
+)
+"""The fields that ``own_commits`` carries out without a transaction."""
 
 
 async def write(call: Call, autocommit: Autocommit, statement_of: Callable[[str], Statement]) -> Result:
@@ -32,7 +37,7 @@ async def write(call: Call, autocommit: Autocommit, statement_of: Callable[[str]
         result.revisions = (result.revision,) if request.write.tell_revisions else ()
         return result
     reads = await keys.many(call, len(request.write.values.expressions), runs.reads_old, request.write)
-    if reads or request.idempotency_key:
+    if reads or request.idempotency_key or not (_AS_RUN.covers(request) and _AS_RUN.covers(request.write)):
         return await _one_by_one(autocommit, call, key)
     from kvql_server.statements.write import own_commits, run_parts
 
@@ -85,11 +90,15 @@ async def _one_of_run(
 ) -> int:
     """Carry out one of many writes that were sent in one message, and add its result to ``total``. Returns the
     revision of its commit, or 0 if it failed."""
+
+    def statement(transaction: Transaction, _: Call) -> Awaitable[Result]:
+        transaction.writes.record(texts.recorded(call, bounds[1] - bounds[0]))
+        # each attempt needs a run of its own, which gets the options of the namespace
+        return writes.carry_out(transaction, call, run.only(*bounds))
+
     try:
         await call.work.turn()
         step = None if key is None else Step(key, index, total)
-        # each attempt needs a run of its own, which gets the options of the namespace
-        statement = partial(texts.recording, lambda tx, _: writes.carry_out(tx, call, run.only(*bounds)))
         result = await autocommit(call, statement, step)
     except Error as e:
         e.statement = index

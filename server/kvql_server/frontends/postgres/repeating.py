@@ -40,8 +40,7 @@ class Repeated:
         except Error:
             return None
         session.flagged(template.request).language = request.language
-        values = template.values(arguments)
-        return None if values is None or template.bind(values) != request else cls(session, template, one)
+        return cls(session, template, one) if template.stands_for(request, arguments) else None
 
     def read(self, session: Session, values: list[Any]) -> Result | None:
         """Return the result of a short query outside a transaction, or None if it needs ``steps``."""

@@ -16,7 +16,7 @@ from kvql_server.model import rules
 from kvql_server.request.context import step
 from kvql_server.statements.key_rule import allows_text
 from kvql_server.statements.keys import KEY_EXISTS, KEY_VALUE
-from kvql_server.statements.prepared.code import Code, need, only
+from kvql_server.statements.prepared.code import Code, need
 from kvql_server.statements.write.admission import Admission
 from kvql_server.statements.write.runs import COUNTED_AS, DEFAULT_TTL, PUT, UPDATE, UPSERT, names_columns
 from kvql_server.transaction import Transaction
@@ -81,7 +81,6 @@ class ByKeys:
         return f"{start} + {ttl_ms} * 1000"
 
     def get(self, command: pb.GetCommand) -> Ending:
-        only(command, "keys")
         code, self._code.columns = self._code, KEY_VALUE
         with code.block():
             self._each_key(command, self._open(right=READ)[1])
@@ -89,7 +88,6 @@ class ByKeys:
         return "rows", "len(rows)", 0
 
     def has(self, command: pb.HasCommand) -> Ending:
-        only(command, "keys")
         code, self._code.columns = self._code, KEY_EXISTS
         with code.block():
             self._each_key(command, self._open(right=READ)[1])
@@ -97,7 +95,6 @@ class ByKeys:
         return "rows", "len(rows)", 0
 
     def delete(self, command: pb.DeleteCommand) -> Ending:
-        only(command, "keys")
         code, self._code.columns = self._code, KEY_VALUE
         with code.block():
             self._each_key(command, self._open()[1])
@@ -107,7 +104,6 @@ class ByKeys:
         return "rows", "len(rows)", 0
 
     def expire(self, command: pb.ExpireCommand) -> Ending:
-        only(command, "key", "ttl_ms")
         code, _ = self._code, self._open()
         code.unless(f"(e := io.get({self._storage}, k := {code.hole(command, 'key')})) is None")
         code.add(f"writes.append(Put({self._storage}, k, e.value, {self._expiry(command, 'io.clock()')}))")
@@ -115,7 +111,6 @@ class ByKeys:
         return "()", "1", 0
 
     def write(self, command: pb.WriteCommand) -> Ending:
-        only(command, "mode", "keys", "values", "ttl_ms", "statement_sizes")
         code, mode, values = self._code, command.mode, decode_values(command.values, expressions=True)
         need(
             mode in (PUT, UPDATE, UPSERT)

@@ -13,6 +13,7 @@ from itertools import count
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import holes
+from kvql.handled import SETTINGS, Handled
 from kvql.names import metadata_meant
 from kvql.result import Notice, Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
@@ -31,6 +32,22 @@ LENGTH_MAX: Final = 4_096
 """The maximum length of a text in an expression. For longer ones, the limits of a statement must be checked anew."""
 NUMBER_MAX: Final = 2**31
 _NAME: Final = re.compile(r"\b[a-z]\w*")
+_HANDLED: Final = Handled(
+    Request=f"{SETTINGS} queries get has delete expire write select insert update_rows delete_rows",
+    GetCommand="keys",
+    HasCommand="keys",
+    DeleteCommand="keys",
+    ExpireCommand="key ttl_ms",
+    WriteCommand="mode keys values ttl_ms statement_sizes",
+    InsertCommand="namespace columns values width select ttl_ms on_conflict returning alias resolution",
+    OnConflict="assignments where target constraint target_where",
+    Assignment="path expression target",
+    UpdateRowsCommand="namespace assignments where returning alias sources",
+    DeleteRowsCommand="namespace where returning alias sources",
+    SelectCommand="namespace from_session projections where distinct group_by group_all having order_by limit offset "
+    "alias joins sources distinct_on named column_names grouping_sets qualify",
+)
+"""Only the planner reads the other parts of a request, and a function is made from its operators."""
 
 
 def need(condition: object) -> None:
@@ -38,9 +55,13 @@ def need(condition: object) -> None:
         raise Unusual
 
 
-def only(message: Any, *names: str) -> None:
-    """Refuse a message with other fields. So a clause that the language gets later is never ignored."""
-    need({field.name for field, _ in message.ListFields()} <= set(names))
+def need_handled(message: Any) -> None:
+    """Refuse a request, or a part of it, that has a field which the functions do not carry out."""
+    need(_HANDLED.covers(message))
+    for field, value in message.ListFields():
+        if field.message_type is not None and field.message_type.name in _HANDLED.fields:
+            for part in value if field.is_repeated else [value]:
+                need_handled(part)
 
 
 def is_same(a: Any, b: Any) -> bool:

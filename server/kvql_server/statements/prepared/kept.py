@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from kvql import holes
 from kvql.commands import COMMANDS
-from kvql.dialects import KVQL, RULE_FIELDS, copy_rules, dialect_of
 from kvql.errors import Error
+from kvql.handled import ENVELOPE
 from kvql.result import Result
 from kvql.stepping import Suspended, step
 from kvql.v1 import kvql_pb2 as pb
@@ -45,6 +45,7 @@ SHARE_BYTES: Final = 2 * 1024 * 1024
 """The estimated memory that the functions of one user may take, so that nobody can push out those of others."""
 TOTAL_BYTES: Final = 16 * SHARE_BYTES
 _USERS_MAX: Final = 256
+_ENVELOPE: Final[list[Any]] = ENVELOPE.split()
 
 
 @dataclass(slots=True, eq=False)
@@ -183,15 +184,14 @@ class _Planning(Transaction):
 
 def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool, is_lenient: bool) -> Prepared:
     from kvql_server.statements.prepared.by_keys import ByKeys
-    from kvql_server.statements.prepared.code import Code, need, only
+    from kvql_server.statements.prepared.code import Code, need, need_handled
 
     request, work = pb.Request(), Work(0)
     request.CopyFrom(given.request)
     work.forever()
     call = given.other(request, Lane(given.lane.namespace), replace(given.principal, login=""), work)
     command = request.WhichOneof("command") or ""
-    only(request, command, "namespace", "queries", "language", "tell_expiry", *RULE_FIELDS)
-    need(not any(query.HasField("write") for query in request.queries))
+    need_handled(request)
     need(request.ByteSize() <= BYTES_MAX or not is_shared)
     with closing(_Planning(call.engine, call.principal.name)) as transaction:
         # a transaction may have created the namespace that it uses
@@ -268,13 +268,12 @@ class Kept:
 
 
 def essence(request: pb.Request, namespace: str) -> pb.Request:
-    """Return a copy of a request with only the parts on which its plan depends."""
-    command = request.WhichOneof("command") or ""
-    made = pb.Request(namespace=request.namespace or namespace, tell_expiry=request.tell_expiry)
-    if dialect_of(request) is not KVQL:
-        copy_rules(request, made)
-    getattr(made, command).CopyFrom(getattr(request, command))
-    made.queries.extend(request.queries)
+    """Return a copy of a request without the fields on which its plan cannot depend."""
+    made = pb.Request()
+    made.CopyFrom(request)
+    for name in _ENVELOPE:
+        made.ClearField(name)
+    made.namespace = request.namespace or namespace
     return made
 
 

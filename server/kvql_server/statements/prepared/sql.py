@@ -28,7 +28,7 @@ from kvql_server.sql.planning.sources import Plan
 from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements.constraints import defaults
 from kvql_server.statements.prepared.by_keys import KEYS_MAX, ByKeys, Ending
-from kvql_server.statements.prepared.code import need, only
+from kvql_server.statements.prepared.code import need
 from kvql_server.statements.prepared.queries import Loops
 from kvql_server.statements.read import planned
 from kvql_server.statements.write import insert, insert_rows
@@ -42,9 +42,6 @@ from kvql_server.statements.write.update_delete import Change
 from kvql_server.transaction.direct import Reader
 
 _RETURNED_BYTES_MAX: Final = 65_536
-_OF_INSERT: Final = (
-    "namespace", "columns", "values", "width", "select", "ttl_ms", "on_conflict", "returning", "alias", "resolution",
-)  # fmt: skip
 
 
 class Statements(ByKeys):
@@ -81,7 +78,6 @@ class Statements(ByKeys):
             return Loops(self._code, self._pairs_max).rows(plan.last, plan.slots), plan
 
     def update_rows(self, command: pb.UpdateRowsCommand | pb.DeleteRowsCommand) -> Ending:
-        only(command, "namespace", "assignments", "where", "returning", "alias", "sources")
         code, _ = self._code, self._open(command.namespace)
         code.translate()
         with ExitStack() as closing:
@@ -139,7 +135,6 @@ class Statements(ByKeys):
         return "rows" if returning.wanted else "()", count, 0
 
     def insert(self, command: pb.InsertCommand) -> Ending:
-        only(command, *_OF_INSERT)
         code, call, transaction = self._code, self._call, self._transaction
         namespace, record = self._open(command.namespace)
         code.translate()

@@ -40,7 +40,7 @@ def built(call: Call, run: Run, storage: str, indexes: Sequence[int]) -> list[ba
     """Return a transaction for each of the PUT or UPSERT statements with these indexes."""
     user, comment, expires_at = call.principal.name, call.request.comment, call.expires_at(run.ttl_ms)
     keys, values, is_put = run.keys, run.values, run.mode == PUT
-    line = texts.recorded(call)
+    lines = {pairs: texts.recorded(call, pairs) for pairs in set(run.sizes or [1])}
     bounds = list(run.bounds())
     return [
         base.Transaction(
@@ -48,7 +48,7 @@ def built(call: Call, run: Run, storage: str, indexes: Sequence[int]) -> list[ba
             tuple(map(Put, repeat(storage), keys[first:last], values[first:last], repeat(expires_at))),
             user,
             comment,
-            statements=line,
+            statements=lines[last - first],
         )
         for first, last in map(bounds.__getitem__, indexes)
     ]

@@ -8,7 +8,7 @@ values.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from kvql import errors
@@ -92,16 +92,17 @@ class Run:
         for at in range(first, self.count, most):
             sizes = None if self.sizes is None else self.sizes[at : at + most]
             stop = start + (most if sizes is None else sum(sizes))
-            yield Run(
-                self.mode, self.keys[start:stop], self.values[start:stop], sizes, self.ttl_ms, self.stop, self.reads_old
-            )
+            yield self._with(start, stop, sizes)
             start = stop
 
     def only(self, start: int, end: int) -> Run:
         """Return a run with only one of the statements. The pairs of this statement begin at index ``start`` and end
         before index ``end``. The new run has its own copy of their values."""
-        keys, values = self.keys[start:end], self.values[start:end]
-        return Run(self.mode, keys, values, [end - start], self.ttl_ms, self.stop, self.reads_old)
+        return self._with(start, end, [end - start])
+
+    def _with(self, start: int, end: int, sizes: list[int] | None) -> Run:
+        """Return a run with some of the pairs, and with all clauses."""
+        return replace(self, keys=self.keys[start:end], values=self.values[start:end], sizes=sizes, not_computed={})
 
 
 async def read(call: Call) -> Run:

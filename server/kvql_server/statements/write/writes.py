@@ -9,6 +9,7 @@ from kvql.result import Notice, Result
 from kvql_server.catalog.records import NAMESPACE, Namespace, encode
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.request.context import Call
+from kvql_server.sql.history import texts
 from kvql_server.statements.key_rule import padded
 from kvql_server.statements.keys import AT_ONCE_MAX, UPDATE_HINT, exists, many, missing
 from kvql_server.statements.write.runs import PUT, UPDATE, UPSERT, Run, access, check, compute, read
@@ -22,7 +23,11 @@ _EFFECTS: Final[dict[int, int]] = {PUT: INSERTED, UPDATE: UPDATED, UPSERT: UPSER
 
 async def write(transaction: Transaction, call: Call) -> Result:
     """Carry out the PUT, UPDATE or UPSERT statements of a request inside BEGIN … COMMIT. Stop at the first error."""
-    return await carry_out(transaction, call, await read(call))
+    run = await read(call)
+    if run.count > 1:  # statements with one pair and with several have different texts
+        for pairs in dict.fromkeys(run.sizes or ()):
+            transaction.writes.record(texts.recorded(call, pairs))
+    return await carry_out(transaction, call, run)
 
 
 async def carry_out(transaction: Transaction, call: Call, run: Run) -> Result:

@@ -31,15 +31,18 @@ def recording(statement: Statement, transaction: Transaction, call: Call, **more
     return statement(transaction, call, **more)
 
 
-def recorded(call: Call) -> str:
-    """Return the line for a request. It is empty for statements about users and rights, which have no history."""
+def recorded(call: Call, pairs: int = 0) -> str:
+    """Return the line for a request. It is empty for statements about users and rights, which have no history.
+
+    For a run, this is the line of its statements with so many ``pairs``, or else that of the first one."""
     request = call.request
     namespace = (request.namespace or call.lane.namespace)[:NAMESPACE_LENGTH_MAX]
     match request.WhichOneof("command"):
         case "write":
             write = request.write
-            is_one = len(write.keys) == 1 or write.each
-            return _of_pairs(namespace, write.mode, is_one, write.ttl_ms > 0)
+            if not pairs:
+                pairs = 1 if write.each else next(iter(write.statement_sizes), len(write.keys))
+            return _of_pairs(namespace, write.mode, pairs == 1, write.ttl_ms > 0)
         case "delete":
             return plain(namespace, "DELETE ?" if len(request.delete.keys) == 1 else "DELETE ?, …")
         case "rename":

@@ -100,6 +100,7 @@ class Printer:
         source = self.sources(select.sources)
         if select.namespace or select.from_session:
             source = words(flag("HISTORY OF", select.history), self.table(select.namespace, select.alias))
+        has_limit = select.HasField("limit") or select.HasField("limit_expression")
         return words(
             "SELECT",
             flag("DISTINCT", select.distinct or select.distinct_on),
@@ -109,13 +110,18 @@ class Printer:
             self.each(self._join, select.joins, " "),
             self.as_of(select.as_of),
             clause("WHERE", self.expression(select.where)),
-            clause("GROUP BY", "ALL" if select.group_all else self.each(self.expression, select.group_by)),
+            clause("GROUP BY", self._groups(select)),
             clause("HAVING", self.expression(select.having)),
             clause("QUALIFY", self.expression(select.qualify)),
             clause("ORDER BY", self.each(self._ordering, select.order_by)),
-            flag("LIMIT ?", select.HasField("limit") or select.HasField("limit_expression")),
+            flag("FETCH FIRST ? ROWS WITH TIES" if select.with_ties else "LIMIT ?", has_limit),
             flag("OFFSET ?", select.offset or select.HasField("offset_expression")),
         )
+
+    def _groups(self, select: pb.SelectCommand) -> str:
+        if select.grouping_sets:
+            return f"GROUPING SETS ({CUT})"
+        return "ALL" if select.group_all else self.each(self.expression, select.group_by)
 
     def as_of(self, as_of: pb.AsOf) -> str:
         point = as_of.WhichOneof("point")
@@ -127,7 +133,8 @@ class Printer:
         return words(self.expression(one.expression), clause("EXCLUDE", self.columns(one.excluded)), alias)
 
     def _ordering(self, one: pb.Ordering) -> str:
-        return words(self.expression(one.expression), flag("DESC", one.descending))
+        nulls = flag("NULLS FIRST" if one.nulls_first else "NULLS LAST", one.HasField("nulls_first"))
+        return words(self.expression(one.expression), flag("DESC", one.descending), nulls)
 
     def _join(self, one: pb.Join) -> str:
         table = self.table(one.namespace, one.alias)

@@ -62,10 +62,16 @@ def _insert(out: Printer, insert: pb.InsertCommand) -> str:
         "INTO",
         out.table(insert.namespace, insert.alias),
         out.columns(insert.columns),
+        _overriding(insert.overriding),
         _rows(out, insert),
         flag("TTL ?", insert.ttl_ms),
         _on_conflict(out, insert.on_conflict) if insert.HasField("on_conflict") else "",
     )
+
+
+def _overriding(kind: str) -> str:
+    """Leave out OVERRIDING SYSTEM VALUE, which every COPY has. It only permits a write, and does not change it."""
+    return flag("OVERRIDING USER VALUE", kind == "USER")
 
 
 def _rows(out: Printer, insert: pb.InsertCommand) -> str:
@@ -85,6 +91,7 @@ def _on_conflict(out: Printer, conflict: pb.OnConflict) -> str:
     return words(
         "ON CONFLICT",
         flag(f"({target})", target),
+        clause("WHERE", out.expression(conflict.target_where)),
         clause("ON CONSTRAINT", name(conflict.constraint)),
         clause("DO UPDATE", _set(out, conflict)) or "DO NOTHING",
         clause("WHERE", out.expression(conflict.where)),
@@ -124,6 +131,7 @@ def _when(out: Printer, when: pb.MergeClause) -> str:
         name(when.action),
         _set(out, when),
         out.columns(when.columns),
+        _overriding(when.overriding),
         flag(f"VALUES ({out.each(out.expression, when.values)})", when.values),
     )
 
