@@ -8,9 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server import transaction
 from kvql_server.engines.hashtable.layers import sorting
-from kvql_server.transaction import batches, bulk_writes, index_use, spilled, write_set, writing
+from kvql_server.transaction import batches, bulk_writes, guards, index_use, scratch, spilled, write_set
 
 SERVER_PREFIX = ("env", f"PYTHONPATH={Path(__file__).parents[1]}", sys.executable, "-m", "tests.spilling")
 """For ``Server.prefix``: runs the server with the same small sizes."""
@@ -31,8 +30,8 @@ def spill_early(monkeypatch: pytest.MonkeyPatch, size: int) -> list[int]:
     monkeypatch.setattr(bulk_writes, "SMALL_WRITES", 2)
     monkeypatch.setattr(write_set, "SPILL_BYTES", size)
     monkeypatch.setattr(write_set, "AHEAD_WRITES", 10)
-    monkeypatch.setattr(transaction, "DROPPED_READS", 10)
-    monkeypatch.setattr(writing, "SCRATCH_KEYS", 20)
+    monkeypatch.setattr(guards, "DROPPED_READS", 10)
+    monkeypatch.setattr(scratch, "SCRATCH_KEYS", 20)
     monkeypatch.setattr(index_use, "UNBUILT_WRITES", 50)
     monkeypatch.setattr(spilled, "BATCH_KEYS", 50)
     monkeypatch.setattr(batches, "BLOCK_KEYS", 7)

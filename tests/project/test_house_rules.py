@@ -211,7 +211,8 @@ def circle_in(top: Path, package: Path) -> list[str]:
 
 
 @pytest.mark.parametrize(
-    "package", ["serving", "frontends", "executor", "statements/prepared", "sql/expressions", "sql/planning"]
+    "package",
+    ["serving", "frontends", "executor", "statements/prepared", "sql/expressions", "sql/planning", "transaction"],
 )
 def test_no_circle_of_imports_hides_inside_functions(package: str) -> None:
     assert circle_in(_SERVER.parent, _SERVER / package) == []

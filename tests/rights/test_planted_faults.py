@@ -73,13 +73,13 @@ FAULTS: Final = (
         "names[0], ADMIN", "names[0]", generated,
     ),
     Fault(
-        "a commit does not look at grants", "transaction", "Transaction._guards",
-        "for (namespace, key), revision in page",
-        "for (namespace, key), revision in page if namespace != base.SYSTEM_NAMESPACE", commit,
+        "a commit does not look at grants", "transaction.guards", "Guards.pages",
+        "for (storage, key), revision in page",
+        "for (storage, key), revision in page if storage != SYSTEM_NAMESPACE", commit,
     ),
     Fault(
-        "a prefix does not apply to COUNT", "transaction", "Transaction.count",
-        "if self.reach(namespace) is not None or", "if", random_statements,
+        "a prefix does not apply to COUNT", "transaction.reading", "Reading.count",
+        "self.names.reach(namespace) is not None or", "", random_statements,
     ),
     Fault(
         "a prefix does not apply to AS OF", "sql.history.as_of", "AsOf.__init__",

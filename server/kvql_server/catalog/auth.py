@@ -277,7 +277,7 @@ class Access:
             raise of_view(name)
         transaction.open(name, record.storage_of(name), rights.reach, record.conversion)
         if record.constrained and right > READ:
-            transaction.constrain(name)
+            transaction.writing.constrain(name)
         return record
 
     async def reach(self, transaction: Transaction, principal: Principal, name: str) -> Reach | None:
@@ -358,7 +358,7 @@ class Access:
         """Return a function that raises an error unless the user may still read all that the last statement could. It
         also works after the end of the transaction."""
         used = []
-        for name, reach in list(transaction.opened.items()):
+        for name, reach in list(transaction.names.opened.items()):
             if (record := await self.catalog.namespace(transaction, name)) is not None:
                 used.append((name, record, reach))
 
@@ -378,7 +378,7 @@ class Access:
         commits nothing. Calls ``turn`` often, to let other requests run."""
         if principal.local:
             return
-        for name, reach in list(transaction.opened.items()):
+        for name, reach in list(transaction.names.opened.items()):
             await turn()
             record = await self.catalog.namespace(transaction, name)
             if record is not None:
@@ -464,7 +464,7 @@ class Access:
                     raise of_view(name)
                 transaction.open(name, record.storage_of(name), rights.reach, record.conversion)
                 if record.constrained and right > READ:
-                    transaction.constrain(name)
+                    transaction.writing.constrain(name)
                 return record, False
             if rights.right:
                 raise lacking(name, record, principal.name, right)

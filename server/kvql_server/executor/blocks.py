@@ -25,8 +25,8 @@ from kvql_server.request.context import Call, Lane, Statement, Work
 from kvql_server.request.locks import ONE_SERVER, AskedRows, Locker
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.conflicts import changed_error
+from kvql_server.transaction.guards import Parent, Reads
 from kvql_server.transaction.interfaces import SharedSnapshot
-from kvql_server.transaction.moving import Parent, Reads
 from kvql_server.transaction.write_set import PAGE_WRITES, Mark
 
 Finish = Callable[[Transaction, Call, Result], Awaitable[None]]
@@ -45,7 +45,7 @@ class _Attempts:
         self._waits = 0 if locker is None else locker.waits
         self._taken = dict(lane.taken)
         self._deferred = transaction.checks.deferred if transaction.has_checks else {}
-        self._built = len(transaction.uses.built)
+        self._built = len(transaction.indexes.built)
         self._undo_effects = None if lane.mark_effects is None else lane.mark_effects()
         self.mark: Mark = transaction.writes.mark()
         self._is_renewed = False
@@ -60,7 +60,7 @@ class _Attempts:
     @property
     def has_built(self) -> bool:
         """Whether the attempt has built a unique index, which has not seen the later commits."""
-        return any(index.unique for index in self._transaction.uses.built[self._built :])
+        return any(index.unique for index in self._transaction.indexes.built[self._built :])
 
     async def undo(self, work: Work) -> None:
         transaction = self._transaction
@@ -74,8 +74,8 @@ class _Attempts:
             transaction.checks.deferred = self._deferred
         if transaction.statement_writes is not None:
             transaction.statement_writes.clear()
-        transaction.forget_indexes(self._built)
-        transaction.exchange_reads(Reads())
+        transaction.indexes.forget_built(self._built)
+        transaction.guards.exchange(Reads())
         self._lane.taken = dict(self._taken)
         if self._undo_effects is not None:
             self._undo_effects()
@@ -177,7 +177,7 @@ class Block(ABC):
     async def _guard_rows(self, storage: str, keys: Collection[str] | None, work: Work) -> None:
         """Let the commit fail if one of these rows changes, however the statement has found them."""
         transaction = self.transaction
-        reads = transaction.reads
+        reads = transaction.guards.reads
         if storage in transaction.writes.cleared:
             return
         if keys is None or (len(keys) > MANY_ROWS and self._has_table(storage)):
@@ -195,14 +195,14 @@ class Block(ABC):
 
     def _forget(self, is_kept: Callable[[str], bool]) -> None:
         """Stop guarding what the statement has read so far, except in some storages."""
-        reads = self.transaction.reads
+        reads = self.transaction.guards.reads
         kept = Reads(
             {read: revision for read, revision in reads.keys.items() if is_kept(read[0])},
             {one for one in reads.ranges if is_kept(one[0])},
             {one: None for one in reads.indexes if is_kept(one.namespace) or type(one) is NoDuplicates},
             reads.parents,
         )
-        self.transaction.exchange_reads(kept)
+        self.transaction.guards.exchange(kept)
 
     # ── savepoints ────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -259,34 +259,34 @@ class Serializable(Block):
     async def _move(self, work: Work) -> SharedSnapshot | None:
         """Move to the newest commits if the reads hold there. Return the snapshot that was left."""
         transaction = self.transaction
-        if self._is_doomed or transaction.has_cursors or not transaction.is_tracked:
+        if self._is_doomed or transaction.snapshots.has_cursors or not transaction.guards.is_tracked:
             return None
-        if (newer := transaction.newer()) is None:
+        if (newer := transaction.snapshots.newer()) is None:
             return None
         try:
             if not self.reads_comments:
                 await renewing.renew(transaction, newer.snapshot, work)
-            self._is_doomed = not await transaction.holds(work.turn)
+            self._is_doomed = not await transaction.guards.hold(work.turn)
             if self._is_doomed:
                 return None
             newer.hold()
         finally:
             newer.release()
-        guards = transaction.uses.guards
+        guards = transaction.guards.reads.indexes
         revision = newer.snapshot.revision
         moved = [replace(one, revision=revision) if type(one) is IndexUnchanged else one for one in guards]
         guards.clear()
         guards.update(dict.fromkeys(moved))
-        return transaction.move(newer)
+        return transaction.snapshots.move(newer)
 
     async def write(self, call: Call, statement: Statement, finish: Finish) -> Result:
         transaction = self.transaction
-        self._kept = transaction.exchange_reads(Reads())
+        self._kept = transaction.guards.exchange(Reads())
         try:
             return await self._repeat(call, statement, finish)
         finally:  # also after an error, which tells the client something about the data
-            self._kept.add(transaction.exchange_reads(self._kept))
-            transaction.widen_guards()
+            self._kept.add(transaction.guards.exchange(self._kept))
+            transaction.writing.widen_guards()
             self._kept = Reads()
             self.should_move |= call.request.locks_rows
 
@@ -304,7 +304,7 @@ class Serializable(Block):
                 return old
             raise
         written = transaction.writes.keys_since(attempts.mark)
-        ranges = transaction.reads.ranges
+        ranges = transaction.guards.reads.ranges
         try:  # any other write to a table that the statement has scanned would fail this transaction
             locking = await self._lock(call, written, [one for one in written if (one, "", None) in ranges])
         except _Taken:
@@ -312,9 +312,9 @@ class Serializable(Block):
             return None
         if not (transaction.writes or call.lane.asked_rows):
             return result
-        holds = await transaction.holds(call.work.turn)
+        holds = await transaction.guards.hold(call.work.turn)
         if holds and locking is not None and attempts.has_waited:
-            holds = not attempts.has_built and await transaction.holds(call.work.turn, [locking.new_terms])
+            holds = not attempts.has_built and await transaction.guards.hold(call.work.turn, [locking.new_terms])
             self.should_move = True
         if not holds and await self._move_within(attempts, call.work):
             return None
@@ -326,11 +326,11 @@ class Serializable(Block):
         """Move in the middle of a statement, whose own reads do not count."""
         if attempts.vain >= _VAIN_MAX:
             return False
-        own = self.transaction.exchange_reads(self._kept)
+        own = self.transaction.guards.exchange(self._kept)
         try:
             left = await self._move(work)
         finally:
-            self.transaction.exchange_reads(own)
+            self.transaction.guards.exchange(own)
         if left is not None and attempts.left is not None:
             left.release()
         attempts.left = attempts.left or left
@@ -342,11 +342,13 @@ class Serializable(Block):
         if attempts.left is None:  # the parent may be newer than the snapshot. Without a lock, programs expect 23503
             if not has_locked or error.sqlstate != errors.FOREIGN_KEY_VIOLATION:
                 return False
-            return not await self.transaction.holds(call.work.turn) and await self._move_within(attempts, call.work)
+            return not await self.transaction.guards.hold(call.work.turn) and await self._move_within(
+                attempts, call.work
+            )
         if has_locked or error.sqlstate in (errors.CANCELLED, errors.LIMIT):
             return False
         # Only the move has caused this error. Programs expect 40001 from COMMIT instead, so go back.
-        self.transaction.move(attempts.left).release()
+        self.transaction.snapshots.move(attempts.left).release()
         attempts.left = None
         attempts.vain = _VAIN_MAX
         return True
@@ -360,7 +362,7 @@ class Serializable(Block):
             or call.request.locks_rows
         ):
             return False
-        reads = self._kept.keys | self.transaction.reads.keys
+        reads = self._kept.keys | self.transaction.guards.reads.keys
         records = [
             at for (storage, key), at in reads.items() if storage == SYSTEM_NAMESPACE and key.startswith(NAMESPACE)
         ]
@@ -370,18 +372,18 @@ class Serializable(Block):
         """Run a failed statement on the first snapshot. If it succeeds there, programs expect 40001 from COMMIT."""
         assert self.first is not None
         transaction = self.transaction
-        reads = transaction.reads
+        reads = transaction.guards.reads
         await attempts.undo(call.work)
         self.first.hold()
-        newer = transaction.move(self.first)
+        newer = transaction.snapshots.move(self.first)
         try:
             result = await statement(transaction, call)
             await finish(transaction, call, result)
         except Error:
             return None
         finally:
-            transaction.move(newer).release()
-            transaction.exchange_reads(reads)
+            transaction.snapshots.move(newer).release()
+            transaction.guards.exchange(reads)
         self._is_doomed = self.must_fail = True
         return result
 
@@ -398,12 +400,12 @@ class Serializable(Block):
     async def _check_asked(self, asked: AskedRows, work: Work) -> None:
         """Raise 40001 if a locked row is outdated. The client may act on it before COMMIT."""
         transaction = self.transaction
-        read = transaction.reads.keys
+        read = transaction.guards.reads.keys
         for (storage, _, _), keys in asked.keys.items():
             guards: list[Any] = [Unchanged(storage, key, at) for key in keys if (at := read.get((storage, key)))]
             if len(keys) > MANY_ROWS:
                 guards = [RangeUnchanged(storage, "", None, transaction.revision)]
-            if not await transaction.holds(work.turn, [guards]):
+            if not await transaction.guards.hold(work.turn, [guards]):
                 raise changed_error(f"pairs of namespace {transaction.name(storage)} changed", transaction)
 
     async def before_commit(self, call: Call) -> None:
@@ -426,7 +428,7 @@ class ReadCommitted(Block):
 
     def __init__(self, transaction: Transaction, locker: Locker | None) -> None:
         super().__init__(transaction, locker)
-        transaction.reads_committed = True
+        transaction.guards.reads_committed = True
         self._records: dict[str, Any] = {}
         """The records of the tables as the writes have read them."""
         self._anchor: SharedSnapshot | None = None
@@ -434,23 +436,23 @@ class ReadCommitted(Block):
 
     async def refresh(self, work: Work) -> None:
         transaction = self.transaction
-        if transaction.failed or (newer := transaction.newer()) is None:
+        if transaction.failed or (newer := transaction.snapshots.newer()) is None:
             return
         ranges = [RangeUnchanged(*one, transaction.revision) for one in self._kept.ranges]
         try:
-            if ranges and not await transaction.holds(work.turn, [ranges]):
+            if ranges and not await transaction.guards.hold(work.turn, [ranges]):
                 raise changed_error("a namespace changed", transaction)
         except BaseException:
             newer.release()
             raise
-        transaction.move(newer).release()
+        transaction.snapshots.move(newer).release()
 
     async def write(self, call: Call, statement: Statement, finish: Finish) -> Result:
         transaction = self.transaction
-        transaction.exchange_reads(Reads())
+        transaction.guards.exchange(Reads())
         written = {*transaction.writes.writes, *transaction.writes.cleared}
         result = await self._repeat(call, statement, finish)
-        reads = transaction.exchange_reads(Reads())
+        reads = transaction.guards.exchange(Reads())
         for (storage, key), revision in reads.keys.items():
             if storage == SYSTEM_NAMESPACE and self._kept.keys.get((storage, key)) != revision:
                 await self._keep_record(key, written)
@@ -512,9 +514,9 @@ class ReadCommitted(Block):
         """Return whether the rows and unique values of an attempt are unchanged. If so, keep all its locks.
 
         The next attempt needs the same ones. If two waiters released them, they would pass them back and forth."""
-        holds = await self.transaction.holds(work.turn)
+        holds = await self.transaction.guards.hold(work.turn)
         if holds and locking is not None and locking.new_terms:
-            holds = await self.transaction.holds(work.turn, [locking.new_terms])
+            holds = await self.transaction.guards.hold(work.turn, [locking.new_terms])
         if holds and self.locker is not None:
             self.locker.tentative.clear()
         return holds
@@ -550,7 +552,7 @@ class ReadCommitted(Block):
             for key in locked:
                 await work.turn()
                 if transaction.writes.write(storage, key) is None:
-                    transaction.need_parent(Parent(storage, key))
+                    transaction.guards.need_parent(Parent(storage, key))
 
     async def before_commit(self, call: Call) -> None:
         transaction = self.transaction
@@ -559,7 +561,7 @@ class ReadCommitted(Block):
             await self.write(call, _check_deferred, _nothing)
         if self.locker is not None and self.locker.is_overtaken:
             await self.locker.give_way(call.work)
-        transaction.exchange_reads(self._kept)
+        transaction.guards.exchange(self._kept)
         await renewing.renew_now(transaction, call.work, self._records)
 
     def back_to_savepoint(self) -> None:

@@ -229,7 +229,7 @@ class InProcess(Newest):
         shield: Any,
     ) -> Result | None:
         io.comment = transaction.writes.comment
-        reads = transaction.mark_reads() if template.writes else None
+        reads = transaction.guards.mark() if template.writes else None
         if SYSTEM_NAMESPACE not in transaction.writes.writes:
             result = statement.run(io, values)
         else:  # any statement may have changed the catalog again
@@ -244,7 +244,7 @@ class InProcess(Newest):
                 transaction.writes.record(statement.line)
             self._lane.taken |= io.taken
             return result
-        transaction.forget_reads(reads)
+        transaction.guards.forget_since(reads)
         return None
 
     def _apply(

@@ -350,7 +350,7 @@ class Executor:
             ends = command.action == pb.TransactionCommand.COMMIT
             if (ends or command.action == _ROLLBACK) and transaction is not None and transaction.is_large:
                 return True
-            waits = ends and transaction is not None and transaction.reads_ranges
+            waits = ends and transaction is not None and transaction.guards.has_ranges
         return waits and self.engine.expire_due()
 
     def _commit_may_wait(self, lane: Lane) -> bool:
@@ -482,7 +482,7 @@ class Executor:
                 await block.refresh(call.work)
             call.work.saw(transaction.revision)
             call.work.check()
-            transaction.opened.clear()
+            transaction.names.opened.clear()
             transaction.writes.on_spill = call.work.prolong
             if call.request.resolves or call.lane.path.is_active:
                 from kvql_server.sql import resolving
@@ -522,7 +522,9 @@ class Executor:
             finally:
                 call.work.saw(revision)
                 transaction.close()
-            if not (transaction.missed_columns and call.work.scheduler is not None and type(result.rows) is Pages):
+            if not (
+                transaction.reading.missed_columns and call.work.scheduler is not None and type(result.rows) is Pages
+            ):
                 return result
             # begin again: to wait for the columns takes a tenth of a second, and to read all pairs may take many
             result.rows.close()

@@ -52,7 +52,7 @@ class Locking:
     def _may_lock_table(self, storage: str) -> bool:
         """Return whether the user may write all rows. A cascade also reaches tables for which this is not known."""
         name = self._transaction.name(storage)
-        opened = self._transaction.opened
+        opened = self._transaction.names.opened
         return name in opened and ((reach := opened[name]) is None or reach.may_write(None))
 
     def _covers(self, storage: str, count: int, *, is_firm: bool) -> bool:
@@ -96,7 +96,7 @@ class Locking:
         for storage, keys in (written or self._target()).items():
             if storage != SYSTEM_NAMESPACE:
                 await self._table(storage, keys, storage in whole)
-        for parent in transaction.reads.parents:
+        for parent in transaction.guards.reads.parents:
             await self._call.work.turn()
             await self._take((TABLE, parent.storage, None), modes.ROW_SHARE)
             await self._take((ROW, parent.storage, parent.key), modes.FOR_KEY_SHARE)
@@ -173,7 +173,7 @@ class Locking:
 
     async def await_duplicates(self) -> None:
         """Wait for those who write the rows that an INSERT has found in its way. They may remove them."""
-        reads = self._transaction.reads
+        reads = self._transaction.guards.reads
         names: list[Name] = [(ROW, *read) for read, revision in reads.keys.items() if revision]
         names += [(TERM, one.namespace, (one.index, one.start)) for one in reads.indexes if type(one) is IndexUnchanged]
         for storage in self._target():

@@ -122,9 +122,9 @@ async def dry_run(statement: Statement, transaction: Transaction, call: Call) ->
             if transaction.has_checks:
                 await constraints.finish(transaction, call)
         tables = await changes_of(transaction, call)
-        changes = await transaction.changes(namespace, mark, call.work.turn)
+        changes = await transaction.reading.changes(namespace, mark, call.work.turn)
         async for some in in_order(changes, False, call.work):
-            transaction.add_unchecked(namespace, [key for key, *_ in some])
+            transaction.writing.add_unchecked(namespace, [key for key, *_ in some])
             rows += [
                 (
                     "INSERT" if old is None else "DELETE" if new is None else "UPDATE",

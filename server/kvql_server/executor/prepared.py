@@ -30,13 +30,13 @@ def before(kept: Kept, general: context.Statement) -> context.Statement:
     """Return a function like ``general`` that uses a prepared function if it can."""
 
     async def statement(transaction: Transaction, call: Call) -> Result:
-        transaction.used_columns = False
+        transaction.reading.used_columns = False
         try:
             return await _run(kept, transaction, call) or await general(transaction, call)
         finally:
             while call.lane.unprepared:
                 missed = call.lane.unprepared.pop()
-                if transaction.used_columns:
+                if transaction.reading.used_columns:
                     missed.postpone()
 
     return statement
@@ -81,7 +81,7 @@ async def _call(
 ) -> Result | None:
     is_shared, command = not call.principal.local, call.request.WhichOneof("command") or ""
     io.comment, took_s, notes = transaction.writes.comment, 0.0, list[Notice]()
-    reads = transaction.mark_reads()
+    reads = transaction.guards.mark()
 
     def run() -> Result | None:
         nonlocal took_s
@@ -98,7 +98,7 @@ async def _call(
             kept.trim(call.principal.name)
             result = await _result_of(io, run)
     while result is None and is_shared and await _fetch_wanted(transaction, io):
-        transaction.forget_reads(reads)
+        transaction.guards.forget_since(reads)
         result = run()
     if is_shared and took_s > SLOW_S:
         statement.wasted()
@@ -110,7 +110,7 @@ async def _call(
             transaction.writes.record(statement.line)
             call.lane.taken |= io.taken
             return result
-    transaction.forget_reads(reads)
+    transaction.guards.forget_since(reads)
     return None
 
 

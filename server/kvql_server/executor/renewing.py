@@ -15,14 +15,14 @@ from kvql_server.catalog.records import NAMESPACE, Namespace, decode_entry
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Snapshot
 from kvql_server.request.context import Work
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.moving import Reads
+from kvql_server.transaction.guards import Reads
 
 Records = Mapping[str, Entry | None]
 """For READ COMMITTED: the records of the catalog as the transaction's writes have read them."""
 
 
 async def renew_now(transaction: Transaction, work: Work, records: Records | None = None) -> None:
-    newer = transaction.newer()
+    newer = transaction.snapshots.newer()
     if newer is None and records is None:
         return
     try:
@@ -33,12 +33,12 @@ async def renew_now(transaction: Transaction, work: Work, records: Records | Non
 
 
 async def renew(transaction: Transaction, newest: Snapshot, work: Work, records: Records | None = None) -> None:
-    await transaction.renew_parents(newest, work.turn)
-    reads = transaction.reads
+    await transaction.guards.renew_parents(newest, work.turn)
+    reads = transaction.guards.reads
     if _defines(transaction):
         return
     written = {*transaction.writes.writes, *transaction.writes.cleared}
-    for key in transaction.catalog_keys:
+    for key in transaction.guards.catalog_keys:
         new = await newest.get(SYSTEM_NAMESPACE, key) if key.startswith(NAMESPACE) else None
         if new is None or new.revision == reads.keys[SYSTEM_NAMESPACE, key]:
             continue

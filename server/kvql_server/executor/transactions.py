@@ -87,13 +87,14 @@ async def _open(call: Call, read_only: bool) -> Transaction:
     held = None if call.lane.account is None else Held(call.lane.account)
     if held is not None:
         held.take(TRANSACTION_BYTES)
-    transaction = Transaction(call.engine, call.principal.name, tracked=not read_only, read_only=read_only)
+    transaction = Transaction(
+        call.engine, call.principal.name, tracked=not read_only, read_only=read_only, is_block=True
+    )
     transaction.writes.held = held
     transaction.writes.writes_max = call.settings.transaction_writes_max
     transaction.writes.bytes_max = call.settings.transaction_bytes_max
     transaction.writes.savepoints_max = call.settings.savepoints_max
     transaction.last_used_s = time.monotonic()
-    transaction.is_block = True
     call.allow_bulk(transaction)
     if call.lane.keys_off:
         transaction.checks.keys_off = True
@@ -140,7 +141,7 @@ async def _commit(call: Call) -> Result:
         raise aborted(transaction)
     call.work.check()
     # remove expired pairs in small steps now; otherwise, the commit would remove all of them at once
-    if transaction.reads_ranges:
+    if transaction.guards.has_ranges:
         await time_slices.expiry(call)
     has_writes = bool(transaction.writes)
     catalog = list(transaction.writes.of(SYSTEM_NAMESPACE).values())
@@ -154,10 +155,10 @@ async def _commit(call: Call) -> Result:
             from kvql_server.statements.constraints.checking import check_deferred
 
             await check_deferred(transaction, call.work.turn)
-        if catalog or transaction.builds_indexes:
+        if catalog or transaction.indexes.built:
             puts = [write for write in catalog if isinstance(write, Put) and write.key.startswith(NAMESPACE)]
             records = {put.key.removeprefix(NAMESPACE): decode(put.value, Namespace) for put in puts}
-            transaction.keep_indexes({record.storage_of(name): record.indexes for name, record in records.items()})
+            transaction.indexes.keep({record.storage_of(name): record.indexes for name, record in records.items()})
         if key is not None and transaction.writes:
             if (known := await key.outcome_by_now(transaction)) is not None:
                 call.work.saw(known.revision)
@@ -193,7 +194,7 @@ async def _prefer_conflict(transaction: Transaction, call: Call) -> None:
     """Raise 40001 for a racing duplicate if other rows that the transaction has used have changed, too.
 
     Programs repeat such a transaction, and then meet the duplicate at its statement."""
-    if await transaction.has_overlooked_changes(call.work.pause):
+    if await transaction.guards.have_overlooked_changes(call.work.pause):
         raise changed_error("another transaction wrote the same unique value", transaction) from None
 
 

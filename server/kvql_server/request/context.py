@@ -404,7 +404,7 @@ class Call(Struct, eq=False):
     def allow_bulk(self, transaction: Transaction) -> None:
         """Let the writes of a transaction spill, if the engine can commit them then. Limits that were set below a
         server's defaults still count all writes."""
-        if not (self.engine.abilities.commits_bulk and transaction.is_tracked):
+        if not (self.engine.abilities.commits_bulk and transaction.guards.is_tracked):
             return
         writes, usual = transaction.writes, _DEFAULTS
         writes.new_file = self.temporary_file

@@ -145,7 +145,7 @@ class Key:
     async def outcome_by_now(self, transaction: Transaction) -> Result | None:
         """Return the stored result if the request was carried out before, or None. This also finds a result that was
         stored after the transaction began."""
-        entry = self._before = await transaction.get_newest(SYSTEM_NAMESPACE, self.name)
+        entry = self._before = await transaction.reading.get_newest(SYSTEM_NAMESPACE, self.name)
         return None if entry is None else self.known(entry)
 
     def known(self, entry: Entry) -> Result | None:

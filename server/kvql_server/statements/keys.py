@@ -158,7 +158,7 @@ async def delete(transaction: Transaction, call: Call) -> Result:
         if at:
             await call.work.turn()
         pairs = []
-        await transaction.expect(namespace, keys[at : at + AT_ONCE_MAX])
+        await transaction.reading.expect(namespace, keys[at : at + AT_ONCE_MAX])
         for item, key in enumerate(keys[at : at + AT_ONCE_MAX], at + 1):
             entry = await transaction.get(namespace, key)
             if entry is None:
@@ -189,8 +189,8 @@ async def rename(transaction: Transaction, call: Call) -> Result:
         raise missing(key, 1)
     if await transaction.get(namespace, new_key) is not None:
         raise exists(new_key, 2)
-    effect = transaction.move_from(namespace, key)
-    transaction.move_to(namespace, new_key, entry.value, entry.expires_at, effect)
+    effect = transaction.writing.move_from(namespace, key)
+    transaction.writing.move_to(namespace, new_key, entry.value, entry.expires_at, effect)
     return Result(row_count=1)
 
 

@@ -61,7 +61,7 @@ async def show(transaction: Transaction, call: Call) -> Result:
         if path == FULL and matches is None:
             return Result(COUNT, [(await transaction.count(namespace, call.work.turn),)], 1)
         return Result(COUNT, [(sum([len(page) async for page in pairs()]),)], 1)
-    columns, shared = KEY if command.what == pb.ListCommand.KEYS else keys.columns_of(call), transaction.share()
+    columns, shared = (KEY if command.what == pb.ListCommand.KEYS else keys.columns_of(call), transaction.share())
 
     async def pages() -> AsyncIterator[Rows]:
         left, stream = command.limit if command.HasField("limit") else None, pairs()

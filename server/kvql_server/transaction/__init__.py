@@ -4,44 +4,59 @@ A transaction sees the pairs as they were when it began, and its own writes. Whe
 of everything that it has read: existing keys, missing keys, and ranges. If another commit has changed any of these, the
 engine writes nothing, and the commit fails. Each statement outside BEGIN … COMMIT has its own transaction.
 
-This module begins and ends a transaction. ``reading`` and ``writing`` have its other methods, and ``write_set``
-collects the writes and implements savepoints.
+``Transaction`` has the calls that most statements need, and holds one object for each job. Each part uses only those
+above it in this list::
+
+    names      where the pairs of each namespace are, and which of its keys the user may use
+    snapshots  the committed pairs that the transaction sees
+    writes     the last write to each key, and the savepoints
+    guards     everything on which the transaction relies
+    reading    the snapshot with the own writes on top of it
+    writing    takes writes, and remembers those that must be checked
+    indexes    finds pairs by indexes, builds indexes, and checks unique ones
+
+For example, ``UPDATE t SET n = n + 1 WHERE id = 7`` calls ``open``, ``get``, ``put`` and ``commit``. ``reading`` finds
+no own write, so it reads the snapshot and records the row's revision in ``guards``. ``writing`` checks the user's right
+and adds the new row to ``writes``. ``committing`` then gives the guards and the writes to the engine.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import nullcontext
-from itertools import chain, islice
-from typing import TYPE_CHECKING, cast
+from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Iterable, Sequence
+from contextlib import AbstractContextManager
+from copy import copy
+from typing import TYPE_CHECKING, Any
 
+from kvql.result import Notice
 from kvql_server.engines import base
-from kvql_server.engines.base import Absent, Conflict, Engine, Guard, Put, RangeUnchanged, Unchanged
-from kvql_server.engines.management import file_reading
-from kvql_server.model.key_ranges import Reach
-from kvql_server.transaction.converted import conversions_of
-from kvql_server.transaction.interfaces import SharedSnapshot, Space, Work
-from kvql_server.transaction.moving import Parent
-from kvql_server.transaction.statement_writes import StatementWrites
-from kvql_server.transaction.write_set import PAGE_WRITES, WriteSet
+from kvql_server.engines.base import Conflict, Duplicate, Engine, Entry, Guard, Order, Page, Put
+from kvql_server.engines.row_layouts import Conversion
+from kvql_server.model.key_ranges import Range, Reach
+from kvql_server.transaction.committing import Commit, remove_file
+from kvql_server.transaction.conflicts import duplicate_error
+from kvql_server.transaction.guards import Guards
+from kvql_server.transaction.index_use import IndexUse
+from kvql_server.transaction.interfaces import Decided, SharedSnapshot, Space, Work
+from kvql_server.transaction.names import Names
+from kvql_server.transaction.reading import Reading
+from kvql_server.transaction.snapshots import Snapshots
+from kvql_server.transaction.statement_writes import DELETED, UPDATED, StatementWrites
+from kvql_server.transaction.write_set import WriteSet
 from kvql_server.transaction.writing import Writing
 
 if TYPE_CHECKING:
     from kvql_server.engines.index_entries import Index
     from kvql_server.transaction.checks import Checks
 
-DROPPED_READS = 4096
-"""The number of reads that a commit frees without a pause."""
 
-
-class Transaction(Writing):
+class Transaction:
     """A transaction. It reads the pairs as they were when it began, and commits all its writes together. Only one
     statement may use it at a time.
 
-    With ``tracked=False``, it does not remember what it reads. This is enough if it does not commit.
+    With ``tracked=False``, it does not remember what it reads. This is enough if it does not commit. ``is_block`` says
+    that it stands between BEGIN and COMMIT, so that its snapshot may be old.
 
-    All methods take names of namespaces. The engine keeps a namespace under another name, its *storage*; only this
-    class translates between the two.
+    Its methods take names of namespaces. The engine keeps a namespace under another name, its *storage*.
 
     If the user has rights on some keys only (see ``open``), all other keys look as if they did not exist, and writing
     them fails with 42501.
@@ -49,54 +64,238 @@ class Transaction(Writing):
 
     __slots__ = (
         "_closed",
-        "_first_revision",
+        "_indexes",
         "failed",
         "failure",
+        "guards",
         "idempotency_key",
         "is_block",
         "last_used_s",
+        "names",
         "on_abandon",
+        "reading",
+        "snapshots",
+        "time",
+        "user",
+        "writes",
+        "writing",
     )  # fmt: skip
 
-    def __init__(self, engine: Engine, user: str, *, tracked: bool = True, read_only: bool = False) -> None:
-        self._uses, self.missed_columns, self.used_columns = None, False, False
-        self._engine = engine
-        self._checks: Checks | None = None
-        self._snapshot = engine.snapshot()
-        self._shared: SharedSnapshot | None = None
-        self._tracked = tracked
-        self._reads: dict[tuple[str, str], int] = {}
-        self._ranges: set[tuple[str, str, str | None]] = set()
-        self._parents: dict[Parent, int] = {}
-        self._storages: dict[str, str] = {}
-        self._reaches: dict[str, Reach] = {}
-        """The keys that the user may read and write, for each namespace in which the user may not write all keys. The
-        namespaces have the names that the engine uses."""
-        self.opened: dict[str, Reach | None] = {}
-        """The namespaces that the current statement uses, and the keys that the user may read and write there. None
-        means all keys."""
+    def __init__(
+        self, engine: Engine, user: str, *, tracked: bool = True, read_only: bool = False, is_block: bool = False
+    ) -> None:
+        self.names = Names()
+        self.snapshots = Snapshots(engine)
         self.writes = WriteSet()
-        self.statement_writes: StatementWrites | None = None
-        """The writes of the running statement, if its result counts them."""
+        self.guards = Guards(self.names, self.snapshots, tracked)
+        self.reading = Reading(self.names, self.snapshots, self.writes, self.guards, user)
+        self.writing = Writing(self.reading, read_only, is_block)
+        self._indexes: IndexUse | None = None
         self.user = user
+        self.time = self.snapshots.time
+        self.is_block = is_block
         self.idempotency_key = b""
-        self.revision = self._first_revision = self._snapshot.revision
-        self._current_at = self.revision
-        self.time = self._snapshot.time
-        self.read_only = read_only
-        self.failed = False
         self.last_used_s = 0.0
-        self.is_block = False
-        """Whether this is a transaction between BEGIN and COMMIT, so that its snapshot may be old."""
+        self.failed = False
         self.failure = ""
         """The reason why the server has rolled the transaction back, or "". After that, ROLLBACK TO is not possible."""
-        self.reads_committed = False
         self.on_abandon: Callable[[], None] | None = None
         self._closed = False
 
+    @property
+    def indexes(self) -> IndexUse:
+        if self._indexes is None:  # most transactions never use an index
+            self._indexes = IndexUse(self.reading)
+        return self._indexes
+
     def newest(self) -> Transaction:
         """Return a transaction that reads the newest commits. The caller must close it."""
-        return Transaction(self._engine, self.user, tracked=False, read_only=True)
+        return Transaction(self.snapshots.engine, self.user, tracked=False, read_only=True)
+
+    def pinned(self) -> Transaction:
+        """Return a twin for one query, which keeps this snapshot and guards nothing. Do not close it."""
+        self.snapshots.share().release()
+        twin = copy(self)
+        twin.names = copy(self.names)
+        twin.snapshots = copy(self.snapshots)
+        twin.guards = Guards(twin.names, twin.snapshots, is_tracked=False)
+        twin.guards.reads_committed = self.guards.reads_committed
+        twin.reading = Reading(twin.names, twin.snapshots, self.writes, twin.guards, self.user)
+        twin._indexes = self.indexes.for_twin(twin.reading)
+        return twin
+
+    # ── its state ─────────────────────────────────────────────────────────────────────────────────────────────
+
+    @property
+    def revision(self) -> int:
+        return self.snapshots.revision
+
+    @property
+    def snapshot(self) -> base.Snapshot:
+        return self.snapshots.current
+
+    @property
+    def abilities(self) -> base.Abilities:
+        return self.snapshots.engine.abilities
+
+    @property
+    def reads_committed(self) -> bool:
+        return self.guards.reads_committed
+
+    @property
+    def read_only(self) -> bool:
+        return self.writing.read_only
+
+    @read_only.setter
+    def read_only(self, value: bool) -> None:
+        self.writing.read_only = value
+
+    @property
+    def statement_writes(self) -> StatementWrites | None:
+        """The writes of the running statement, if its result counts them."""
+        return self.writing.statement_writes
+
+    @statement_writes.setter
+    def statement_writes(self, value: StatementWrites | None) -> None:
+        self.writing.statement_writes = value
+
+    @property
+    def has_checks(self) -> bool:
+        return self.writing.has_checks
+
+    @property
+    def checks(self) -> Checks:
+        return self.writing.checks
+
+    @property
+    def is_large(self) -> bool:
+        """Whether the commit may take longer than a millisecond, so that other requests should run in between."""
+        return self.writes.is_large or self.guards.are_many
+
+    # ── where pairs are ───────────────────────────────────────────────────────────────────────────────────────
+
+    def open(self, namespace: str, storage: str, reach: Reach | None, conversion: Conversion | None) -> None:
+        """Record that the engine keeps the pairs of ``namespace`` under the name ``storage``, and which of them the
+        user may read and write. ``reach`` is None if the user may write all keys. ``conversion`` is that of the
+        namespace's record; all reads then return rows with the columns of this record."""
+        self.names.open(namespace, storage, reach)
+        self.snapshots.convert(storage, conversion)
+
+    def storage(self, namespace: str) -> str:
+        """Return the name under which the engine keeps the pairs of a namespace."""
+        return self.names.storages.get(namespace, namespace)
+
+    def name(self, storage: str) -> str:
+        """Return the namespace whose pairs the engine keeps under the name ``storage``."""
+        return self.names.name(storage)
+
+    def reach(self, namespace: str) -> Reach | None:
+        """Return which keys of the namespace the user may read and write; None if the user may write all keys."""
+        return self.names.reach(namespace)
+
+    def readable(self, namespace: str, start: str = "", end: str | None = None) -> Iterable[Range]:
+        """Return the parts of a range of keys that the user may read."""
+        return self.names.readable(namespace, start, end)
+
+    def conversion(self, namespace: str) -> Conversion | None:
+        return self.snapshots.conversion(self.storage(namespace))
+
+    # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    def get(self, namespace: str, key: str, decided: Decided | None = None) -> Coroutine[Any, Any, Entry | None]:
+        """Return the value and metadata of a key as this transaction sees it, or None if the key does not exist."""
+        return self.reading.get(namespace, key, decided)
+
+    def get_many(
+        self, namespace: str, keys: Sequence[str], decided: Decided | None = None
+    ) -> Coroutine[Any, Any, list[Entry | None]]:
+        """Return the values and metadata of keys, in their order; None for missing keys."""
+        return self.reading.get_many(namespace, keys, decided)
+
+    def scan(
+        self, namespace: str, start: str = "", end: str | None = None, order: Order = "key"
+    ) -> AsyncIterator[Page]:
+        """Return the pairs with keys from ``start`` up to, but not including, ``end``, in pages. If another commit
+        changes this range, the transaction cannot commit."""
+        self.guards.add_range(namespace, start, end)
+        return self.reading.look(namespace, start, end, order)
+
+    def look(
+        self,
+        namespace: str,
+        start: str = "",
+        end: str | None = None,
+        order: Order = "key",
+        decided: Decided | None = None,
+    ) -> AsyncIterator[Page]:
+        """Do the same as ``scan``, but the transaction can still commit if the pairs change later."""
+        return self.reading.look(namespace, start, end, order, decided)
+
+    def count(self, namespace: str, pause: base.Pause = base.at_once) -> Coroutine[Any, Any, int]:
+        """Return the number of pairs in the namespace, as this transaction sees it."""
+        return self.reading.count(namespace, pause)
+
+    def guard(self, namespace: str, start: str = "", end: str | None = None) -> None:
+        """Let the commit fail if another commit changes a key from ``start`` up to, but not including, ``end``."""
+        self.guards.add_range(namespace, start, end)
+
+    def looking(self) -> AbstractContextManager[None]:
+        """Read without conflicts: if a pair that is read inside this ``with`` block changes later, the transaction can
+        still commit."""
+        return self.guards.looking()
+
+    def will_read(self, columns: Collection[str], notes: list[Notice] | None = None) -> None:
+        """Say which columns of pairs the statement reads: see ``Snapshot.will_read``."""
+        self.snapshots.current.will_read(columns, notes)
+
+    def share(self) -> SharedSnapshot:
+        """Return the snapshot for a result that outlives the transaction. The caller must call ``release`` on it."""
+        return self.snapshots.share()
+
+    def guards_partly(self, order: Order) -> bool:
+        """Return whether a scan that may stop early should use ``partial_scans``."""
+        is_serializable = self.is_block and self.guards.is_tracked and not self.guards.reads_committed
+        return is_serializable and order in ("key", "reverse")
+
+    def changed(self, namespace: str) -> int | None:
+        """Return the revision of the last commit that changed the namespace. None means that it is not known, or that
+        the transaction must read the pairs, because it has writes of its own or remembers what it reads."""
+        if self.guards.is_tracked or self.is_block or self.writes:
+            return None
+        return self.snapshots.current.changed(namespace)
+
+    # ── writing ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    def put(
+        self,
+        namespace: str,
+        key: str,
+        value: Any,
+        expires_at: int | None,
+        is_checked: bool = False,
+        effect: int | None = UPDATED,
+    ) -> None:
+        """Write a pair, as ``Writing.put`` does."""
+        self.writing.put(namespace, key, value, expires_at, is_checked, effect)
+
+    def delete(self, namespace: str, key: str, effect: int | None = DELETED) -> None:
+        self.writing.delete(namespace, key, effect)
+
+    def clear(self, namespace: str) -> None:
+        """Delete all pairs of the namespace, including those that this transaction has written."""
+        self.writing.clear(namespace)
+
+    async def check_unique(self, turn: base.Pause) -> None:
+        """Raise error 23505 if a unique index forbids a write since the last call. The commit checks this again."""
+        unchecked = self.writing.unchecked
+        if not unchecked:
+            return
+        self.writing.unchecked = {}
+        for storage, keys in unchecked.items():
+            if (duplicate := await self.indexes.forbidden(storage, keys, turn)) is not None:
+                raise duplicate_error(duplicate, self.names.reaches.get(storage))
+
+    # ── its end ───────────────────────────────────────────────────────────────────────────────────────────────
 
     async def commit(
         self, *, at_once: bool = False, space: Space | None = None, work: Work | None = None
@@ -110,137 +309,39 @@ class Transaction(Writing):
         """
         if not self.writes:
             return self.revision
-        if work is not None and self.writes.is_spilled:
-            built = list(self.uses.built)
-            return await self._outcome(self._commit_spilled(built, at_once, space, work), work)
-        if work is not None and work.yields and self.is_large:
-            return await self._outcome(self._commit_large(space, work), work)
-        return await self._outcome(self._commit_at_once(at_once, space), work)
+        time = self.time if at_once else 0
+        commit = Commit(
+            self.snapshots, self.guards, self.writes, self.user, self.idempotency_key, time, space, self.close
+        )
+        # take the new indexes away, because closing the transaction would remove them
+        built: list[Index] = [] if self._indexes is None else self._indexes.take_built()
+        outcome: base.CommitOutcome | None = None
+        try:
+            if work is not None and self.writes.is_spilled:
+                outcome = await commit.in_bulk(built, work)
+            elif work is not None and work.yields and self.is_large:
+                outcome = await commit.in_pages(work)
+            else:
+                outcome = await commit.at_once()
+        finally:
+            if built:
+                self.indexes.end_building(built, committed=type(outcome) is int)
+        if not isinstance(outcome, Duplicate):
+            return outcome
+        if work is not None:
+            work.saw(self.snapshots.engine.indexes.pairs.revision)  # the error shows the newest state
+        raise duplicate_error(outcome, self.names.reaches.get(outcome.namespace))
 
     async def commit_apart(self, guard: Guard, write: Put) -> bool:
         """Commit a write at once, outside this transaction. Return False if its guard fails, or the disk is full."""
+        snapshots = self.snapshots
         try:
-            [outcome] = await self._engine.commit_many([base.Transaction((guard,), (write,), self.user)])
+            [outcome] = await snapshots.engine.commit_many([base.Transaction((guard,), (write,), self.user)])
         except base.StoreFull:
             return False
-        if outcome == self._current_at + 1:
-            self._current_at += 1
+        if outcome == snapshots.current_at + 1:
+            snapshots.current_at += 1
         return type(outcome) is int
-
-    async def _commit_at_once(self, at_once: bool, space: Space | None) -> base.CommitOutcome:
-        writes = list(chain.from_iterable(self.writes.pages()))
-        if (files := file_reading(self._engine)) is not None:
-            await files.fetch(writes)
-        if space is not None:
-            await space.admit(writes)
-        if self._parents and self.reads_committed:
-            await self._renew_parents_last()
-        transaction = base.Transaction(
-            list(chain.from_iterable(self._guards())),
-            writes,
-            self.user,
-            self.writes.comment,
-            self.idempotency_key,
-            self.time if at_once else 0,
-            self.writes.recorded,
-        )
-        self.close()  # close the snapshot before the commit: while it is open, the engine must keep all replaced values
-        return (await self._engine.commit_many([transaction]))[0]
-
-    async def _commit_large(self, space: Space | None, work: Work) -> base.CommitOutcome:
-        """Commit many writes page by page, so that other requests can run in between."""
-        if space is None:
-            return await self._commit_pages(work)
-        async with space.admitted(self.writes.pages, work.pause):
-            return await self._commit_pages(work)
-
-    async def _commit_spilled(
-        self, built: list[Index], at_once: bool, space: Space | None, work: Work
-    ) -> base.CommitOutcome:
-        from kvql_server.transaction import bulk_writes
-
-        writes = self.writes
-        file, writes.file = writes.file, None  # an ordinary commit reads it after ``close``
-        try:
-            async with space.admitted(writes.pages, work.pause) if space and space.is_limited else nullcontext():
-                head = await self._head(work, self.time if at_once else 0)
-                outcome = await bulk_writes.commit(self._engine, head, self._first_revision, writes, built, work)
-                if outcome is None:
-                    outcome = await (self._commit_pages(work) if work.yields else self._commit_at_once(at_once, None))
-            if work.yields and type(outcome) is int and len(head.guards) > DROPPED_READS:
-                await self._drop_reads(cast("list[Guard]", head.guards), work)
-            return outcome
-        finally:
-            self.close()
-            writes.file = file
-            self._remove_file()
-
-    async def _drop_reads(self, guards: list[Guard], work: Work) -> None:
-        """Free the guards and reads of a commit in steps, as ``WriteSet.drop_all`` does. Those of the catalog stay."""
-        while guards:
-            del guards[-DROPPED_READS:]
-            await work.pause()
-        reads = list(self._reads)
-        while reads:
-            for read in reads[-DROPPED_READS:]:
-                if read[0] != base.SYSTEM_NAMESPACE:
-                    del self._reads[read]
-            del reads[-DROPPED_READS:]
-            await work.pause()
-
-    async def _head(self, work: Work, time: int = 0) -> base.Transaction:
-        """Return the commit without its writes."""
-        if work.yields:
-            self._guard_altered()
-        guards: list[Guard] = []
-        for page in self._guards():
-            guards += page
-            await work.turn()
-        writes = self.writes
-        return base.Transaction(guards, (), self.user, writes.comment, self.idempotency_key, time, writes.recorded)
-
-    def _guard_altered(self) -> None:
-        """Other commits can come between the checks of this one, and a new index would misread their layout."""
-        altered = {name for name, one in conversions_of(self._snapshot).items() if not one.is_committed}
-        indexed = {guard.namespace for guard in self.uses.guards if type(guard) is base.NoDuplicates} if altered else ()
-        self._ranges |= {(storage, "", None) for storage in altered.intersection(indexed)}
-
-    async def _commit_pages(self, work: Work) -> base.CommitOutcome:
-        transaction = await self._head(work)
-        self.close()
-
-        async def pages() -> AsyncIterator[list[base.Write]]:
-            for page in self.writes.pages():
-                await work.turn()
-                yield page
-
-        outcome = await self._engine.commit_large(transaction, pages(), work.pause)
-        await self.writes.drop_all(work.pause)
-        return outcome
-
-    @property
-    def is_large(self) -> bool:
-        """Whether the commit may take longer than a millisecond, so that other requests should run in between."""
-        return self.writes.is_large or len(self._reads) + len(self._parents) > PAGE_WRITES
-
-    @property
-    def reads_ranges(self) -> bool:
-        """Whether the transaction has read ranges of keys. If so, it cannot commit if another commit has changed these
-        ranges."""
-        return bool(self._ranges or (self._uses is not None and self._uses.guards))
-
-    def _guards(self) -> Iterator[list[Guard]]:
-        reads = iter(self._reads.items())
-        while page := list(islice(reads, PAGE_WRITES)):
-            yield [
-                Unchanged(namespace, key, revision) if revision else Absent(namespace, key, self.revision)
-                for (namespace, key), revision in page
-            ]
-        yield [RangeUnchanged(namespace, start, end, self.revision) for namespace, start, end in self._ranges]
-        if self._uses is not None:
-            yield list(self._uses.guards)
-        if self._parents:
-            yield from self._parent_guards()
 
     def abandon(self, why: str) -> None:
         """Roll back because the server wants to, not the user. Later statements fail with the message ``why``, until
@@ -257,16 +358,8 @@ class Transaction(Writing):
         if self._closed:
             return
         self._closed = True
-        if self._uses is not None:
-            self._end_building(self._uses.built, committed=False)
-        if self._shared is not None:
-            self._shared.release()
-        else:
-            self._snapshot.close()
+        if self._indexes is not None:
+            self._indexes.forget_built(0)
+        self.snapshots.close()
         if self.writes.file is not None:
-            self._remove_file()
-
-    def _remove_file(self) -> None:
-        """Remove the temporary file. If a result still reads it, it goes with the last reference to it."""
-        if self.writes.file is not None and not (self._shared is not None and self._shared.is_held):
-            self.writes.file.close()
+            remove_file(self.snapshots, self.writes)

@@ -32,7 +32,7 @@ from kvql_server.engines.errors import Unusual
 from kvql_server.engines.index_entries import Definition, Found, Search, key_of
 from kvql_server.engines.row_layouts import Conversion
 from kvql_server.model.key_ranges import Reach
-from kvql_server.transaction.moving import Parent
+from kvql_server.transaction.guards import Parent
 from kvql_server.transaction.statement_writes import DELETED, INSERTED, UPDATED, UPSERTED
 
 if TYPE_CHECKING:
@@ -190,7 +190,7 @@ class TransactionReader(Reader):
     def __init__(self, transaction: Transaction, direct: Direct, clock: Callable[[], int], *, weighs: bool) -> None:
         super().__init__(direct, transaction.user, clock)
         self._transaction, self._weighs, self.is_block = transaction, weighs, transaction.is_block
-        self.get, self.look_up = [partial(transaction.get_directly, direct, guards) for guards in (True, False)]
+        self.get, self.look_up = [partial(transaction.reading.get_directly, direct, guards) for guards in (True, False)]
         if weighs:
             weighed = partial(TransactionReader._weighed, proxy(self))  # no cycle may keep the transaction
             self.get, self.look_up = partial(weighed, self.get), partial(weighed, self.look_up)
@@ -233,10 +233,10 @@ class TransactionReader(Reader):
         return pairs
 
     def find(self, storage: str, search: Search) -> Found:
-        return self._transaction.found(self._transaction.name(storage), search, self.look(storage, search))
+        return self._transaction.indexes.found(self._transaction.name(storage), search, self.look(storage, search))
 
     def look(self, storage: str, search: Search) -> Found:
-        found = self._transaction.with_own(storage, search, super().look(storage, search))
+        found = self._transaction.indexes.with_own(storage, search, super().look(storage, search))
         if found is None:
             raise Unusual
         return found
@@ -248,9 +248,11 @@ class TransactionReader(Reader):
         if guards and transaction.reads_committed:  # it keeps only the guards that the full check makes
             return False
         if guards:
-            transaction.uses.guards[IndexUnchanged(storage, index.name, start, end, transaction.revision)] = None
+            transaction.guards.reads.indexes[IndexUnchanged(storage, index.name, start, end, transaction.revision)] = (
+                None
+            )
         if storage in transaction.writes.writes:
-            own = transaction.own_index(storage, index)
+            own = transaction.indexes.own_index(storage, index)
             if own.advance() or [*map(key_of, own.entries.page(start, end, 2))] not in ([], [but]):
                 return False
         return Reader.lacks(self, storage, index, start, end, but)
@@ -258,7 +260,7 @@ class TransactionReader(Reader):
     def has_parent(self, storage: str, key: str) -> bool:
         entry = self.look_up(storage, key)
         if entry is not None and self._transaction.writes.write(storage, key) is None:
-            self._transaction.need_parent(Parent(storage, key))
+            self._transaction.guards.need_parent(Parent(storage, key))
         return entry is not None
 
     def advance(self, counter: str, following: Callable[[int], int], writes: list[Put]) -> int:
@@ -290,7 +292,7 @@ class TransactionReader(Reader):
             return DELETED
         if result.changes and result.changes[0].upserted:
             return UPSERTED
-        old = self._transaction.get_directly(self.direct, False, write.namespace, write.key)
+        old = self._transaction.reading.get_directly(self.direct, False, write.namespace, write.key)
         return INSERTED if old is None else UPDATED
 
     def apply(
@@ -308,8 +310,8 @@ class TransactionReader(Reader):
         and the transaction counts them."""
         transaction, writes, is_checked = self._transaction, self.writes, is_table and not table
         if table:
-            transaction.constrain(table)
-        elif not is_table and transaction.is_block and writes and transaction.has_unique(writes[-1].namespace):
+            transaction.writing.constrain(table)
+        elif not is_table and transaction.is_block and writes and transaction.indexes.has_unique(writes[-1].namespace):
             check = partial(transaction.check_unique, at_once)
         mark, is_done = transaction.writes.mark() if check or self.counters or len(writes) > 1 else None, False
         try:
@@ -346,5 +348,5 @@ def reader_of(
     transaction: Transaction, clock: Callable[[], int], shield: AbstractContextManager[Any], *, weighs: bool
 ) -> TransactionReader | None:
     """Return a reader for a transaction, or None if its engine has no direct reads."""
-    direct = transaction.direct(shield)
+    direct = transaction.snapshot.direct(shield)
     return None if direct is None else TransactionReader(transaction, direct, clock, weighs=weighs)

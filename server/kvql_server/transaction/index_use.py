@@ -1,27 +1,16 @@
-"""Use indexes and columns in a transaction: find pairs, create indexes, and find writes that a unique index forbids."""
+"""Use indexes in a transaction: find pairs, create indexes, and find writes that a unique index forbids."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import (
-    AsyncIterator,
-    Awaitable,
-    Callable,
-    Collection,
-    Hashable,
-    Iterable,
-    Iterator,
-    Mapping,
-    MutableMapping,
-    Sequence,
-)
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import AsyncIterator, Collection, Hashable, Iterable, Iterator, Mapping, MutableMapping
+from contextlib import nullcontext
+from copy import copy
 from itertools import islice, pairwise
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvql_server.engines import base, peers
-from kvql_server.engines.base import Conflict, Duplicate, Engine, Entry, IndexUnchanged, NoDuplicates, Put, Snapshot
-from kvql_server.engines.errors import NotLoaded
+from kvql_server.engines.base import Duplicate, IndexUnchanged, NoDuplicates, Put
 from kvql_server.engines.index_entries import (
     AFTER,
     END,
@@ -38,13 +27,11 @@ from kvql_server.engines.index_guards import dropping
 from kvql_server.engines.management import file_reading
 from kvql_server.engines.sorted_texts import SortedTexts
 from kvql_server.engines.unique import Check
-from kvql_server.model.key_ranges import Range, Reach
-from kvql_server.transaction.conflicts import duplicate_error
-from kvql_server.transaction.interfaces import Work
-from kvql_server.transaction.write_set import PAGE_WRITES, WriteSet
+from kvql_server.transaction.reading import Reading
+from kvql_server.transaction.scratch import lightened
+from kvql_server.transaction.write_set import PAGE_WRITES
 
 if TYPE_CHECKING:
-    from kvql_server.engines.columns.frame import Frame
     from kvql_server.engines.indexes import Fetch
     from kvql_server.transaction.own_index import OwnIndex
 
@@ -67,66 +54,35 @@ async def pages_of(items: Iterable[T], turn: base.Pause, size: int = PAGE_WRITES
         yield page
 
 
-class _Uses:
-    """The uses of indexes by one transaction."""
+class IndexUse:
+    """Uses indexes for one transaction. The engine's indexes know only commits, so this adds the own writes."""
 
-    __slots__ = ("built", "check", "claimed", "guards", "own", "partly_read", "scanned", "unchecked")
-
-    def __init__(self, check: Check) -> None:
-        self.guards: dict[IndexUnchanged | NoDuplicates, None] = {}
-        """The conditions for the commit that depend on indexes."""
-        self.partly_read: set[str] = set()
-        """The storages of which a query with LIMIT has guarded only the first rows."""
+    def __init__(self, reading: Reading) -> None:
+        self._bind(reading)
         self.built: list[Index] = []
         """The indexes that this transaction creates."""
-        self.unchecked: dict[str, MutableMapping[str, None]] = {}
-        """For each storage, the keys of writes that a unique index may forbid. ``check_unique`` checks them."""
-        self.own: dict[tuple[str, str], OwnIndex] = {}
-        self.scanned: dict[tuple[str, str], SortedTexts] = {}
-        """The entries in the snapshot, for indexes that the engine cannot show at its revision."""
-        self.check = check
-        self.claimed: dict[str, str] = {}
-        """The state of ``PeerEngine.find_duplicate``, which takes the place of ``check``."""
+        self._own: dict[tuple[str, str], OwnIndex] = {}
+        self._scans: dict[tuple[str, str], tuple[int, SortedTexts]] = {}
+        """For indexes that the engine cannot show at the snapshot's revision: that revision, and the entries."""
+        self._check = Check(self._engine.indexes, self._writes.write, self._writes.cleared, self._snapshots.time)
+        self._claimed: dict[str, str] = {}
+        """The state of ``PeerEngine.find_duplicate``, which takes the place of ``_check``."""
 
+    def _bind(self, reading: Reading) -> None:
+        self._reading = reading
+        self._names = reading.names
+        self._snapshots = reading.snapshots
+        self._writes = reading.writes
+        self._guards = reading.guards
+        self._engine = reading.snapshots.engine
 
-class IndexUse:
-    """The part of a transaction that uses indexes and columns."""
+    def for_twin(self, reading: Reading) -> IndexUse:
+        """Return the indexes for a twin of the transaction. The two share the entries that they have computed."""
+        twin = copy(self)
+        twin._bind(reading)
+        return twin
 
-    __slots__ = ("_uses", "missed_columns", "used_columns")
-
-    used_columns: bool
-    missed_columns: bool
-    """Whether a statement got no columns only because they are not loaded yet. A new transaction will soon get them."""
-    _uses: _Uses | None
-    """None until the transaction uses an index, because most never do."""
-    _engine: Engine
-    _snapshot: Snapshot
-    _tracked: bool
-    _ranges: set[tuple[str, str, str | None]]
-    _lives: Callable[[Any], bool]
-    _reaches: dict[str, Reach]
-    writes: WriteSet
-    revision: int
-    time: int
-    storage: Callable[[str], str]
-    lightened: Callable[[Any], Any]
-    readable: Callable[[str], Iterable[Range]]
-    looking: Callable[[], AbstractContextManager[None]]
-    get_many: Callable[[str, Sequence[str]], Awaitable[list[Entry | None]]]
-
-    @property
-    def uses(self) -> _Uses:
-        if self._uses is None:
-            self._uses = _Uses(Check(self._engine.indexes, self.writes.write, self.writes.cleared, self.time))
-        return self._uses
-
-    def frame(self, namespace: str, start: str = "", end: str | None = None, *, always: bool = False) -> Frame | None:
-        """Return the rows for a scan on columns, as ``Snapshot.frame`` does."""
-        try:
-            return self._snapshot.frame(self.storage(namespace), start, end, always=always)
-        except NotLoaded:
-            self.missed_columns = True
-            return None
+    # ── finding pairs ─────────────────────────────────────────────────────────────────────────────────────────
 
     async def find(self, namespace: str, search: Search) -> Found | None:
         """Find pairs by an index. Read them with ``look_up``. The result includes the writes of this transaction. If
@@ -134,20 +90,20 @@ class IndexUse:
 
         Return None if the index cannot tell, or if there are too many.
         """
-        storage = self.storage(namespace)
-        found = None if storage in self.writes.cleared else await self._snapshot.find(storage, search)
+        storage = self._names.storage(namespace)
+        found = None if storage in self._writes.cleared else await self._snapshots.current.find(storage, search)
         found = found and self.with_own(storage, search, found)
         return found and self.found(namespace, search, found)
 
     def own_index(self, storage: str, definition: Definition) -> OwnIndex:
-        if (own := self.uses.own.get((storage, definition.form))) is None:
+        if (own := self._own.get((storage, definition.form))) is None:
             from kvql_server.transaction.own_index import OwnIndex
 
-            own = self.uses.own[storage, definition.form] = OwnIndex(self.writes, storage, definition)
+            own = self._own[storage, definition.form] = OwnIndex(self._writes, storage, definition)
         return own
 
     def _own_for(self, storage: str, search: Search) -> OwnIndex | None:
-        if len(self.writes.of(storage)) <= _OWN_FEW:
+        if len(self._writes.of(storage)) <= _OWN_FEW:
             return None
         index = self._engine.indexes.named(storage).get(search.name)
         return None if index is None else self.own_index(storage, index.definition)
@@ -155,7 +111,7 @@ class IndexUse:
     def with_own(self, storage: str, search: Search, found: Found) -> Found | None:
         """Add the transaction's writes to the result of a search. Return None if they are too many, or if ``complete``
         must be called first."""
-        if not (own := self.writes.of(storage)):
+        if not (own := self._writes.of(storage)):
             return found
         if (index := self._own_for(storage, search)) is not None:
             return None if index.advance() else index.added_to(found, search)
@@ -163,12 +119,12 @@ class IndexUse:
 
     async def holders(self, storage: str, definition: Definition, term: str, turn: base.Pause) -> list[str]:
         """Return and guard the keys of exactly the pairs with this term, whatever rights the user has."""
-        span, own = entries_of(term), self.writes.of(storage)
+        span, own = entries_of(term), self._writes.of(storage)
         found = await self._committed_keys(storage, definition, Search(definition.name, (span,), _ALL), turn)
         keys = [key for key, other in found if other == term]
         if own:
             entries = (await self._own_entries(storage, definition, turn)).page(*span, _ALL)
-            keys += [key for key in map(key_of, entries) if self._lives(own[key])]
+            keys += [key for key in map(key_of, entries) if self._reading.lives(own[key])]
         return keys
 
     async def duplicates(
@@ -187,7 +143,7 @@ class IndexUse:
             keys = [key for key, _ in page]
             terms = zip(definition.terms(keys, [value for _, value in page]), keys, strict=True)
             entries.update({term + END + key: None for term, key in terms if term is not None and not is_null(term)})
-            entries = self.lightened(entries)  # this also sorts them, so the index is read once
+            entries = lightened(self._writes, entries)  # this also sorts them, so the index is read once
         if are_all and not isinstance(entries, dict):
             async for neighbours in pages_of(pairwise(entries), turn):
                 for first, second in neighbours:
@@ -196,18 +152,18 @@ class IndexUse:
             return
         async for some in pages_of(entries, turn):
             if len(some) >= _MANY_TERMS and self._engine.abilities.is_only_server:
-                with self.looking():  # the commit checks unique indexes again
+                with self._guards.looking():  # the commit checks unique indexes again
                     doubtful = await self._doubtful(storage, definition, sorted(set(map(term_of, some))), turn)
                 some = [entry for entry in some if term_of(entry) in doubtful] if doubtful else []
             for entry in some:
-                with self.looking():
+                with self._guards.looking():
                     holders = await self.holders(storage, definition, term_of(entry), turn)
                 if len(holders) > 1:
                     yield key_of(entry), holders
 
     async def _doubtful(self, storage: str, definition: Definition, terms: list[str], turn: base.Pause) -> set[str]:
         """Return those of some sorted terms that several pairs may have."""
-        own = self.writes.of(storage)
+        own = self._writes.of(storage)
         is_own = own.__contains__ if isinstance(own, dict) else own.probably_has
         whole = Search(definition.name, ((terms[0], terms[-1] + AFTER),), _DENSE * len(terms))
         near = await self._search(storage, definition, whole, turn)
@@ -226,19 +182,19 @@ class IndexUse:
             return None
         for fetch in () if index.complete else self._engine.indexes.complete(storage, search.name):
             await (fetch or turn)()
-        return await self._snapshot.find(storage, search)
+        return await self._snapshots.current.find(storage, search)
 
     async def last_keys(self, storage: str, definition: Definition, turn: base.Pause) -> list[str]:
         """Return some keys, among them that of the last pair in the order of an index, unless it was changed."""
-        with self.looking():
+        with self._guards.looking():
             search = Search(definition.name, (("", None),), 1, "last")
             for fetch in self._engine.indexes.complete(storage, definition.name):
                 await (fetch or turn)()
-            found = await self._snapshot.find(storage, search)
+            found = await self._snapshots.current.find(storage, search)
             keys = (
                 found.keys if found else [k for k, _ in await self._committed_keys(storage, definition, search, turn)]
             )
-        if not self.writes.of(storage):
+        if not self._writes.of(storage):
             return keys
         return [*keys, *map(key_of, (await self._own_entries(storage, definition, turn)).page_reverse("", None, 1))]
 
@@ -254,181 +210,154 @@ class IndexUse:
         """Return the keys and terms of the pairs that a search finds in the snapshot, and perhaps of others. Leave out
         those that the transaction has written."""
         await turn()
-        if storage in self.writes.cleared:
+        if storage in self._writes.cleared:
             return []
         found = await self._search(storage, definition, search, turn)
         if found is None:
             scanned = await self._scanned(storage, definition, turn)
             entries = [entry for span in search.ranges for entry in scanned.page_reverse(*span, search.limit)]
             found = Found(list(map(key_of, entries)), [])
-        elif self._tracked:
+        elif self._guards.is_tracked:
             for span in search.ranges:
-                self.uses.guards[IndexUnchanged(storage, search.name, *span, self.revision)] = None
-        own, out = self.writes.of(storage), list[tuple[str, str | None]]()
+                self._guards.reads.indexes[IndexUnchanged(storage, search.name, *span, self._snapshots.revision)] = None
+        own, out = self._writes.of(storage), list[tuple[str, str | None]]()
         keys = [key for key in dict.fromkeys((*found.keys, *found.changed)) if key not in own]
         for at in range(0, len(keys), PAGE_WRITES):
             await turn()
-            pairs = zip(some := keys[at : at + PAGE_WRITES], await self._stored(storage, some), strict=True)
+            pairs = zip(some := keys[at : at + PAGE_WRITES], await self._reading.stored(storage, some), strict=True)
             out += [(key, definition.term(key, entry.value)) for key, entry in pairs if entry is not None]
         return out
 
-    async def _stored(self, storage: str, keys: Sequence[str]) -> list[Entry | None]:
-        """Return pairs of the snapshot, without guards."""
-        if len(keys) < _MANY_TERMS or not self.writes.is_spilled:
-            return await self._snapshot.get_many(storage, keys)
-        from kvql_server.transaction.spilled_reading import stored_entries
-
-        return await stored_entries(self._snapshot, storage, keys)
-
     async def _scanned(self, storage: str, definition: Definition, turn: base.Pause) -> SortedTexts:
-        if self._tracked:
-            self._ranges.add((storage, "", None))
-        if (entries := self.uses.scanned.get((storage, definition.form))) is None:
+        if self._guards.is_tracked:
+            self._guards.add_storage(storage)
+        revision, entries = self._scans.get((storage, definition.form), (0, None))
+        if entries is None or revision != self._snapshots.revision:
             entries = SortedTexts()
-            async for page in self._snapshot.scan(storage):
+            async for page in self._snapshots.current.scan(storage):
                 for key, entry in page:
                     await turn()
                     if (term := definition.term(key, entry.value)) is not None:
                         entries.add(term + END + key)
-            self.uses.scanned[storage, definition.form] = entries
+            self._scans[storage, definition.form] = self._snapshots.revision, entries
         return entries
 
     def found(self, namespace: str, search: Search, found: Found) -> Found:
         """Guard the entries that a search has read, and return its result."""
-        if self._tracked:
-            storage, readable = self.storage(namespace), tuple(self.readable(namespace))
-            self.uses.guards |= {
-                IndexUnchanged(storage, search.name, *one, self.revision, readable): None for one in found.read(search)
+        if self._guards.is_tracked:
+            storage, readable = self._names.storage(namespace), tuple(self._names.readable(namespace))
+            self._guards.reads.indexes |= {
+                IndexUnchanged(storage, search.name, *one, self._snapshots.revision, readable): None
+                for one in found.read(search)
             }
             if search.order != "all":
-                self.uses.partly_read.add(storage)
+                self._guards.partly_read.add(storage)
         return found
 
     def complete(self, namespace: str, search: Search) -> Iterator[Fetch | None]:
         """Add pairs to an index that is not complete since the server was started, one for each step of the
         iterator. Then add the transaction's own writes."""
-        yield from self._engine.indexes.complete(storage := self.storage(namespace), search.name)
+        yield from self._engine.indexes.complete(storage := self._names.storage(namespace), search.name)
         own = self._own_for(storage, search)
         while own is not None and own.advance():
             yield from [None] * PAGE_WRITES
 
     def finds_few(self, namespace: str, search: Search) -> bool:
         """Return whether an index has at most ``search.limit`` entries in the ranges now."""
-        return self._engine.indexes.has_few(self.storage(namespace), search)
+        return self._engine.indexes.has_few(self._names.storage(namespace), search)
 
-    async def look_up(self, namespace: str, keys: Sequence[str]) -> list[Entry | None]:
-        """Return the values and metadata of several keys. If they change later, the transaction can still commit."""
-        with self.looking():
-            return await self.get_many(namespace, keys)
+    # ── creating indexes ──────────────────────────────────────────────────────────────────────────────────────
 
-    async def build_index(self, namespace: str, definition: Definition, pause: base.Pause) -> Index:
+    async def build(self, namespace: str, definition: Definition, pause: base.Pause) -> Index:
         """Create an index, and add all pairs of the namespace. It is removed again unless the transaction commits. A
         unique index must have no duplicates when the transaction commits."""
-        storage = self.storage(namespace)
-        own = self.writes.of(storage)
+        storage = self._names.storage(namespace)
+        own = self._writes.of(storage)
         if not isinstance(own, dict) and len(own) > UNBUILT_WRITES:  # the bulk commit builds it, in little memory
-            self.uses.built.append(self._engine.indexes.reserve(storage, definition))
-            return self.uses.built[-1]
+            self.built.append(self._engine.indexes.reserve(storage, definition))
+            return self.built[-1]
         term, is_building = definition.term, True
 
         def of_unchanged(key: str, value: Any) -> str | None:
-            is_replaced = is_building and (storage in self.writes.cleared or key in self.writes.of(storage))
+            is_replaced = is_building and (storage in self._writes.cleared or key in self._writes.of(storage))
             return None if is_replaced else term(key, value)
 
         if not self._engine.abilities.is_only_server:  # there, the commit adds the entries of its own writes
             definition = definition._replace(term=of_unchanged)
         index = await self._engine.indexes.build(storage, definition, pause)
         is_building = False
-        self.uses.built.append(index)
-        is_rewritten = bool(self.writes.of(storage)) or storage in self.writes.cleared
+        self.built.append(index)
+        is_rewritten = bool(self._writes.of(storage)) or storage in self._writes.cleared
         if index.duplicates and is_rewritten and self._engine.abilities.is_only_server:
-            index = Index(storage, definition, self.revision)  # of the pairs that the transaction leaves as they are
+            # index only the pairs that the transaction leaves as they are
+            index = Index(storage, definition, self._snapshots.revision)
             entries = (
                 []
-                if storage in self.writes.cleared
+                if storage in self._writes.cleared
                 else (await self._scanned(storage, definition, pause)).page("", None, _ALL)
             )
             for entry in entries:
                 await pause()
-                if self.writes.write(storage, key_of(entry)) is None:
+                if self._writes.write(storage, key_of(entry)) is None:
                     index.add(term_of(entry), key_of(entry))
-            self.uses.guards[NoDuplicates(storage, definition.name, is_known=True)] = None
+            self._guards.reads.indexes[NoDuplicates(storage, definition.name, is_known=True)] = None
         elif definition.unique or definition.conversion or not self._engine.abilities.is_only_server:
             # with several servers, the guard completes the index
-            self.uses.guards[NoDuplicates(storage, definition.name)] = None
+            self._guards.reads.indexes[NoDuplicates(storage, definition.name)] = None
         return index
 
-    def keep_indexes(self, kept: Mapping[str, Collection[Hashable]]) -> None:
+    def keep(self, kept: Mapping[str, Collection[Hashable]]) -> None:
         """Let the commit ignore the indexes that the transaction has dropped, or created and undone. ``kept`` has the
         remaining ones of each storage whose record it has written."""
-        indexes, uses = self._engine.indexes, self.uses
-        for index in [one for one in uses.built if one.name not in kept.get(one.namespace, ())]:
-            uses.built.remove(index)
+        indexes = self._engine.indexes
+        for index in [one for one in self.built if one.name not in kept.get(one.namespace, ())]:
+            self.built.remove(index)
             indexes.release(index)
-            own = {guard for guard in uses.guards if (guard.namespace, guard.index) == (index.namespace, index.name)}
-            uses.guards = {guard: None for guard in uses.guards if guard not in own}
-            self._ranges |= {(index.namespace, "", None) for guard in own if isinstance(guard, IndexUnchanged)}
+            guards = self._guards.reads.indexes
+            for guard in [one for one in guards if (one.namespace, one.index) == (index.namespace, index.name)]:
+                del guards[guard]
+                if isinstance(guard, IndexUnchanged):
+                    self._guards.add_storage(index.namespace)
         for storage, names in kept.items():
-            for index in indexes.named(storage).values() if self.writes.of(storage) else ():
+            for index in indexes.named(storage).values() if self._writes.of(storage) else ():
                 if index.unique and index.is_kept and index.name not in names:
-                    self.writes.add(base.Delete(base.SYSTEM_NAMESPACE, dropping(storage, index.definition)), 0)
+                    self._writes.add(base.Delete(base.SYSTEM_NAMESPACE, dropping(storage, index.definition)), 0)
 
-    @property
-    def builds_indexes(self) -> bool:
-        return self._uses is not None and bool(self._uses.built)
+    def take_built(self) -> list[Index]:
+        """Hand the new indexes over to the commit, which must call ``end_building``."""
+        built = self.built
+        self.built = []
+        return built
 
-    async def _outcome(self, commit: Awaitable[base.CommitOutcome], work: Work | None) -> int | Conflict:
-        """Wait for the commit of this transaction, and return its result. If a unique index forbids a write, raise
-        error 23505."""
-        outcome: base.CommitOutcome | None = None
-        built: list[Index] = []
-        if self._uses is not None:
-            built, self._uses.built = self._uses.built, []  # so that closing the snapshot does not remove the indexes
-        try:
-            outcome = await commit
-        finally:
-            self._end_building(built, committed=type(outcome) is int)
-        if not isinstance(outcome, Duplicate):
-            return outcome
-        if work is not None:
-            work.saw(self._engine.indexes.pairs.revision)  # the error shows the newest state
-        raise duplicate_error(outcome, self._reaches.get(outcome.namespace))
+    def forget_built(self, kept: int) -> None:
+        """Remove the new indexes but for the first ``kept``, because their statement or transaction is abandoned."""
+        self.end_building(self.built[kept:], committed=False)
+        del self.built[kept:]
 
-    def _end_building(self, built: list[Index], *, committed: bool) -> None:
+    def end_building(self, built: list[Index], *, committed: bool) -> None:
         for index in built:
             index.is_kept = index.is_kept or committed
             self._engine.indexes.release(index)
 
+    # ── unique indexes ────────────────────────────────────────────────────────────────────────────────────────
+
     def has_unique(self, storage: str) -> bool:
         return self._engine.indexes.has_unique(storage)
 
-    def add_unchecked(self, namespace: str, keys: Iterable[str]) -> None:
-        """Let ``check_unique`` check the writes to these keys, also outside BEGIN … COMMIT."""
-        if self._engine.indexes.enforced:
-            self.uses.unchecked.setdefault(self.storage(namespace), {}).update(dict.fromkeys(keys))
-
-    async def check_unique(self, turn: Callable[[], Awaitable[None]]) -> None:
-        """Raise error 23505 if a unique index forbids a write since the last call. The commit checks this again."""
-        if self._uses is None or not self._uses.unchecked:
-            return
-        unchecked, self._uses.unchecked = self._uses.unchecked, {}
-        for storage, keys in unchecked.items():
-            if (duplicate := await self._forbidden(storage, keys, turn)) is not None:
-                raise duplicate_error(duplicate, self._reaches.get(storage))
-
-    async def _forbidden(self, storage: str, keys: Iterable[str], turn: base.Pause) -> Duplicate | None:
-        own = self.writes.of(storage)
+    async def forbidden(self, storage: str, keys: Iterable[str], turn: base.Pause) -> Duplicate | None:
+        """Return the first of the own writes to these keys that a unique index forbids."""
+        own = self._writes.of(storage)
         if not isinstance(own, dict):
             files = file_reading(self._engine) if turn is base.at_once else None  # a prepared statement cannot wait
             with nullcontext() if files is None else files.blocking():
                 return await self._forbidden_spilled(storage, keys, turn)
         puts = [write for write in map(own.get, keys) if isinstance(write, Put)]
         if (shared := peers.of(self._engine)) is not None:
-            if storage in self.writes.cleared:
+            if storage in self._writes.cleared:
                 return None
-            return await shared.find_duplicate(puts, self.writes.write, self.uses.claimed)
+            return await shared.find_duplicate(puts, self._writes.write, self._claimed)
         for number, put in enumerate(puts, 1):
-            if (duplicate := self.uses.check.add(put)) is not None:
+            if (duplicate := self._check.add(put)) is not None:
                 return duplicate
             if not number % PAGE_WRITES:
                 await turn()
@@ -436,9 +365,9 @@ class IndexUse:
 
     async def _forbidden_spilled(self, storage: str, keys: Iterable[str], turn: base.Pause) -> Duplicate | None:
         """Check writes without ``Check``, which keeps all terms in memory."""
-        own: Mapping[str, Any] = self.writes.of(storage)
+        own: Mapping[str, Any] = self._writes.of(storage)
         for known in [index.definition for index in self._engine.indexes.named(storage).values() if index.enforced]:
-            pairs = ((write.key, write.value) for write in map(own.get, keys) if write and self._lives(write))
+            pairs = ((write.key, write.value) for write in map(own.get, keys) if write and self._reading.lives(write))
             async for key, holders in self.duplicates(storage, known, pages_of(pairs, turn), turn):
                 return Duplicate(storage, known, key, own[key].value, next(one for one in holders if one != key))
         return None

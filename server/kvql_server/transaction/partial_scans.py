@@ -26,7 +26,7 @@ class PartialScan:
         self._end = end
         self._is_reverse = order == "reverse"
         self._size = max(1, size)
-        transaction.uses.partly_read.add(transaction.storage(namespace))
+        transaction.guards.partly_read.add(transaction.storage(namespace))
 
     def _guard_up_to(self, last: str) -> None:
         self._size = min(self._size * _GROWTH, 2**30)

@@ -2,22 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager, closing, contextmanager
-from itertools import islice
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import closing
+from itertools import repeat
 from typing import TYPE_CHECKING, Any, TypeGuard, cast
 
-from kvql.result import Notice
 from kvql_server.engines import base
 from kvql_server.engines.base import Delete, Entry, Order, Page, Put, WholeEntry
+from kvql_server.engines.errors import NotLoaded
 from kvql_server.engines.foreign import ForeignEntry
 from kvql_server.engines.management import Figures
-from kvql_server.engines.row_layouts import Conversion
-from kvql_server.model.key_ranges import Range, Reach
-from kvql_server.transaction.converted import conversions_of, converted
-from kvql_server.transaction.interfaces import Decided, SharedSnapshot, merge
-from kvql_server.transaction.moving import Moving
-from kvql_server.transaction.write_set import PAGE_WRITES, PutNew
+from kvql_server.model.key_ranges import Range
+from kvql_server.transaction.converted import converted
+from kvql_server.transaction.guards import Guards, Parent
+from kvql_server.transaction.interfaces import Decided, merge
+from kvql_server.transaction.names import Names
+from kvql_server.transaction.snapshots import Snapshots
+from kvql_server.transaction.write_set import PAGE_WRITES, Mark, PutNew, WriteSet, has_none
 
 if TYPE_CHECKING:
     from kvql_server.engines.columns.frame import Frame, View
@@ -25,160 +26,95 @@ if TYPE_CHECKING:
     from kvql_server.engines.peers import Grouping, PeerSnapshot, Test
 
 
-class Reading(Moving):
-    """The part of a transaction that reads pairs, and remembers them for the guards of its commit."""
+class Reading:
+    """Reads pairs for one transaction, and records in its guards what it has read."""
 
-    __slots__ = ("_engine", "_reaches", "_storages", "opened", "time", "user", "writes")
+    __slots__ = ("guards", "missed_columns", "names", "snapshots", "used_columns", "user", "writes")
 
-    _storages: dict[str, str]
-    opened: dict[str, Reach | None]
-    user: str
-
-    # ── where pairs are ───────────────────────────────────────────────────────────────────────────────────────
-
-    def open(self, namespace: str, storage: str, reach: Reach | None, conversion: Conversion | None) -> None:
-        """Record that the engine keeps the pairs of ``namespace`` under the name ``storage``, and which of them the
-        user may read and write. ``reach`` is None if the user may write all keys. ``conversion`` is that of the
-        namespace's record; all reads then return rows with the columns of this record."""
-        self.opened[namespace] = reach
-        self._snapshot = converted(self._snapshot, storage, conversion)
-        if storage != namespace:
-            self._storages[namespace] = storage
-        elif self._storages:
-            self._storages.pop(namespace, None)
-        if reach is not None:
-            self._reaches[storage] = reach
-        elif self._reaches:
-            self._reaches.pop(storage, None)
-
-    def forget_name(self, namespace: str) -> None:
-        """Stop using the earlier name of a renamed namespace."""
-        self._storages.pop(namespace, None)
-
-    def storage(self, namespace: str) -> str:
-        """Return the name under which the engine keeps the pairs of a namespace."""
-        return self._storages.get(namespace, namespace)
-
-    def conversion(self, namespace: str) -> Conversion | None:
-        return conversions_of(self._snapshot).get(self.storage(namespace))
+    def __init__(self, names: Names, snapshots: Snapshots, writes: WriteSet, guards: Guards, user: str) -> None:
+        self.names = names
+        self.snapshots = snapshots
+        self.writes = writes
+        self.guards = guards
+        self.user = user
+        self.used_columns = False
+        self.missed_columns = False
+        """Whether a statement got no columns only because they are not loaded yet. A new transaction will get them."""
 
     def _snapshot_for(self, storage: str, decided: Decided | None) -> base.Snapshot:
-        return self._snapshot if decided is None else converted(self._snapshot, storage, decided.conversion)
+        current = self.snapshots.current
+        return current if decided is None else converted(current, storage, decided.conversion)
 
-    def name(self, storage: str) -> str:
-        """Return the namespace whose pairs the engine keeps under the name ``storage``."""
-        for name, used in self._storages.items():
-            if used == storage:
-                return name
-        return storage
+    def stored(self, storage: str, keys: Sequence[str]) -> Awaitable[list[Entry | None]]:
+        """Return pairs of the snapshot, without own writes, rights or guards."""
+        return self.snapshots.stored(storage, keys, is_large=self.writes.is_spilled)
 
-    def reach(self, namespace: str) -> Reach | None:
-        """Return which keys of the namespace the user may read and write; None if the user may write all keys."""
-        return self._reaches.get(self.storage(namespace)) if self._reaches else None
-
-    def readable(self, namespace: str, start: str = "", end: str | None = None) -> Iterable[Range]:
-        """Return the parts of a range of keys that the user may read."""
-        reach = self.reach(namespace)
-        return ((start, end),) if reach is None or reach.reads is None else reach.reads.within(start, end)
-
-    def _hides(self, storage: str, key: str) -> bool:
-        reach = self._reaches.get(storage)
-        return reach is not None and reach.hides(key)
-
-    # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────
-
-    @contextmanager
-    def looking(self) -> Iterator[None]:
-        """Read without conflicts: if a pair that is read inside this ``with`` block changes later, the transaction can
-        still commit."""
-        tracked, self._tracked = self._tracked, False
-        try:
-            yield
-        finally:
-            self._tracked = tracked
+    # ── single keys ───────────────────────────────────────────────────────────────────────────────────────────
 
     async def get(self, namespace: str, key: str, decided: Decided | None = None) -> Entry | None:
         """Return the value and metadata of a key as this transaction sees it, or None if the key does not exist."""
-        namespace = self._storages.get(namespace, namespace)
-        if self._reaches and self._hides(namespace, key):
+        namespace = self.names.storages.get(namespace, namespace)
+        if self.names.reaches and self.names.hides(namespace, key):
             return None
         if self.writes:
             found, entry = await self._own(namespace, key, decided)
             if found:
                 return entry
-        snapshot = self._snapshot if decided is None else self._snapshot_for(namespace, decided)
+        snapshot = self.snapshots.current if decided is None else self._snapshot_for(namespace, decided)
         read = await snapshot.get(namespace, key)
-        if self._tracked:
-            self._reads[namespace, key] = 0 if read is None else read.revision
+        if self.guards.is_tracked:
+            self.guards.reads.keys[namespace, key] = 0 if read is None else read.revision
         return read
-
-    def direct(self, shield: AbstractContextManager[Any]) -> Direct | None:
-        """Return the snapshot for prepared statements, as ``Snapshot.direct`` does."""
-        return self._snapshot.direct(shield)
-
-    @property
-    def snapshot(self) -> base.Snapshot:
-        return self._snapshot
 
     def get_directly(self, direct: Direct, guards: bool, storage: str, key: str) -> Entry | None:
         """Do the same as ``get``, without a coroutine. No namespace may be cleared."""
-        if self._reaches and self._hides(storage, key):
+        if self.names.reaches and self.names.hides(storage, key):
             return None
         own = self.writes.writes.get(storage)
         if own is not None and (write := own.get(key)) is not None:
-            if not self._lives(write):
+            if not self.lives(write):
                 return None
             return self._after(write, None if type(write) is PutNew else direct.get(storage, key))
         read = direct.get(storage, key)
-        if guards and self._tracked:
-            self._reads[storage, key] = 0 if read is None else read.revision
+        if guards and self.guards.is_tracked:
+            self.guards.reads.keys[storage, key] = 0 if read is None else read.revision
         return read
-
-    @property
-    def catalog_keys(self) -> list[str]:
-        """The keys of the system namespace that were read."""
-        return [key for namespace, key in self._reads if namespace == base.SYSTEM_NAMESPACE]
-
-    def changed(self, namespace: str) -> int | None:
-        """Return the revision of the last commit that changed the namespace. None means that it is not known, or that
-        the transaction must read the pairs, because it has writes of its own or remembers what it reads."""
-        return None if self._tracked or self.is_block or self.writes else self._snapshot.changed(namespace)
 
     async def get_newest(self, namespace: str, key: str) -> Entry | None:
         """Return the newest committed value of a key, even if it is newer than this transaction. If it changes again,
         this transaction cannot commit."""
-        namespace = self.storage(namespace)
-        if self._hides(namespace, key):
+        namespace = self.names.storage(namespace)
+        if self.names.hides(namespace, key):
             return None
-        with closing(self._engine.snapshot()) as newest:
-            read = await converted(newest, namespace, conversions_of(self._snapshot).get(namespace)).get(namespace, key)
-        if self._tracked:
-            self._reads[namespace, key] = 0 if read is None else read.revision
+        with closing(self.snapshots.engine.snapshot()) as newest:
+            read = await converted(newest, namespace, self.snapshots.conversion(namespace)).get(namespace, key)
+        if self.guards.is_tracked:
+            self.guards.reads.keys[namespace, key] = 0 if read is None else read.revision
         return read
 
     async def get_many(self, namespace: str, keys: Sequence[str], decided: Decided | None = None) -> list[Entry | None]:
         """Return the values and metadata of keys, in their order; None for missing keys. ``look`` has ``decided``."""
         if len(keys) == 1:
             return [await self.get(namespace, keys[0], decided)]
-        storage = self._storages.get(namespace, namespace)
-        is_altered = self._snapshot_for(storage, decided) is not self._snapshot
-        if self._reaches or is_altered or (self.writes and not self.writes.is_spilled):
+        storage = self.names.storages.get(namespace, namespace)
+        is_altered = self._snapshot_for(storage, decided) is not self.snapshots.current
+        if self.names.reaches or is_altered or (self.writes and not self.writes.is_spilled):
             await self.expect(namespace, keys)
             return [await self.get(namespace, key, decided) for key in keys]
         own, cleared = decided[:2] if decided else (self.writes.of(storage), storage in self.writes.cleared)
-        out: list[Entry | None] = [None] * len(keys) if cleared else await self._stored(storage, keys)
-        for at, key in enumerate(keys) if own or self._tracked else ():
+        out: list[Entry | None] = [None] * len(keys) if cleared else await self.stored(storage, keys)
+        for at, key in enumerate(keys) if own or self.guards.is_tracked else ():
             entry = out[at]
             if (write := own.get(key)) is not None:
                 out[at] = self._over(write, entry)
-            elif self._tracked and not cleared:
-                self._reads[storage, key] = 0 if entry is None else entry.revision
+            elif self.guards.is_tracked and not cleared:
+                self.guards.reads.keys[storage, key] = 0 if entry is None else entry.revision
         return out
 
     async def expect(self, namespace: str, keys: Iterable[str]) -> None:
         """Announce that these keys will be read one by one, so that an engine can fetch them in one call."""
-        if not self._engine.abilities.is_only_server:
-            await self._snapshot.get_many(self.storage(namespace), list(keys))
+        if not self.snapshots.engine.abilities.is_only_server:
+            await self.snapshots.current.get_many(self.names.storage(namespace), list(keys))
 
     async def _own(self, namespace: str, key: str, decided: Decided | None) -> tuple[bool, Entry | None]:
         """Return two things: whether this transaction has written or deleted the key, and the value and metadata that
@@ -186,17 +122,17 @@ class Reading(Moving):
         own, cleared = decided[:2] if decided else (self.writes.of(namespace), namespace in self.writes.cleared)
         if (write := own.get(key)) is None:
             return cleared, None
-        return True, await self._pending(write, cleared) if self._lives(write) else None
+        return True, await self._pending(write, cleared) if self.lives(write) else None
 
-    def _lives(self, write: Put | Delete) -> TypeGuard[Put]:
+    def lives(self, write: Put | Delete) -> TypeGuard[Put]:
         """Return whether the pair exists after this write: the write is not a deletion, and the pair has not
         expired."""
-        return isinstance(write, Put) and (write.expires_at is None or write.expires_at > self.time)
+        return isinstance(write, Put) and (write.expires_at is None or write.expires_at > self.snapshots.time)
 
     async def written(self, namespace: str, keys: Sequence[str]) -> list[Entry | None]:
         """Return the values and metadata that this transaction has written to these keys, even if the pairs have
         expired. Returns None for all other keys."""
-        namespace = self.storage(namespace)
+        namespace = self.names.storage(namespace)
         own = self.writes.of(namespace)
         found, cleared = [own.get(key) for key in keys], namespace in self.writes.cleared
         return [await self._pending(write, cleared) if isinstance(write, Put) else None for write in found]
@@ -205,11 +141,11 @@ class Reading(Moving):
         """Return the value and metadata of a pair that this transaction has written, but not committed. Its revision is
         0."""
         is_new = cleared or isinstance(put, PutNew)
-        return self._after(put, None if is_new else await self._snapshot.get(put.namespace, put.key))
+        return self._after(put, None if is_new else await self.snapshots.current.get(put.namespace, put.key))
 
     def _over(self, write: Put | Delete, stored: Entry | None) -> Entry | None:
         """Return the pair after an own write, given the one in the snapshot."""
-        return self._after(write, None if type(write) is PutNew else stored) if self._lives(write) else None
+        return self._after(write, None if type(write) is PutNew else stored) if self.lives(write) else None
 
     def _after(self, put: Put, before: Entry | None) -> Entry:
         if isinstance(before, ForeignEntry):
@@ -218,34 +154,35 @@ class Reading(Moving):
             put.value,
             0,
             1 if before is None else before.version + 1,
-            self.time if before is None else before.created_at,
-            self.time,
+            self.snapshots.time if before is None else before.created_at,
+            self.snapshots.time,
             self.user,
             self.writes.comment,
             put.expires_at,
         )
 
-    def scan(
-        self, namespace: str, start: str = "", end: str | None = None, order: Order = "key"
-    ) -> AsyncIterator[Page]:
-        """Return the pairs with keys from ``start`` up to, but not including, ``end``, in pages. If another commit
-        changes this range, the transaction cannot commit."""
-        self.guard(namespace, start, end)
-        return self.look(namespace, start, end, order)
+    async def look_up(self, namespace: str, keys: Sequence[str]) -> list[Entry | None]:
+        """Return the values and metadata of several keys. If they change later, the transaction can still commit."""
+        with self.guards.looking():
+            return await self.get_many(namespace, keys)
+
+    # ── ranges of keys ────────────────────────────────────────────────────────────────────────────────────────
 
     def can_push(self, namespace: str) -> bool:
         """Return whether ``matching`` can be used: the engine has it, and its pairs are those of the transaction."""
-        if self._engine.abilities.is_only_server:
+        if self.snapshots.engine.abilities.is_only_server:
             return False
-        storage = self.storage(namespace)
-        return not (self.writes.of(storage) or storage in self.writes.cleared or storage in self._reaches)
+        storage = self.names.storage(namespace)
+        return not (self.writes.of(storage) or storage in self.writes.cleared or storage in self.names.reaches)
 
     def matching(
         self, namespace: str, keys: Range, order: Order, tests: Sequence[Test], by: Grouping | None
     ) -> AsyncIterator[Page]:
         """Scan a range of keys as ``PeerSnapshot.matching`` does."""
-        self.guard(namespace, *keys)
-        return cast("PeerSnapshot", self._snapshot).matching(self.storage(namespace), *keys, order, tests, by)
+        self.guards.add_range(namespace, *keys)
+        return cast("PeerSnapshot", self.snapshots.current).matching(
+            self.names.storage(namespace), *keys, order, tests, by
+        )
 
     def look(
         self,
@@ -260,9 +197,9 @@ class Reading(Moving):
 
         The pages include writes of this transaction: those in ``decided``, or by default all that it has made so far.
         """
-        if self.reach(namespace) is None:
+        if self.names.reach(namespace) is None:
             return self._look(namespace, start, end, order, decided)
-        return self._look_within(list(self.readable(namespace, start, end)), namespace, order, decided)
+        return self._look_within(list(self.names.readable(namespace, start, end)), namespace, order, decided)
 
     async def _look_within(
         self, ranges: list[Range], namespace: str, order: Order, decided: Decided | None
@@ -276,7 +213,7 @@ class Reading(Moving):
     async def _look(
         self, namespace: str, start: str, end: str | None, order: Order, decided: Decided | None
     ) -> AsyncIterator[Page]:
-        namespace = self.storage(namespace)
+        namespace = self.names.storage(namespace)
         snapshot = self._snapshot_for(namespace, decided)
         decided = decided or Decided(self.writes.of(namespace), namespace in self.writes.cleared)
         if not isinstance(decided.writes, dict):
@@ -291,7 +228,7 @@ class Reading(Moving):
         cleared = decided.cleared
         pending: dict[str, Entry] = {}
         for number, (key, write) in enumerate(own.items(), 1):
-            if self._lives(write):
+            if self.lives(write):
                 pending[key] = await self._pending(write, cleared)
             if not number % PAGE_WRITES:
                 # yield an empty page from time to time, so that the caller can let other requests run
@@ -310,6 +247,14 @@ class Reading(Moving):
         async for page in merge(pages, own, pending, order):
             yield page
 
+    def frame(self, namespace: str, start: str = "", end: str | None = None, *, always: bool = False) -> Frame | None:
+        """Return the rows for a scan on columns, as ``Snapshot.frame`` does."""
+        try:
+            return self.snapshots.current.frame(self.names.storage(namespace), start, end, always=always)
+        except NotLoaded:
+            self.missed_columns = True
+            return None
+
     async def view(self, frame: Frame, decided: Decided, pause: base.Pause) -> View | None:
         """Return the rows of a frame that are the pairs with the writes in ``decided``, or None if the pairs must be
         read. The caller must guard them, and leave out those that the user may not read."""
@@ -317,94 +262,138 @@ class Reading(Moving):
             return None
         own: dict[str, Entry | None] = {}
         for number, (key, write) in enumerate(decided.writes.items(), 1):
-            own[key] = await self._pending(write, False) if self._lives(write) else None
+            own[key] = await self._pending(write, False) if self.lives(write) else None
             if not number % PAGE_WRITES:
                 await pause()
         return await self._snapshot_for(frame.table.name, decided).view(frame, own, pause)
 
-    @property
-    def is_tracked(self) -> bool:
-        """Whether the commit fails if a pair has changed that is read now."""
-        return self._tracked
-
     async def count(self, namespace: str, pause: base.Pause = base.at_once) -> int:
         """Return the number of pairs in the namespace, as this transaction sees it. Calls ``pause`` from time to time,
         to let other requests run."""
-        self.guard(namespace, "", None)
-        if self.reach(namespace) is not None or not isinstance(self.writes.of(self.storage(namespace)), dict):
+        self.guards.add_range(namespace, "", None)
+        is_spilled = not isinstance(self.writes.of(self.names.storage(namespace)), dict)
+        if self.names.reach(namespace) is not None or is_spilled:
             return await base.counted(self.look(namespace, order="any"), pause)
-        namespace = self.storage(namespace)
+        namespace = self.names.storage(namespace)
         own = self.writes.of(namespace)
-        puts = sum(map(self._lives, own.values()))
+        puts = sum(map(self.lives, own.values()))
         if namespace in self.writes.cleared:
             return puts
-        total = await self._snapshot.count(namespace, pause) + puts
+        total = await self.snapshots.current.count(namespace, pause) + puts
         keys = list(own)
         for at in range(0, len(keys), PAGE_WRITES):
             await pause()
-            before = await self._snapshot.get_many(namespace, keys[at : at + PAGE_WRITES])
+            before = await self.snapshots.current.get_many(namespace, keys[at : at + PAGE_WRITES])
             total -= sum(entry is not None for entry in before)
         return total
-
-    def guard(self, namespace: str, start: str = "", end: str | None = None) -> None:
-        """Let the commit fail if another commit changes a key from ``start`` up to, but not including, ``end``."""
-        if self._tracked:
-            storage = self.storage(namespace)
-            self._ranges.update([(storage, first, last) for first, last in self.readable(namespace, start, end)])
-
-    def mark_reads(self) -> tuple[int, int]:
-        return len(self._reads), 0 if self._uses is None else len(self._uses.guards)
-
-    def forget_reads(self, mark: tuple[int, int]) -> None:
-        """Stop guarding the pairs and index entries that an abandoned attempt has read. It may have looked for a number
-        of a sequence that another session then took. The catalog stays guarded, because it is not read again."""
-        for read in [*islice(reversed(self._reads), max(0, len(self._reads) - mark[0]))]:
-            if read[0] != base.SYSTEM_NAMESPACE:
-                del self._reads[read]
-        guards = {} if self._uses is None else self._uses.guards
-        for guard in [*islice(reversed(guards), max(0, len(guards) - mark[1]))]:
-            if type(guard) is base.IndexUnchanged:
-                del guards[guard]
 
     def decided(self, namespace: str) -> Decided:
         """Return a copy of the writes that the transaction has made to a namespace so far. A query reads this copy, so
         that it does not see later writes."""
-        namespace = self.storage(namespace)
-        conversion = conversions_of(self._snapshot).get(namespace)
+        namespace = self.names.storage(namespace)
+        conversion = self.snapshots.conversion(namespace)
         return Decided(self.writes.of(namespace).copy(), namespace in self.writes.cleared, conversion)
 
-    def share(self) -> SharedSnapshot:
-        """Return the snapshot (the pairs at one moment) for a result that is read after the transaction has ended. The
-        caller must call ``release`` on it."""
-        if self._shared is None:
-            self._shared = SharedSnapshot(self._snapshot)
-        self._shared.hold()
-        return self._shared
+    # ── for the checks and the result of a write ──────────────────────────────────────────────────────────────
+
+    def lacks(self, namespace: str, keys: Sequence[str]) -> bool:
+        """Return True if it is quickly seen that none of these keys exists, as ``get_many`` would find."""
+        storage = self.names.storage(namespace)
+        if not keys or storage in self.names.reaches or not has_none(self.writes.of(storage), keys):
+            return False
+        if storage in self.writes.cleared:
+            return True
+        if not self.snapshots.current.lacks(storage, keys, remembers=not self.writes.is_spilled):
+            return False
+        if self.guards.is_tracked:
+            self.guards.reads.keys.update(dict.fromkeys(zip(repeat(storage), keys), 0))
+        return True
+
+    async def changes(
+        self, namespace: str, mark: Mark, turn: Callable[[], Awaitable[None]]
+    ) -> list[tuple[str, Entry | None, Entry | None]]:
+        """Return the keys that were written after the moment ``mark``, in no particular order. Each comes with its old
+        and its new value and metadata. Calls ``turn`` often, to let other requests run."""
+        namespace = self.names.storage(namespace)
+        now, cleared = self.writes.of(namespace), namespace in self.writes.cleared
+        before = await self.writes.before(namespace, mark, turn)
+        keys: Collection[str] = before.replaced
+        if before.own is not now:
+            keys = before.replaced.keys() | before.own.keys() | now.keys()
+        if cleared and not before.cleared:
+            keys = set(keys)
+            async for page in self.snapshots.current.scan(namespace):
+                keys.update(page.keys)
+                await turn()
+        out: list[tuple[str, Entry | None, Entry | None]] = []
+        for key in keys:
+            await turn()
+            if self.names.hides(namespace, key):  # a cascade can reach such a row
+                continue
+            earlier = before.write(key)
+            over = isinstance(earlier, Put) and not self.lives(earlier)
+            old = None if over else await self._entry(namespace, key, earlier, before.cleared)
+            current = await self._entry(namespace, key, now.get(key), cleared)
+            if old is not None or current is not None:
+                out.append((key, old, current))
+        return out
+
+    async def _entry(self, namespace: str, key: str, write: Put | Delete | None, cleared: bool) -> Entry | None:
+        """Return the value and metadata that a key has now. ``write`` is this transaction's last write to the key, or
+        None if it has not written the key."""
+        if write is None:
+            return None if cleared else await self.snapshots.current.get(namespace, key)
+        return await self._pending(write, cleared) if isinstance(write, Put) else None
+
+    async def _committed(self, storage: str, keys: Sequence[str]) -> dict[str, Any]:
+        """Return and guard the values that those keys have in the snapshot that exist there."""
+        keys = [key for key in keys if self.guards.reads.keys.get((storage, key)) != 0]
+        if not keys or storage in self.writes.cleared:
+            return {}
+        pairs = list(zip(keys, await self.stored(storage, keys), strict=True))
+        if self.guards.is_tracked:
+            self.guards.reads.keys.update(
+                [((storage, key), 0 if entry is None else entry.revision) for key, entry in pairs]
+            )
+        return {key: entry.value for key, entry in pairs if entry is not None}
+
+    async def earlier_values(
+        self, storage: str, keys: Sequence[str], writes: Mapping[str, Put | Delete | None]
+    ) -> list[Any]:
+        """Return the values that the keys had when ``writes`` were those of the transaction; None for missing ones."""
+        found = await self._committed(storage, [key for key in keys if writes[key] is None])
+        found |= {key: write.value for key in keys if (write := writes[key]) is not None and self.lives(write)}
+        return list(map(found.get, keys))
+
+    async def exist(self, storage: str, keys: Sequence[str]) -> list[bool]:
+        """Return whether each parent exists, whatever rights the user has. Only this answer is guarded."""
+        own = self.writes.of(storage)
+        stored = [] if storage in self.writes.cleared else [key for key in keys if key not in own]
+        found = {key for key, entry in zip(stored, await self.stored(storage, stored), strict=True) if entry}
+        for key in stored:
+            if key in found:
+                self.guards.need_parent(Parent(storage, key))
+            elif self.guards.is_tracked and not self.guards.reads_committed:
+                # at READ COMMITTED, COMMIT looks for a deferred parent again
+                self.guards.reads.keys[storage, key] = 0
+        return [self.lives(own[key]) if key in own else key in found for key in keys]
 
     # ── foreign stores, whose pairs another database keeps, such as Redis ───────────────────────────────────────────
 
-    @property
-    def abilities(self) -> base.Abilities:
-        return self._engine.abilities
-
-    def will_read(self, columns: Collection[str], notes: list[Notice] | None = None) -> None:
-        """Say which columns of pairs the statement reads: see ``Snapshot.will_read``."""
-        self._snapshot.will_read(columns, notes)
-
     async def fetch(self, namespace: str, keys: Sequence[str]) -> list[Entry | None]:
         """Return pairs that the transaction has not written. If they change later, it can still commit."""
-        return await self._snapshot.get_many(self.storage(namespace), keys)
+        return await self.snapshots.current.get_many(self.names.storage(namespace), keys)
 
     def choose(self, namespace: str, pairs: Sequence[tuple[str, Entry, Any]]) -> None:
         """Let the commit fail if one of these pairs, which the statement changes, is not as it was read. The third part
         of each tuple is ignored."""
-        storage = self.storage(namespace)
-        self._reads.update([((storage, key), entry.revision) for key, entry, _ in pairs])
-        self._snapshot.choose(storage, pairs, commits=self._tracked)
+        storage = self.names.storage(namespace)
+        self.guards.reads.keys.update([((storage, key), entry.revision) for key, entry, _ in pairs])
+        self.snapshots.current.choose(storage, pairs, commits=self.guards.is_tracked)
 
     def scan_size(self, namespace: str) -> str:
         """Describe for EXPLAIN how many keys a foreign store has to look at. For KVQL's own engines, return ""."""
-        if self.abilities.is_near:
+        if self.snapshots.engine.abilities.is_near:
             return ""
-        size, _ = cast(Figures, self._engine).size(self.storage(namespace))
+        size, _ = cast(Figures, self.snapshots.engine).size(self.names.storage(namespace))
         return f", by a scan of about {size:,} keys"

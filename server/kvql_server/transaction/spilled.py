@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from kvql.values import Json
 from kvql_server.engines.base import Delete, Put
 from kvql_server.transaction.batches import Batch, Batches, Page, merged, runs_of
-from kvql_server.transaction.write_set import finished
+from kvql_server.transaction.steps import finished
 
 if TYPE_CHECKING:
     from kvql_server.system.temporary import TemporaryFile

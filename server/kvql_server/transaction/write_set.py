@@ -11,10 +11,10 @@ and undo them. Writes to the system namespace stay in memory.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import chain, islice
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from kvql import errors
 from kvql.values import encoded_size
@@ -26,8 +26,6 @@ from kvql_server.system.accounts import Held
 if TYPE_CHECKING:
     from kvql_server.system.temporary import TemporaryFile
     from kvql_server.transaction.spilled import SpilledDict
-
-T = TypeVar("T")
 
 PAGE_WRITES: Final = 256
 """The maximum number of writes that a commit handles without a pause. Between such pages of a larger commit, other
@@ -52,16 +50,6 @@ Own: TypeAlias = "dict[str, Put | Delete] | SpilledDict[Put | Delete]"
 
 def has_none(items: dict[str, Any] | SpilledDict[Any], keys: Collection[str]) -> bool:
     return items.keys().isdisjoint(keys) if isinstance(items, dict) else items.lacks(keys)
-
-
-def finished(steps: Generator[None, None, T]) -> T:
-    """Make all steps without a pause, and return their result."""
-    try:
-        while True:
-            next(steps)
-    except StopIteration as stop:
-        result: T = stop.value
-        return result
 
 
 def in_memory(own: Own) -> dict[str, Put | Delete]:

@@ -167,7 +167,7 @@ def test_a_read_only_transaction_remembers_no_reads() -> None:
     step(transaction.count("a"))
     with pytest.raises(Error, match="25006"):
         transaction.put("a", "k", 1, None)
-    assert not transaction._reads and not transaction._ranges
+    assert not transaction.guards.reads.keys and not transaction.guards.reads.ranges
     assert step(transaction.commit()) == transaction.revision
     transaction.close()
 

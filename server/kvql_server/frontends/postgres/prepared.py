@@ -309,7 +309,7 @@ def _epoch(session: Session) -> object:
 async def _relied(transaction: Transaction) -> Relied | None:
     """Return the records of the catalog that a description may depend on, unless they are many."""
     own = transaction.writes.of(SYSTEM_NAMESPACE)
-    if transaction.is_large or len(own) + len(keys := transaction.catalog_keys) > _RELIED_MAX:
+    if transaction.is_large or len(own) + len(keys := transaction.guards.catalog_keys) > _RELIED_MAX:
         return None
     return {key: state_of(await transaction.get(SYSTEM_NAMESPACE, key)) for key in (*keys, *own)}
 

@@ -225,7 +225,7 @@ class Pairs:
         return frozenset(field.name for field in self.fields)
 
     async def _expire(self, key: str, expires_at: int | None) -> None:
-        [entry] = await self.transaction.written(self.namespace, (key,))
+        [entry] = await self.transaction.reading.written(self.namespace, (key,))
         assert entry is not None
         self.transaction.put(self.namespace, key, entry.value, expires_at)
 

@@ -61,7 +61,7 @@ class Table:
 
     def take_sample(self) -> None:
         """Read the first pairs for ``distinct``, if this is fast. The user must be allowed to read all pairs."""
-        direct, storage = self._transaction.direct(nullcontext()), self._transaction.storage(self.namespace)
+        direct, storage = self._transaction.snapshot.direct(nullcontext()), self._transaction.storage(self.namespace)
         with suppress(Unusual, EngineError):
             entries = () if direct is None else direct.page(storage, "", None, "key", _SAMPLE_PAIRS)[1]
             self._sample = [v for one in entries if type(v := one.value) is Json and len(v.text) <= _SAMPLE_LENGTH]
@@ -83,13 +83,13 @@ class Table:
 
     def freeze(self, earlier: Decided | None = None) -> Decided:
         """Keep showing the writes that the transaction has made so far. To copy them takes long if they are many."""
-        self._decided = self._decided or earlier or self._transaction.decided(self.namespace)
+        self._decided = self._decided or earlier or self._transaction.reading.decided(self.namespace)
         return self._decided
 
     @property
     def can_push(self) -> bool:
         """Whether the engine can filter and group the pairs."""
-        return self.is_current and self._transaction.can_push(self.namespace)
+        return self.is_current and self._transaction.reading.can_push(self.namespace)
 
     def read(
         self,
@@ -101,13 +101,13 @@ class Table:
     ) -> AsyncIterator[Page]:
         transaction = self._transaction
         if pushed is not None and path.keys is None:
-            return transaction.matching(self.namespace, (path.start, path.end), order, pushed.tests, pushed.by)
+            return transaction.reading.matching(self.namespace, (path.start, path.end), order, pushed.tests, pushed.by)
         if not self.is_current:
             return as_of.read(self.reader, self.namespace, path, order)
         if (
             lookup is not None
             and path.keys is None
-            and (not self._decided or transaction.decided(self.namespace) == self._decided)
+            and (not self._decided or transaction.reading.decided(self.namespace) == self._decided)
         ):
             return indexed.read(transaction, self.namespace, path, order, lookup, rows)
         return pairs.read(self, self.namespace, path, order)
@@ -126,8 +126,8 @@ class Table:
         """Return the rows for a scan on columns, or None if it must read the pairs."""
         if self.is_history or path.keys is not None:
             return None
-        frame = self._transaction.frame(self.namespace, path.start, path.end, always=always)
-        self._transaction.used_columns |= frame is not None
+        frame = self._transaction.reading.frame(self.namespace, path.start, path.end, always=always)
+        self._transaction.reading.used_columns |= frame is not None
         return frame
 
     async def view(self, frame: Frame, path: Path, pause: Pause) -> View | None:
@@ -135,14 +135,14 @@ class Table:
         transaction = self._transaction
         if self.is_current:
             transaction.guard(self.namespace, path.start, path.end)
-            view = await transaction.view(frame, self.freeze(), pause)
+            view = await transaction.reading.view(frame, self.freeze(), pause)
         else:
             view = await self.reader.view(self.namespace, frame, pause) if isinstance(self.reader, as_of.AsOf) else None
         return None if view is None else view.within(transaction.readable(self.namespace, path.start, path.end))
 
     def may_guard_all(self, looked_up: int) -> bool:
         """Return whether a source that has looked up so many keys may read all pairs instead."""
-        return not self.is_current or not self._transaction.is_tracked or looked_up > GUARDED_MAX
+        return not self.is_current or not self._transaction.guards.is_tracked or looked_up > GUARDED_MAX
 
     def scan(
         self, namespace: str, start: str = "", end: str | None = None, order: Order = "key"

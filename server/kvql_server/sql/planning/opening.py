@@ -298,7 +298,7 @@ async def _table(
         table.freeze(call.written.before[namespace])
     if is_known and len(query.sources) > 1:
         table.take_sample()
-    table.scan_size = transaction.scan_size(namespace) if call.request.mode else ""
+    table.scan_size = transaction.reading.scan_size(namespace) if call.request.mode else ""
     return table
 
 

@@ -91,7 +91,7 @@ def for_condition(record: Namespace, where: Condition) -> Lookup | None:
 def finds_few(transaction: Transaction, namespace: str, lookup: Lookup, most: int = FOUND_MAX) -> bool:
     """Return whether an index finds so few pairs that it is faster than columns. A thread must not call this."""
     searches = [one._replace(limit=min(one.limit, most)) for one in (lookup.search, lookup.others) if one]
-    return all(transaction.finds_few(namespace, search) for search in searches)
+    return all(transaction.indexes.finds_few(namespace, search) for search in searches)
 
 
 def for_values(index: Index, values: Iterable[Any]) -> Lookup:

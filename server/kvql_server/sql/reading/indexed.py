@@ -42,7 +42,7 @@ async def read(
 ) -> AsyncIterator[Page]:
     """Yield the pairs that a statement must read, in the order of their keys. If the index cannot find them, read all
     pairs whose keys are in ``path``. If the index is read in the order of ORDER BY, ``rows`` counts the results."""
-    for number, fetch in enumerate(transaction.complete(namespace, lookup.search)):
+    for number, fetch in enumerate(transaction.indexes.complete(namespace, lookup.search)):
         if fetch is not None:
             await fetch()
         elif not number % BUILD_PAIRS:
@@ -63,7 +63,7 @@ async def read(
 
 async def _keys(transaction: Transaction, namespace: str, lookup: Lookup) -> list[str] | None:
     """Return the keys of all pairs that the statement must read, or None if the index cannot find them."""
-    found = await transaction.find(namespace, lookup.search)
+    found = await transaction.indexes.find(namespace, lookup.search)
     if found is None:
         return None
     others = await _others(transaction, namespace, lookup)
@@ -77,10 +77,10 @@ async def _without_field(transaction: Transaction, namespace: str, lookup: Looku
     """Return the keys of some pairs if no pair has a value in the indexed field. Its name may be misspelt, and a notice
     then suggests a similar name of these pairs."""
     with transaction.looking():
-        some = await transaction.find(namespace, Search(lookup.declared, ((AFTER_NULL, None),), 1, "first"))
+        some = await transaction.indexes.find(namespace, Search(lookup.declared, ((AFTER_NULL, None),), 1, "first"))
         if some is None or some.keys or some.changed:
             return []
-        found = await transaction.find(namespace, Search(lookup.declared, (("", None),), _SAMPLE, "first"))
+        found = await transaction.indexes.find(namespace, Search(lookup.declared, (("", None),), _SAMPLE, "first"))
     return [] if found is None else found.keys
 
 
@@ -89,14 +89,14 @@ async def _others(transaction: Transaction, namespace: str, lookup: Lookup) -> l
     if lookup.others is None:
         return []
     with transaction.looking():  # if one of these pairs changes, the result of the statement stays the same
-        found = await transaction.find(namespace, lookup.others)
+        found = await transaction.indexes.find(namespace, lookup.others)
     return None if found is None else [*found.keys, *found.changed]
 
 
 async def _pages(transaction: Transaction, namespace: str, path: Path, keys: Sequence[str]) -> AsyncIterator[Page]:
     for at in range(0, len(keys), _PAGE):
         some = [key for key in keys[at : at + _PAGE] if path.holds(key)]
-        entries = await transaction.look_up(namespace, some)
+        entries = await transaction.reading.look_up(namespace, some)
         yield Page.of((key, entry) for key, entry in zip(some, entries, strict=True) if entry is not None)
 
 
@@ -112,7 +112,10 @@ async def _in_order(
     # these include the transaction's own writes, which may belong anywhere in the order, so their rows do not count
     rounds = Rounds(lookup.search, lookup.tied, rows.wanted + rows.count, lambda: rows.count)
     rounds.seen.update(others)
-    while len(rounds.seen) <= rows.most and (found := await transaction.find(namespace, rounds.search)) is not None:
+    while (
+        len(rounds.seen) <= rows.most
+        and (found := await transaction.indexes.find(namespace, rounds.search)) is not None
+    ):
         for keys in rounds.keys(found):
             async for page in _pages(transaction, namespace, path, keys):
                 yield page

@@ -388,8 +388,8 @@ class Schema:
         """Read the last number of these sequences."""
         with transaction.looking():
             for oid in oids:
-                [own] = await transaction.written(SYSTEM_NAMESPACE, [key := self.sequences[oid].counter])
-                if (entry := own or await transaction.get_newest(SYSTEM_NAMESPACE, key)) is not None:
+                [own] = await transaction.reading.written(SYSTEM_NAMESPACE, [key := self.sequences[oid].counter])
+                if (entry := own or await transaction.reading.get_newest(SYSTEM_NAMESPACE, key)) is not None:
                     self.counters[oid] = entry.value
 
     async def add_members(self, transaction: Transaction, call: Call) -> None:

@@ -128,7 +128,7 @@ async def build(transaction: Transaction, call: Call, namespace: str, index: Ind
         formats.require(call.engine, formats.INDEX_CLAUSES)
     await time_slices.expiry(call)  # expired pairs do not count as duplicates
     wanted = definition(index, fields, transaction.conversion(namespace))
-    built = await transaction.build_index(namespace, wanted, call.work.turn)
+    built = await transaction.indexes.build(namespace, wanted, call.work.turn)
     if built.duplicates:
         raise await _duplicated(transaction, namespace, built)
 
@@ -155,11 +155,11 @@ async def _newest(transaction: Transaction, namespace: str, record: Namespace) -
     if transaction.is_block:
         return record
     with transaction.looking():
-        entry = await transaction.get_newest(SYSTEM_NAMESPACE, key)
+        entry = await transaction.reading.get_newest(SYSTEM_NAMESPACE, key)
     newest = record if entry is None else decode_entry(entry, Namespace)
     if msgspec.structs.replace(newest, options=record.options, indexes=record.indexes) != record:
         return record  # the commit now fails, and the statement checks the rights of the user again
-    await transaction.get_newest(SYSTEM_NAMESPACE, key)
+    await transaction.reading.get_newest(SYSTEM_NAMESPACE, key)
     return newest
 
 

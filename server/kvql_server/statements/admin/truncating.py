@@ -34,7 +34,7 @@ async def truncate(transaction: Transaction, call: Call) -> Result:
         except DamagedLayer:  # TRUNCATE is a way to get rid of damaged pairs
             pairs = call.engine.size(transaction.storage(namespace))[0]
         transaction.clear(namespace)
-        transaction.count_unlisted(of_table(namespace, deleted=pairs))
+        transaction.writing.count_unlisted(of_table(namespace, deleted=pairs))
         count += pairs
     if call.request.mode == pb.MODE_EXPLAIN_ANALYZE:
         return with_totals([stage], count, started)

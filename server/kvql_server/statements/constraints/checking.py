@@ -4,7 +4,7 @@ A statement writes a changed row under its old key. Each *round* then moves the 
 changes their children, which the next round handles. At the end all rows are checked as they are then. The checks read
 rows that the user may not read, so an error shows only values of rows that the statement itself has written.
 
-Only changed columns are checked. Each collection of rows is a dict that ``Transaction.lightened`` can move to a file.
+Only changed columns are checked. Each collection of rows is a dict that ``scratch.lightened`` can move to a file.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from kvql_server.statements.constraints import declared, violations
 from kvql_server.statements.constraints.rows import Row, Table, Turn, Values, table_of, values_of
 from kvql_server.statements.constraints.rules import check as check_row
 from kvql_server.statements.constraints.rules import completer
-from kvql_server.transaction import Transaction
+from kvql_server.transaction import Transaction, scratch
 from kvql_server.transaction.index_use import pages_of
 
 if TYPE_CHECKING:
@@ -48,7 +48,7 @@ async def check(
     """Finish the writes since the last call, or raise the error of a constraint."""
     checker = _Checker(transaction, turn, rules)
     try:
-        with transaction.unrestricted():
+        with transaction.names.unrestricted():
             await checker.run(command, in_batches)
     finally:
         transaction.checks.forget()
@@ -59,7 +59,7 @@ async def check_deferred(transaction: Transaction, turn: Turn, *, is_commit: boo
     checks, checker = transaction.checks, _Checker(transaction, turn, may_defer=not is_commit)
     pending, checks.deferred, whole = checks.deferred, {}, set(checks.unvalidated if is_commit else ())
     try:
-        with transaction.unrestricted():
+        with transaction.names.unrestricted():
             for (name, constraint, fields), failed in pending.items():
                 table = await checker.table(name)
                 if table and table.record.fields == fields and constraint in table.record.constraints:
@@ -75,7 +75,7 @@ async def check_deferred(transaction: Transaction, turn: Turn, *, is_commit: boo
 async def validate(transaction: Transaction, call: Call, table: str, name: str) -> None:
     """Check all rows of a table against one of its constraints or unique indexes."""
     checker = _Checker(transaction, call.work.turn, rules_of(call.statement), may_defer=False)
-    with transaction.unrestricted():
+    with transaction.names.unrestricted():
         found = await checker.table(table)
         assert found is not None
         if transaction.checks.keys_off and any(key.name == name for key in found.foreign_keys):
@@ -176,9 +176,9 @@ class _Checker:
                 page = {key: (_first(written.get(key), old), new) for key, (old, new) in page.items()}
             written.update(page)
             moves.update(moved)
-            written = await transaction.lighten(written, self._turn)
-            changes = await transaction.lighten(changes, self._turn)
-            moves = await transaction.lighten(moves, self._turn)
+            written = await scratch.lighten(transaction.writes, written, self._turn)
+            changes = await scratch.lighten(transaction.writes, changes, self._turn)
+            moves = await scratch.lighten(transaction.writes, moves, self._turn)
         self._written[table] = written
         return changes, moves
 
@@ -190,8 +190,8 @@ class _Checker:
         if table.record.children and any(put and put.expires_at is not None for put in puts):
             message = f'a row of table "{table.name}" cannot expire, because a foreign key references the table'
             raise errors.error(errors.NOT_SUPPORTED, message, hint="write it without a time to live")
-        self._transaction.widen_guards()
-        olds = table.rows(await self._transaction.earlier_values(table.storage, keys, earlier))
+        self._transaction.writing.widen_guards()
+        olds = table.rows(await self._transaction.reading.earlier_values(table.storage, keys, earlier))
         news = table.rows([put and put.value for put in puts])
         return dict(zip(keys, zip(olds, news, strict=True), strict=True))
 
@@ -214,18 +214,18 @@ class _Checker:
         assert table.key is not None
         for old, new in moves.items():  # remove all first, because rows may exchange their keys
             await self._turn()
-            moved[old] = new, transaction.move_from(table.name, old), written[old]
+            moved[old] = new, transaction.writing.move_from(table.name, old), written[old]
             written[old] = None, None
-            moved = transaction.lightened(moved)
-            written = transaction.lightened(written)
+            moved = scratch.lightened(transaction.writes, moved)
+            written = scratch.lightened(transaction.writes, written)
         for old, (new, effect, (before, row)) in moved.items():
             await self._turn()
             if await transaction.get(table.name, new) is not None:
                 shown = values_of([row], table.key.columns)[0] if self._shows(table, old, new) else None
                 raise violations.duplicate(table.name, table.key.name, table.key.columns, shown)
-            transaction.move_to(table.name, new, puts[old].value, puts[old].expires_at, effect)
+            transaction.writing.move_to(table.name, new, puts[old].value, puts[old].expires_at, effect)
             written[new] = before, row
-            written = transaction.lightened(written)
+            written = scratch.lightened(transaction.writes, written)
         self._written[table] = written
 
     async def _act(self, parent: Table, child: Table, key: Constraint, changes: Changes, *, cascades: bool) -> None:
@@ -243,14 +243,14 @@ class _Checker:
             action = (key.on_delete if new is None else key.on_update) if cascades else NO_ACTION
             if action in (NO_ACTION, SET_DEFAULT):
                 vanished[name] = before, self._shows(parent, name), action
-                vanished = transaction.lightened(vanished)
+                vanished = scratch.lightened(transaction.writes, vanished)
             if action != NO_ACTION:
                 found = await child.referring(transaction, key, before, turn)
                 if found and action == RESTRICT:
                     raise violations.referenced(child.name, key, before if self._shows(parent, name) else None)
                 due.update(dict.fromkeys(found, (action, None if new is None else after)))
-                due = transaction.lightened(due)
-                transaction.widen_guards()
+                due = scratch.lightened(transaction.writes, due)
+                transaction.writing.widen_guards()
         self._vanished.append((child, key, vanished))
         self._checks.tables[child.storage] = child.name
         if due and transaction.statement_writes is not None:
@@ -313,10 +313,10 @@ class _Checker:
     ) -> None:
         known, columns = table.definitions[index.name], [path[0] for path in index.paths if len(path) == 1]
         has_columns = len(columns) == len(index.paths)
-        found = self._transaction.duplicates(table.storage, known, pairs, self._turn, are_all=are_all)
+        found = self._transaction.indexes.duplicates(table.storage, known, pairs, self._turn, are_all=are_all)
         async for given, holders in found:
             key = given if given in holders else holders[0]
-            entry: Any = (await self._transaction.look_up(table.name, [key]))[0]
+            entry: Any = (await self._transaction.reading.look_up(table.name, [key]))[0]
             if not self._defers(table, table.constraints.get(index.name), (key, entry.value.text)):
                 is_shown = self._shows(table, *holders)
                 values = values_of(table.rows([entry.value]), columns)[0] if is_shown and has_columns else None
@@ -337,7 +337,7 @@ class _Checker:
                 raise violations.no_parent(table.name, key, values if is_shown else None)
 
     async def _orphans(self, key: Constraint, wanted: list[Values]) -> list[Values]:
-        self._transaction.widen_guards()
+        self._transaction.writing.widen_guards()
         whole = [values for values in wanted if None not in values]
         if whole and (parent := await self.table(key.parent)) is not None:
             whole = await parent.lacking(self._transaction, key.parent_columns, whole, self._turn)
@@ -353,10 +353,10 @@ class _Checker:
             return
         async for page in pages_of(failed, self._turn):
             for values in await self._orphans(constraint, page):
-                reads = self._transaction.mark_reads()
+                reads = self._transaction.guards.mark()
                 is_used = await table.referring(self._transaction, constraint, values, self._turn)
                 if is_used and self._transaction.reads_committed:  # others may delete these children before COMMIT
-                    self._transaction.forget_reads(reads)
+                    self._transaction.guards.forget_since(reads)
                 if is_used and not (may_defer and self._defers(table, constraint, values, failed[values])):
                     error, is_shown = failed[values]
                     raise error(table.name, constraint, values if is_shown else None)

@@ -33,7 +33,7 @@ def same_keys(record: Namespace, olds: Sequence[Any], values: Sequence[Any]) -> 
 
 async def new_rows_pass(transaction: Transaction, name: str, values: Sequence[Any], turn: Turn) -> bool:
     """Return whether new rows need no further check. They must have the right keys, and must not expire."""
-    with transaction.unrestricted():
+    with transaction.names.unrestricted():
         table = await table_of(transaction, name)
         if table is None or table.uniques:
             return False

@@ -16,7 +16,7 @@ from kvql_server.sql.expressions.index_terms import definition
 from kvql_server.sql.expressions.library.ordering import json_python, narrow_decoder
 from kvql_server.sql.reading.row_keys import keys_of
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.moving import Parent
+from kvql_server.transaction.guards import Parent
 
 Turn: TypeAlias = Callable[[], Awaitable[None]]
 Row: TypeAlias = dict[str, Any]
@@ -55,12 +55,16 @@ class Table:
         """Return the keys of the pairs that are equal to this one in the columns of an index. NULL equals nothing."""
         known = self.definitions[index.name]
         term = known.term(key, value)
-        return [] if term is None or is_null(term) else await transaction.holders(self.storage, known, term, turn)
+        return (
+            [] if term is None or is_null(term) else await transaction.indexes.holders(self.storage, known, term, turn)
+        )
 
     async def referring(self, transaction: Transaction, key: Constraint, values: Values, turn: Turn) -> list[str]:
         """Return the keys of the rows that have these values in a foreign key of this table."""
         known = self.definitions[self.record.index_of(key).name]
-        return await transaction.holders(self.storage, known, known.term("", row_of(key.columns, values)) or "", turn)
+        return await transaction.indexes.holders(
+            self.storage, known, known.term("", row_of(key.columns, values)) or "", turn
+        )
 
     async def lacking(
         self, transaction: Transaction, columns: Sequence[str], wanted: Sequence[Values], turn: Turn
@@ -68,7 +72,7 @@ class Table:
         """Return those of some values that no row has in these unique columns."""
         if wanted and self._exact_key is not None and set(columns) == set(self._exact_key.columns):
             keys = keys_of([[one[at] for one in wanted] for at in map(columns.index, self._exact_key.columns)])
-            exist = await transaction.exist(self.storage, keys)
+            exist = await transaction.reading.exist(self.storage, keys)
             return [values for values, exists in zip(wanted, exist, strict=True) if not exists]
         if (index := self.record.unique_index(columns)) is None:
             return list(wanted)
@@ -83,7 +87,9 @@ class Table:
         elif keys and transaction.writes.write(self.storage, keys[0]) is None:
             term_of = self.definitions[index.name].term
             entry: Any = await transaction.snapshot.get(self.storage, keys[0])
-            transaction.need_parent(Parent(self.storage, keys[0], term_of("", values) or "", term_of), entry.revision)
+            transaction.guards.need_parent(
+                Parent(self.storage, keys[0], term_of("", values) or "", term_of), entry.revision
+            )
         return bool(keys)
 
 

@@ -25,6 +25,7 @@ from kvql_server.engines.errors import Unusual
 from kvql_server.request.context import Call, Lane, Work
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.direct import Opened, Reader, Relied, TooMany, state_of
+from kvql_server.transaction.reading import Reading
 
 AFTER = 3
 """The execution at which a statement is prepared. This takes about as long as to plan it three times."""
@@ -168,7 +169,7 @@ class Statement:
         return False
 
 
-class _Planning(Transaction):
+class _CatalogReading(Reading):
     """Records which keys of the catalog are read, also among its own writes."""
 
     asked: frozenset[str] = frozenset()
@@ -179,7 +180,8 @@ class _Planning(Transaction):
         return await super().get(namespace, key, decided)
 
     def relied(self) -> Relied:
-        return {key: state_of(step(self.get(SYSTEM_NAMESPACE, key))) for key in self.asked.union(self.catalog_keys)}
+        keys = self.asked.union(self.guards.catalog_keys)
+        return {key: state_of(step(self.get(SYSTEM_NAMESPACE, key))) for key in keys}
 
 
 def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool, is_lenient: bool) -> Prepared:
@@ -193,7 +195,11 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
     command = request.WhichOneof("command") or ""
     need_handled(request)
     need(request.ByteSize() <= BYTES_MAX or not is_shared)
-    with closing(_Planning(call.engine, call.principal.name)) as transaction:
+    with closing(Transaction(call.engine, call.principal.name)) as transaction:
+        reading = _CatalogReading(
+            transaction.names, transaction.snapshots, transaction.writes, transaction.guards, transaction.user
+        )
+        transaction.reading = reading
         # a transaction may have created the namespace that it uses
         own = {} if given.lane.transaction is None else given.lane.transaction.writes.of(SYSTEM_NAMESPACE)
         need(len(own) <= _OWN_RECORDS_MAX)
@@ -210,7 +216,7 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
         function, source = code.function(*getattr(statements, command)(getattr(request, command)))
         builders = () if call.constants is None else call.constants.builders
         cost = 20 + sum([builder.steps + builder.extra for builder in builders])
-        relied, passes = transaction.relied(), None
+        relied, passes = reading.relied(), None
         if statements.table and statements.is_table:
             from kvql_server.statements.constraints.screen import Screen
 
@@ -221,7 +227,7 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
             relied,
             [
                 (name, transaction.storage(name), reach, transaction.conversion(name))
-                for name, reach in transaction.opened.items()
+                for name, reach in transaction.names.opened.items()
             ],
             _WORK_MAX // cost if is_shared else PAIRS_MAX,
             frozenset[str]().union(*[builder.columns for builder in builders]),
@@ -229,8 +235,8 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
             statements.table,
             statements.is_table,
             passes,
-            {key: state for key, state in transaction.relied().items() if key not in relied},
-            any(reach is not None and reach.reads is not None for reach in transaction.opened.values()),
+            {key: state for key, state in reading.relied().items() if key not in relied},
+            any(reach is not None and reach.reads is not None for reach in transaction.names.opened.values()),
         )
 
 

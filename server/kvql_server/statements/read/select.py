@@ -59,7 +59,7 @@ async def select(
             result.row_count = len(result.rows)
             await _add_notices(result.notices, context, tables, call)
             return result
-        elif context.is_small and not transaction.missed_columns:
+        elif context.is_small and not transaction.reading.missed_columns:
             first = await anext(pages, planned.Last())
             if type(first) is planned.Last:
                 await anext(pages, None)

@@ -36,7 +36,7 @@ async def show(transaction: Transaction, call: Call) -> Result:
         of = command.namespace and await sight.last_name(command.namespace)
         if command.namespace and not of:
             await call.access.existing(newest, call.principal, command.namespace)
-        transaction.opened.update(newest.opened)  # a cursor checks these rights before each fetch
+        transaction.names.opened.update(newest.names.opened)  # a cursor checks these rights before each fetch
         condition = None
         if command.HasField("where"):
             make = partial(Condition, call, command.where, transaction.time)

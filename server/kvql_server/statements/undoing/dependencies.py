@@ -80,7 +80,7 @@ class Dependencies:
         table = self._table
         pairs = ([(key, new) for key, (_, new, _) in page if new is not None] async for page in self._pages())
         known = table.definitions[index.name]
-        async for key, holders in self._transaction.duplicates(table.storage, known, pairs, self._turn):
+        async for key, holders in self._transaction.indexes.duplicates(table.storage, known, pairs, self._turn):
             old, new, _ = self._own.written[key]
             if old is None or known.term(key, old) != known.term(key, new):
                 other = await self._title(self._own, next(one for one in holders if one != key))
@@ -125,7 +125,7 @@ class Dependencies:
                 del reasons[values]
             elif entry is not None:
                 reasons[values] = f"{await self._title(parent, holder)} is not the row that it referenced"
-        self._transaction.widen_guards()
+        self._transaction.writing.widen_guards()
         return reasons
 
     async def _holders(self, undo: PairUndo, columns: tuple[str, ...], wanted: list[Values]) -> dict[Values, str]:
@@ -146,7 +146,7 @@ class Dependencies:
     async def _check_children(self, child: PairUndo, key: Constraint, page: list[tuple[str, Written]]) -> None:
         """Check that only restored rows reference the values that vanish, or that pass to another row."""
         transaction, table = self._transaction, await self._table_of(child)
-        transaction.widen_guards()
+        transaction.writing.widen_guards()
         for row, old, _ in self._changes(page, key.parent_columns):
             found = [] if None in old else await table.referring(transaction, key, old, self._turn)
             is_gone = bool(found and await self._table.lacking(transaction, key.parent_columns, [old], self._turn))

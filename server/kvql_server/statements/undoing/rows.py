@@ -22,6 +22,7 @@ from kvql_server.statements.undoing.commits import Commits
 from kvql_server.statements.undoing.links import Links, Written
 from kvql_server.statements.undoing.report import Conflict, Report
 from kvql_server.statements.undoing.values import Documents, Merged, Rows
+from kvql_server.transaction import scratch
 from kvql_server.transaction.spilled_reading import stored_entries
 from kvql_server.transaction.statement_writes import INSERTED, UPDATED
 
@@ -104,7 +105,7 @@ class PairUndo:
                 await self._schema.call.work.turn()
                 await self._undo(key, before, after, now)
             self.written.update(self._links.affected(self._recent))
-            self.written = self._transaction.lightened(self.written)
+            self.written = scratch.lightened(self._transaction.writes, self.written)
             self._recent = {}
         if self._newcomers and self._revived:
             message = f"table {self.name}: {counted(self._newcomers, 'row')} got the default of {listed(self._revived)}"
@@ -333,10 +334,10 @@ class PairUndo:
                 others.append(states)
             elif not is_same_value(value := earlier(before), now.value):
                 updates[key] = now.value, value, False
-        self._transaction.delete_many(self.name, list(deletes), is_checked=True)
+        self._transaction.writing.delete_many(self.name, list(deletes), is_checked=True)
         for writes, effect in ((inserts, INSERTED), (updates, UPDATED)):
             values = [write[1] for write in writes.values()]
-            self._transaction.put_many(self.name, list(writes), values, [None] * len(values), True, effect)
+            self._transaction.writing.put_many(self.name, list(writes), values, [None] * len(values), True, effect)
         report.pairs += len(inserts) + len(updates) + len(deletes)
         self._recent = inserts | updates | deletes
         return others

@@ -134,7 +134,7 @@ async def _advanced(schema: Schema, sequence: Sequence, last: int) -> Sequence:
     if current is not None and (current - last) * sequence.increment >= 0:
         return sequence
     # as with RESTART, other sessions go on with the old counter until the commit, which then fails
-    await transaction.get_newest(SYSTEM_NAMESPACE, sequence.counter)
+    await transaction.reading.get_newest(SYSTEM_NAMESPACE, sequence.counter)
     transaction.delete(SYSTEM_NAMESPACE, sequence.counter)
     counter = f"{SEQUENCE}.{token()}"
     transaction.put(SYSTEM_NAMESPACE, counter, last, None)

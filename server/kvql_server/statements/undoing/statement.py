@@ -74,7 +74,7 @@ class Undo:
             transaction.statement_writes = StatementWrites()
         mark = transaction.writes.mark()
         try:
-            with transaction.unrestricted():
+            with transaction.names.unrestricted():
                 report = await self._attempts(mark)
                 if not is_dry:
                     return Result(row_count=report.pairs, notices=report.notices)
@@ -150,5 +150,5 @@ class Undo:
             for id, name in self._schemas.tables.items()
             if id not in commits.catalogs.now.live or id in target.relations
         } | names
-        if (installed or self._transaction.builds_indexes) and not self._transaction.is_block:  # or COMMIT does this
-            self._transaction.keep_indexes({id[0]: (await schema.get(name)).indexes for id, name in names.items()})
+        if (installed or self._transaction.indexes.built) and not self._transaction.is_block:  # or COMMIT does this
+            self._transaction.indexes.keep({id[0]: (await schema.get(name)).indexes for id, name in names.items()})

@@ -94,7 +94,7 @@ class Validation:
         await self._check_options(record)
         await self._check_not_null(record)
         if rights_on(self._commits.user, record).reach is None:
-            self._transaction.constrain(self._name)  # errors may show its values
+            self._transaction.writing.constrain(self._name)  # errors may show its values
         present = {(field.number, field.type, field.arguments) for field in self._now.fields}
         changed = {one.name for one in record.fields if (one.number, one.type, one.arguments) not in present}
         await self._check_rules(record, undone_rules, changed)

@@ -251,7 +251,7 @@ class Batches:
                 self._keys += page.keys
             keys = self._keys[at : at + BATCH_PAIRS]
             at += len(keys)
-            entries = await transaction.fetch(namespace, keys)
+            entries = await transaction.reading.fetch(namespace, keys)
             yield Page.of((key, entry) for key, entry in zip(keys, entries, strict=True) if entry is not None)
 
     def result(self, count: int) -> Result:

@@ -47,7 +47,7 @@ async def run(function_of: Callable[[str | None], Statement], transaction: Trans
             getattr(own, kind).CopyFrom(command)
             namespace = call.namespace(command.namespace)
             is_declared = bool((await call.access.existing(transaction, call.principal, namespace, WRITE)).fields)
-            written.before.setdefault(namespace, transaction.decided(namespace))
+            written.before.setdefault(namespace, transaction.reading.decided(namespace))
         part = call.other(own, call.lane, call.principal, call.work)
         part.places, part.written = {}, written
         try:

@@ -33,7 +33,7 @@ from kvql_server.statements.write.insert_rows import Proposed, Source, source_of
 from kvql_server.statements.write.returning import Change, Returning
 from kvql_server.statements.write.runs import DEFAULT_TTL
 from kvql_server.statements.write.wrong_names import WrongNames
-from kvql_server.transaction import Transaction
+from kvql_server.transaction import Transaction, scratch
 from kvql_server.transaction.conflicts import conflict_error
 from kvql_server.transaction.records import change
 from kvql_server.transaction.statement_writes import INSERTED, UPDATED
@@ -62,7 +62,7 @@ class Conflicts:
         command = call.request.insert
         self.base = base
         self.seen: Any = {}
-        """The keys of the rows that were written or skipped so far, in a dict for ``Transaction.lightened``."""
+        """The keys of the rows that were written or skipped so far, in a dict for ``scratch.lightened``."""
         has_clause = command.HasField("on_conflict")
         if command.resolution not in ("", "IGNORE", "REPLACE") or (has_clause and command.resolution):
             raise errors.error(errors.NOT_SUPPORTED, "INSERT takes only one of OR IGNORE, OR REPLACE and ON CONFLICT")
@@ -234,17 +234,21 @@ async def write_rows(
     for at in range(0, len(keys), size):
         await call.work.turn()
         some, rows = keys[at : at + size], proposed[at : at + size]
-        await transaction.spill_ahead(len(some), call.work)
+        await transaction.writing.spill_ahead(len(some), call.work)
         # only DO UPDATE must tell the rows of earlier pages from older ones
-        conflicts.seen = {} if conflicts.updates is None else transaction.lightened(conflicts.seen)
+        conflicts.seen = {} if conflicts.updates is None else scratch.lightened(transaction.writes, conflicts.seen)
         distinct = dict.fromkeys(some)
         is_plain = len(some) == len(distinct) > 1 and not conflicts.indexes and has_none(conflicts.seen, some)
         is_plain = is_plain and not any(row[3] for row in rows)
-        before = [] if is_plain and transaction.lacks(namespace, some) else await transaction.get_many(namespace, some)
+        before = (
+            []
+            if is_plain and transaction.reading.lacks(namespace, some)
+            else await transaction.get_many(namespace, some)
+        )
         if is_plain and not any(before):
             values = [row[1] for row in rows]
             is_checked = default is None and await _pass(transaction, call, namespace, values)
-            transaction.put_many(namespace, some, values, [default] * len(some), is_checked, INSERTED)
+            transaction.writing.put_many(namespace, some, values, [default] * len(some), is_checked, INSERTED)
             conflicts.seen.update(distinct)
             changes += zip(some, repeat(None))
             continue
@@ -261,7 +265,7 @@ async def _pass(transaction: Transaction, call: Call, namespace: str, values: li
     if (
         len(values) < _MANY
         or call.written is not None
-        or not transaction.is_constrained(transaction.storage(namespace))
+        or not transaction.writing.is_constrained(transaction.storage(namespace))
     ):
         return False
     from kvql_server.statements.constraints.pages import new_rows_pass
@@ -320,7 +324,7 @@ async def _written(
     """Return the changed pairs with their new and old versions, for RETURNING."""
     written: list[Entry | None] = []
     async for some in call.work.pieces(changes):
-        written += await transaction.written(namespace, [key for key, _ in some])
+        written += await transaction.reading.written(namespace, [key for key, _ in some])
     return [(key, entry, old) for (key, old), entry in zip(changes, written, strict=True) if entry is not None]
 
 
@@ -340,7 +344,7 @@ async def _keys(transaction: Transaction, call: Call, namespace: str, keys: list
         """Take the next ``count`` numbers. Return the one before them."""
         # before it changed the table, the transaction may have taken numbers in commits of their own
         is_stale = within.is_block and within.writes.write(SYSTEM_NAMESPACE, place) is None
-        entry = await (within.get_newest if is_stale else within.get)(SYSTEM_NAMESPACE, place)
+        entry = await (within.reading.get_newest if is_stale else within.get)(SYSTEM_NAMESPACE, place)
         last: Any = 0 if entry is None else entry.value
         within.put(SYSTEM_NAMESPACE, place, last + count, None)
         return int(last)
@@ -360,7 +364,7 @@ async def _keys(transaction: Transaction, call: Call, namespace: str, keys: list
         else:
             last = await take(transaction, count)
         numbers = range(last + 1, last + count + 1)
-        await transaction.expect(namespace, (f"{number:0{GENERATED_DIGITS}d}" for number in numbers))
+        await transaction.reading.expect(namespace, (f"{number:0{GENERATED_DIGITS}d}" for number in numbers))
         return iter(numbers)
 
     numbers = await more(len(keys) - len(given))
@@ -369,7 +373,7 @@ async def _keys(transaction: Transaction, call: Call, namespace: str, keys: list
         if out:
             await call.work.turn()
         fresh = [str(number).zfill(GENERATED_DIGITS) for number in islice(numbers, 4096)]
-        if not transaction.lacks(namespace, fresh) and any(await transaction.get_many(namespace, fresh)):
+        if not transaction.reading.lacks(namespace, fresh) and any(await transaction.get_many(namespace, fresh)):
             numbers = chain(map(int, fresh), numbers)
             break
         out += fresh

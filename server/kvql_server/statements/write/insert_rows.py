@@ -375,7 +375,7 @@ class Selected:
         )
         stages: list[Stage] = []
         slots: list[Slot] = []
-        opened, transaction.opened = transaction.opened, {}
+        opened, transaction.names.opened = transaction.names.opened, {}
         try:
             result = await select.select(transaction, inner, stages, slots)
         except Error as e:
@@ -383,8 +383,8 @@ class Selected:
                 e.item = max(e.item, 1) + 1  # the first namespace of the statement is the one after INTO
             raise placed(e, inner.places) from None
         finally:
-            reads_target = namespace in transaction.opened
-            transaction.opened = opened | transaction.opened
+            reads_target = namespace in transaction.names.opened
+            transaction.names.opened = opened | transaction.names.opened
         try:
             assert result.columns is not None
             width = len(result.columns)

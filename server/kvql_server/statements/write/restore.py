@@ -255,7 +255,7 @@ class _Restoring:
             found = found if wanted is None else [one for one in found if one.key in wanted]
             if some is None and self.record.fields:
                 async for piece in self.call.work.pieces(found, _PIECE):
-                    await transaction.spill_ahead(len(piece), self.call.work)
+                    await transaction.writing.spill_ahead(len(piece), self.call.work)
                     await self._write_rows(piece)
                 continue
             for at, difference in enumerate(found):
@@ -301,7 +301,7 @@ class _Restoring:
                 self._write(difference, 0)
         if is_plain:
             is_checked = same_keys(self.record, [one.now.value for one in found], values)
-            self.transaction.put_many(
+            self.transaction.writing.put_many(
                 self.namespace, [one.key for one in found], values, [None] * len(found), is_checked
             )
             self.count += len(found)

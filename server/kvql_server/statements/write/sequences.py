@@ -80,10 +80,10 @@ async def _counter(transaction: Transaction, call: Call, name: str) -> Counter:
     counter.is_apart = transaction.is_block and not is_own and call.request.mode != pb.MODE_DRY_RUN
     table = await table_of(transaction, sequence.table) if sequence.table else None
     if table is not None and (index := followed_index(sequence, table.record)) is not None:
-        with transaction.unrestricted():
+        with transaction.names.unrestricted():
             transaction.open(table.name, table.storage, None, table.record.conversion)
-            keys = await transaction.last_keys(table.storage, table.definitions[index.name], call.work.turn)
-            rows = table.rows([entry.value for entry in await transaction.look_up(table.name, keys) if entry])
+            keys = await transaction.indexes.last_keys(table.storage, table.definitions[index.name], call.work.turn)
+            rows = table.rows([entry.value for entry in await transaction.reading.look_up(table.name, keys) if entry])
         numbers = [row.get(sequence.column) for row in rows]
         counter.floor = max([sequence.minimum - 1, *[one for one in numbers if type(one) is int]])
     return counter
@@ -214,7 +214,7 @@ async def _allow(transaction: Transaction, call: Call, name: str) -> None:
 async def run(statement: Callable[..., Awaitable[Result]], transaction: Transaction, call: Call) -> Result:
     """Carry out a statement whose expressions may change sequences, and compute all its rows."""
     allowed, taken, checks = list[str](), dict(call.lane.taken), transaction.checks
-    mark, reads = transaction.writes.mark(), transaction.mark_reads()
+    mark, reads = transaction.writes.mark(), transaction.guards.mark()
     try:
         tries = call.settings.conflict_retries_max
         while tries >= 0:
@@ -234,7 +234,7 @@ async def run(statement: Callable[..., Awaitable[Result]], transaction: Transact
             checks.forget()
             if transaction.statement_writes is not None:
                 transaction.statement_writes.clear()
-            transaction.forget_reads(reads)
+            transaction.guards.forget_since(reads)
             call.lane.taken = dict(taken)
         raise errors.error(errors.CONFLICT, "could not serialize access: a sequence kept changing")
     finally:

@@ -88,7 +88,7 @@ class Change:
             is_full = work.yields and len(found) >= _PAGE_ROWS
             if found and (is_full or not left or error is not None):  # whole pages are written faster
                 if given is not None or not transaction.abilities.has_snapshots:
-                    transaction.choose(search.namespace, found)
+                    transaction.reading.choose(search.namespace, found)
                 yield found
                 found = []
             if error is not None:
@@ -107,13 +107,13 @@ class Change:
             if not page:
                 continue
             keys, olds, rows = zip(*page, strict=True)
-            await transaction.spill_ahead(len(page), work)
+            await transaction.writing.spill_ahead(len(page), work)
             transaction.writes.weigh(_OLD_ENTRY_BYTES * len(page))
             if assignments is None:
                 if transaction.abilities.commits_bulk:
                     transaction.writes.weigh(run_bytes((), [old.value for old in olds]))
                 async for piece in work.pieces(list(keys)):
-                    transaction.delete_many(namespace, piece, is_checked)
+                    transaction.writing.delete_many(namespace, piece, is_checked)
                 await self.returning.add(page)
                 continue
             is_long = work.yields and run_bytes(keys, [old.value for old in olds]) > 2 * _LONG_JSON
@@ -126,9 +126,9 @@ class Change:
                 else:
                     changed.append(assignments.apply(key, entry, values))
             new, ends = zip(*changed, strict=True)
-            transaction.put_many(namespace, keys, new, ends, is_checked)
+            transaction.writing.put_many(namespace, keys, new, ends, is_checked)
             if self.returning.wanted:
-                now = await transaction.written(namespace, keys)
+                now = await transaction.reading.written(namespace, keys)
                 await self.returning.add(list(zip(keys, now, olds, strict=True)))
         return count
 

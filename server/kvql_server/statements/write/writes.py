@@ -59,12 +59,12 @@ async def _write_all(
     await compute(call, run, transaction.time)
     failures = await many(call, len(run.keys), check, transaction, call, run, namespace, record)
     if run.mode != UPSERT:
-        await transaction.expect(namespace, run.keys)
+        await transaction.reading.expect(namespace, run.keys)
     for index, (start, end) in enumerate(run.bounds()):
         try:
             if index and not index % AT_ONCE_MAX:
                 await call.work.turn()
-                await transaction.spill_ahead(AT_ONCE_MAX, call.work)
+                await transaction.writing.spill_ahead(AT_ONCE_MAX, call.work)
             if index in failures:
                 raise failures[index]
             await _write_statement(transaction, call, run, namespace, start, end)
@@ -87,8 +87,8 @@ async def _write_statement(
     first = start
     while run.mode == PUT and end - first >= _MANY:
         last = min(end, first + (AT_ONCE_MAX if call.work.yields else _PAGE))
-        await transaction.spill_ahead(last - first, call.work)
-        if not transaction.put_new(namespace, run.keys[first:last], run.values[first:last], expires_at):
+        await transaction.writing.spill_ahead(last - first, call.work)
+        if not transaction.writing.put_new(namespace, run.keys[first:last], run.values[first:last], expires_at):
             break
         await call.work.turn()
         first = last

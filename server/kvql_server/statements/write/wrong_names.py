@@ -59,7 +59,7 @@ class WrongNames:
         self._work = call.work
         self._namespace = namespace
         self._builder = builder
-        self._before = transaction.decided(namespace) if builder.paths else None
+        self._before = transaction.reading.decided(namespace) if builder.paths else None
         self._looked_around = 0
 
     async def check(

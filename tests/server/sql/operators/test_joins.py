@@ -76,7 +76,7 @@ def test_texts_that_cannot_be_keys_are_not_looked_up() -> None:
     assert store(JOIN) == [("o1", None)]
     transaction = store.first.lane.transaction
     assert transaction is not None
-    assert [key for storage, key in transaction._reads if storage == store.storage("users")] == []
+    assert [key for storage, key in transaction.guards.reads.keys if storage == store.storage("users")] == []
 
 
 @pytest.mark.long

@@ -158,7 +158,7 @@ async def replace_copy(changes: Schema, table: str, old: EnumType, new: EnumType
         indexes += columns.indexes_on(table, record, field.name)
     changes.transaction.open(table, record.storage_of(table), None, record.conversion)
     await columns.build_again(changes, table, {index: index for index in indexes})
-    changes.transaction.opened.pop(table, None)
+    changes.transaction.names.opened.pop(table, None)
 
 
 async def _check_own(changes: Schema, table: str, name: str) -> None:

@@ -209,7 +209,7 @@ async def rename(schema: Schema, name: str, new: str) -> None:
     transaction.delete(SYSTEM_NAMESPACE, NAMESPACE + name)
     transaction.put(SYSTEM_NAMESPACE, STORAGE + storage, Json.dump({}), None)
     schema.put(new, replace(record, storage=storage, created_at=record.created_at or entry.created_at))
-    transaction.forget_name(name)
+    transaction.names.forget(name)
     transaction.open(new, storage, None, record.conversion)
     await views.replace_reader(schema, record.view, name, new)
     for owned in await sequences.owned(schema, new) if schema_of(new) != schema_of(name) else ():

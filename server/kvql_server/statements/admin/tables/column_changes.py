@@ -85,7 +85,7 @@ async def _may_keep_rows(schema: Schema, table: str) -> bool:
 async def _convert_own_rows(schema: Schema, table: str, mapping: Mapping) -> None:
     """Convert the rows that the transaction has written, which get the revision of the change. Count all rows."""
     transaction = schema.transaction
-    own = transaction.decided(table).writes
+    own = transaction.reading.decided(table).writes
     for key, write in own.items():
         await schema.call.work.turn()
         if isinstance(write, Put):

@@ -141,7 +141,7 @@ async def _add(schema: Schema, table: str, new: Constraint) -> None:
             return
         await link(schema, table, new)
     if not is_empty:
-        schema.transaction.constrain(table)  # errors may show its values
+        schema.transaction.writing.constrain(table)  # errors may show its values
         if new.kind in (CHECK, FOREIGN_KEY) or not _index_has_all_rows(schema, table):
             await validate(schema, table, new)
     if new.kind == PRIMARY_KEY:

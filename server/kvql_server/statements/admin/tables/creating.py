@@ -53,9 +53,9 @@ async def _from_query(schema: Schema, command: pb.CreateNamespaceCommand) -> Res
     schema.check_format()
     call, name = schema.call, command.namespace
     request = views.request_for(call, command.select)
-    schema.transaction.opened.pop(name, None)
+    schema.transaction.names.opened.pop(name, None)
     columns = await views.fields_of(schema, request, [field.name for field in command.fields], call.principal)
-    if name in schema.transaction.opened and name != (request.namespace or call.lane.namespace):
+    if name in schema.transaction.names.opened and name != (request.namespace or call.lane.namespace):
         raise errors.error(errors.NO_SUCH_NAMESPACE, f"namespace {name} does not exist")
     given = [pb.FieldDefinition(name=one.name, type=one.type, type_arguments=one.arguments) for one in columns]
     await fields.add(schema, name, given)

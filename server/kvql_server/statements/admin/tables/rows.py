@@ -19,6 +19,7 @@ from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.statements import formats
 from kvql_server.statements.admin.tables.schema import Schema, field_of
 from kvql_server.statements.write.admission import Admission
+from kvql_server.transaction import scratch
 
 _BYTES_PER_STEP: Final = 20
 """Converting this much JSON is estimated to cost as much as one operator of an expression."""
@@ -85,25 +86,25 @@ async def rewrite(
     has_changed = False
     moved: MutableMapping[str, tuple[str, Json, int | None, int]] = {}
     async for piece, cost in _pieces(schema, table, steps):
-        await transaction.spill_ahead(len(piece), schema.call.work)
+        await transaction.writing.spill_ahead(len(piece), schema.call.work)
         values = await aside(schema.call.work, cost, partial(_new_values, schema, record, change, piece))
         changed = []
         for (key, entry), value in zip(piece, values, strict=True):
             if moves and (new_key := _key_of(record, value)) != key:
-                moved[key] = new_key, value, entry.expires_at, transaction.move_from(table, key)
+                moved[key] = new_key, value, entry.expires_at, transaction.writing.move_from(table, key)
             elif value.text != entry.value.text:
                 changed.append((key, value, entry.expires_at))
         if changed:
             keys, new, ends = zip(*changed, strict=True)
-            transaction.put_many(table, keys, new, ends, is_checked)
+            transaction.writing.put_many(table, keys, new, ends, is_checked)
             has_changed = True
-        moved = transaction.lightened(moved)
+        moved = scratch.lightened(transaction.writes, moved)
     for key, value, expires_at, effect in moved.values():
         await schema.call.work.turn()
         if await transaction.get(table, key) is not None:
             message = f"several rows of table {table} would have the primary key {key}"
             raise errors.error(errors.KEY_EXISTS, message).about(table=table)
-        transaction.move_to(table, key, value, expires_at, effect)
+        transaction.writing.move_to(table, key, value, expires_at, effect)
     return has_changed or bool(moved)
 
 

@@ -92,8 +92,8 @@ async def last_of(schema: Schema, sequence: Sequence) -> int | None:
     """Return the last number that any session has taken, or None."""
     transaction = schema.transaction
     with transaction.looking():
-        [entry] = await transaction.written(SYSTEM_NAMESPACE, [sequence.counter])
-        entry = entry or await transaction.get_newest(SYSTEM_NAMESPACE, sequence.counter)
+        [entry] = await transaction.reading.written(SYSTEM_NAMESPACE, [sequence.counter])
+        entry = entry or await transaction.reading.get_newest(SYSTEM_NAMESPACE, sequence.counter)
     return entry.value if entry is not None and isinstance(entry.value, int) else None
 
 

@@ -1,0 +1,123 @@
+"""Give the guards and writes of a transaction to the engine: at once, page by page, or as a bulk commit."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Collection
+from contextlib import nullcontext
+from itertools import chain
+from typing import TYPE_CHECKING, cast
+
+from msgspec import Struct
+
+from kvql_server.engines import base
+from kvql_server.engines.base import CommitOutcome, Guard
+from kvql_server.engines.management import file_reading
+from kvql_server.transaction.converted import conversions_of
+from kvql_server.transaction.guards import Guards
+from kvql_server.transaction.interfaces import Space, Work
+from kvql_server.transaction.snapshots import Snapshots
+from kvql_server.transaction.write_set import WriteSet
+
+if TYPE_CHECKING:
+    from kvql_server.engines.index_entries import Index
+
+
+class Commit(Struct):
+    """The commit of one transaction."""
+
+    snapshots: Snapshots
+    guards: Guards
+    writes: WriteSet
+    user: str
+    idempotency_key: bytes
+    time: int
+    """The time of the snapshot if no other request has run since, and otherwise 0 for the engine's own time."""
+    space: Space | None
+    close: Callable[[], None]
+    """Closes the snapshot. Call it before the commit: while it is open, the engine must keep all replaced values."""
+
+    async def at_once(self) -> CommitOutcome:
+        engine = self.snapshots.engine
+        writes = list(chain.from_iterable(self.writes.pages()))
+        if (files := file_reading(engine)) is not None:
+            await files.fetch(writes)
+        if self.space is not None:
+            await self.space.admit(writes)
+        if self.guards.reads_committed and self.guards.reads.parents:
+            await self.guards.renew_parents_last()
+        guards = list(chain.from_iterable(self.guards.pages()))
+        commit = self._message(guards, writes, self.time)
+        self.close()
+        return (await engine.commit_many([commit]))[0]
+
+    async def in_pages(self, work: Work) -> CommitOutcome:
+        """Commit many writes page by page, so that other requests can run in between."""
+        if self.space is None:
+            return await self._send_pages(work)
+        async with self.space.admitted(self.writes.pages, work.pause):
+            return await self._send_pages(work)
+
+    async def in_bulk(self, built: Collection[Index], work: Work) -> CommitOutcome:
+        """Commit writes that have spilled. ``built`` has the indexes that the transaction creates."""
+        from kvql_server.transaction import bulk_writes
+
+        writes = self.writes
+        space = self.space
+        file = writes.file
+        writes.file = None  # ``close`` would remove it, but an ordinary commit reads it after that
+        try:
+            async with space.admitted(writes.pages, work.pause) if space and space.is_limited else nullcontext():
+                self.space = None
+                head = await self._head(work, self.time)
+                first = self.snapshots.first_revision
+                outcome = await bulk_writes.commit(self.snapshots.engine, head, first, writes, built, work)
+                if outcome is None:
+                    outcome = await (self._send_pages(work) if work.yields else self.at_once())
+            if work.yields and type(outcome) is int:
+                await self.guards.free(cast("list[Guard]", head.guards), work.pause)
+            return outcome
+        finally:
+            self.close()
+            writes.file = file
+            remove_file(self.snapshots, writes)
+
+    async def _send_pages(self, work: Work) -> CommitOutcome:
+        head = await self._head(work, 0)
+        self.close()
+
+        async def pages() -> AsyncIterator[list[base.Write]]:
+            for page in self.writes.pages():
+                await work.turn()
+                yield page
+
+        outcome = await self.snapshots.engine.commit_large(head, pages(), work.pause)
+        await self.writes.drop_all(work.pause)
+        return outcome
+
+    async def _head(self, work: Work, time: int) -> base.Transaction:
+        """Return the commit without its writes."""
+        if work.yields:
+            self._guard_altered()
+        guards: list[Guard] = []
+        for page in self.guards.pages():
+            guards += page
+            await work.turn()
+        return self._message(guards, [], time)
+
+    def _guard_altered(self) -> None:
+        """Other commits can come between the checks of this one, and a new index would misread their layout."""
+        conversions = conversions_of(self.snapshots.current)
+        altered = {storage for storage, conversion in conversions.items() if not conversion.is_committed}
+        for guard in self.guards.reads.indexes if altered else ():
+            if type(guard) is base.NoDuplicates and guard.namespace in altered:
+                self.guards.add_storage(guard.namespace)
+
+    def _message(self, guards: list[Guard], writes: list[base.Write], time: int) -> base.Transaction:
+        comment = self.writes.comment
+        return base.Transaction(guards, writes, self.user, comment, self.idempotency_key, time, self.writes.recorded)
+
+
+def remove_file(snapshots: Snapshots, writes: WriteSet) -> None:
+    """Remove the temporary file of a closed transaction. If a result still reads it, it goes with that result."""
+    if writes.file is not None and not snapshots.is_held:
+        writes.file.close()

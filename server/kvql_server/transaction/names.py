@@ -1,0 +1,74 @@
+"""Remember the namespaces that a transaction has opened: where their pairs are, and which keys its user may use."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+
+from kvql_server.model.key_ranges import Range, Reach
+
+
+class Names:
+    """Translates between the name of a namespace and its *storage*, under which the engine keeps its pairs."""
+
+    __slots__ = ("opened", "reaches", "storages")
+
+    def __init__(self) -> None:
+        self.storages: dict[str, str] = {}
+        """The storage of each namespace for which the two names differ."""
+        self.reaches: dict[str, Reach] = {}
+        """The keys that the user may read and write, for each storage in which the user may not write all keys."""
+        self.opened: dict[str, Reach | None] = {}
+        """The namespaces that the current statement uses, and the keys that the user may read and write there. None
+        means all keys."""
+
+    def open(self, namespace: str, storage: str, reach: Reach | None) -> None:
+        self.opened[namespace] = reach
+        if storage != namespace:
+            self.storages[namespace] = storage
+        elif self.storages:
+            self.storages.pop(namespace, None)
+        if reach is not None:
+            self.reaches[storage] = reach
+        elif self.reaches:
+            self.reaches.pop(storage, None)
+
+    def forget(self, namespace: str) -> None:
+        """Stop using the earlier name of a renamed namespace."""
+        self.storages.pop(namespace, None)
+
+    def storage(self, namespace: str) -> str:
+        return self.storages.get(namespace, namespace)
+
+    def name(self, storage: str) -> str:
+        for name, used in self.storages.items():
+            if used == storage:
+                return name
+        return storage
+
+    def reach(self, namespace: str) -> Reach | None:
+        return self.reaches.get(self.storage(namespace)) if self.reaches else None
+
+    def readable(self, namespace: str, start: str = "", end: str | None = None) -> Iterable[Range]:
+        """Return the parts of a range of keys that the user may read."""
+        reach = self.reach(namespace)
+        if reach is None or reach.reads is None:
+            return ((start, end),)
+        return reach.reads.within(start, end)
+
+    def hides(self, storage: str, key: str) -> bool:
+        reach = self.reaches.get(storage)
+        return reach is not None and reach.hides(key)
+
+    @contextmanager
+    def unrestricted(self) -> Iterator[None]:
+        """Ignore the user's rights on keys inside a ``with`` block."""
+        reaches = self.reaches
+        opened = self.opened
+        self.reaches = {}
+        self.opened = {}
+        try:
+            yield
+        finally:
+            self.reaches = reaches
+            self.opened = opened
