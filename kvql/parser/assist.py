@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from kvql.parser.hints import misread
 from kvql.parser.loop import Check
-from kvql.parser.scripts import _blank, _start, extent
+from kvql.parser.scripts import _blank, _start, extent, unended_start
 from kvql.parser.tables import KEYWORDS, NAMES, ROWS, RULES, SYMBOLS
 from kvql.parser.trace import Seen, Trace, possible, skip, trace
 
@@ -234,21 +234,21 @@ def _last(text: str, at: int) -> tuple[int, int]:
     """Find the last statement of a text. Return its start, and the start of its unclosed quote or comment (or -1)."""
     while True:
         split = extent(text, at)
-        if not split.closed:
+        if not split.closed or split.open_at >= 0:  # a `;` behind an open quote is a part of its text
             return at, split.open_at
         at = split.end + 1
 
 
 def is_complete(text: str) -> bool:
     """Return whether the last statement of ``text`` is complete. If not, the shell waits for more lines after Enter."""
-    at, open_at = _last(text, 0)
-    start = _blank(text, at).end()
+    start = _blank(text, unended_start(text)).end()
     if start >= len(text):
-        return open_at < 0
-    if open_at >= 0:
-        return False
+        return True
     seen = trace(text, start)
-    return seen.complete or seen.at < len(text)
+    if seen.complete:
+        return True
+    # a mistake is reported at once, but the lines of an open text or comment must never run as statements
+    return seen.at < len(text) and extent(text, start).open_at < 0
 
 
 def open_quote(text: str) -> str:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Generator, Iterable, Iterator
+from contextlib import suppress
 from functools import cache
 from typing import Any, Final, NamedTuple
 
@@ -322,6 +323,24 @@ def read_columns(stream: Iterable[str], reading: Reading | None = None) -> Itera
     This object (``Columns``) has a list of keys and a list of values. It is made much faster than many syntax trees.
     """
     return Reader(iter(stream), columnar=True).read(reading)
+
+
+class _Silent(Exception):
+    """A stream has no more text yet."""
+
+
+def unended_start(text: str) -> int:
+    """Return the position up to which a reader has run ``text``, if more lines may follow. It waits for the rest."""
+
+    def stream() -> Iterator[str]:
+        yield text
+        raise _Silent
+
+    reader = Reader(stream())
+    with suppress(_Silent, Error):
+        for _ in reader.read(None):
+            pass
+    return reader.offset + reader.at
 
 
 class Reader:

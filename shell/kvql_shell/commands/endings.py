@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Any, Final
 
-from kvql import ast, errors
+from kvql import ast, errors, parser
 from kvql.client import Client
 from kvql.node import changed
 from kvql_shell.render.screen import safe
@@ -25,16 +25,25 @@ class Endings:
         self._parameters = parameters
         self._first_namespace = session.client.namespace
         self._is_unused: bool | None = None
+        self._tables: dict[str, bool] = {}
+        """Whether a table exists, for each name that was asked for."""
 
     def forget(self) -> None:
-        """Forget whether the namespace is unused. Call this after each entry."""
+        """Forget what the store has answered. Call this after each entry."""
+        self._tables.clear()
         self._is_unused = None
 
     def reason_to_wait(self, text: str) -> str:
         """Return what the user must type to end the last statement of ``text``. It is empty if Enter runs it."""
+        reason = self._reason(text)
+        return reason if reason and parser.is_complete(text) else ""  # in an open comment, a `;` would end nothing
+
+    def _reason(self, text: str) -> str:
         if questions.lacks_end(text):
             return questions.NEEDS_END
         *earlier, statement = questions.unended(text) or (None,)
+        if isinstance(statement, ast.UpdateKey) and self._may_name_table(statement, text):
+            return "add SET, or type ; to update the key of this name"
         if statement is None or isinstance(statement, ast.ShortQuery | ast.ShortWrite | ast.Use):
             return ""
         if self.multi_line:
@@ -43,6 +52,21 @@ class Endings:
         if not earlier and self._reads_namespace(statement) and self._namespace_is_unused():
             return f"add FROM, or type ; to read the empty {safe(self._first_namespace)}"
         return ""
+
+    def _may_name_table(self, statement: ast.UpdateKey, text: str) -> bool:
+        """Return whether ``UPDATE a b`` may be the first line of an UPDATE of the table ``a`` with the alias ``b``."""
+        key, value = statement.pair.key, statement.pair.value
+        if statement.comment is not None or not isinstance(key, ast.Literal) or not isinstance(value, ast.Literal):
+            return False
+        if not isinstance(value.value, str) or not value.value.isidentifier() or f"'{value.value}'" in text:
+            return False
+        name = str(key.value)
+        if name not in self._tables:
+            self._tables[name] = False
+            with suppress(errors.Error), questions.outside(self._session.client) as other:
+                list(other.run(ast.ShowKeys(ast.Name(name), limit=ast.Literal(1)), timeout=_TIMEOUT_S).rows)
+                self._tables[name] = True
+        return self._tables[name]
 
     def _reads_namespace(self, statement: ast.Statement) -> bool:
         """Return whether a statement ends in a SELECT that has no FROM, and reads the namespace in use."""

@@ -18,11 +18,18 @@ from kvql.printer import unparse
 
 _NAMESPACES_MAX: Final = 20
 _SEARCH_S: Final = 0.5
+_CLAUSE: Final = re.compile(
+    r"(?i)(?:WHERE|AND|OR|ON|(?:(?:LEFT|RIGHT|FULL|INNER|CROSS|NATURAL|OUTER)\s+)*JOIN|GROUP\s+BY|HAVING|ORDER\s+BY|LIMIT"
+    r"|OFFSET|UNION|INTERSECT|EXCEPT|QUALIFY|WINDOW)(?:\s|\(|\Z)"
+)
+"""Matches the beginning of a line that continues a query."""
 _IN_USE: Final = re.compile(r"\b(FROM|UPDATE) ns\b")
 
 
 def hint(client: Client, error: Error, source: str) -> str | None:
     """Return a hint for an error of the statement ``source``, or None if nothing in the store explains it."""
+    if error.sqlstate == errors.SYNTAX and _CLAUSE.match(source):
+        return "Enter has already run the line before; to make SQL wait for its ;, type \\multiline"
     if error.sqlstate == errors.SYNTAX:
         # the parser does not know the namespace in use, and writes ``ns``
         return _IN_USE.sub(lambda found: f"{found[1]} {client.namespace}", error.hint or "")
