@@ -8,7 +8,7 @@ constructor of a class is compiled when it is first called.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from operator import is_
 from types import UnionType
@@ -68,7 +68,10 @@ class Node(_Typed):
         return self
 
     def walk(self) -> Iterator[Node]:
-        """Yield this node and all nodes in it. Each comes before its parts, and these in the order of its fields."""
+        """Yield this node and all nodes in it. Each comes before its parts, and these in the order of its fields.
+
+        The table of a ``Join`` is a ``Source`` among its parts, as the tables of all other joins are.
+        """
         waiting: list[Any] = [self]
         while waiting:
             part = waiting.pop()
@@ -76,7 +79,10 @@ class Node(_Typed):
                 waiting += reversed(part)
             elif isinstance(part, Node):
                 yield part
-                waiting += [getattr(part, name) for name in reversed(part._fields)]
+                waiting += reversed(part._parts())
+
+    def _parts(self) -> list[Any]:
+        return [getattr(self, name) for name in self._fields]
 
     def find_all(self, *classes: type[_T]) -> list[_T]:
         """Return the nodes of these classes, in the order of ``walk``."""
@@ -106,9 +112,15 @@ class Node(_Typed):
 
         The function gets the parts of a node before the node itself, and never sees its own results again. It returns
         its argument to keep it. Raise ``TypeError`` if a result does not fit its place.
+
+        For a ``Join``, it gets the table as a ``Source``, and then the join with the table that it had before. If it
+        changes the table in both, the change of the join holds.
         """
-        made: Self = _transformed(self, function)
+        made: Self = self._transformed(function)
         return made
+
+    def _transformed(self, function: Callable[[Node], Node]) -> Any:
+        return applied(function, with_parts(self, function, self._fields))
 
 
 def _frozen(value: Any) -> Any:
@@ -120,11 +132,19 @@ def _transformed(part: Any, function: Callable[[Node], Node]) -> Any:
     if type(part) is tuple:
         items = tuple([_transformed(item, function) for item in part])
         return part if all(map(is_, items, part)) else items
-    if not isinstance(part, Node):
-        return part
-    fields = {name: _transformed(getattr(part, name), function) for name in part._fields}
-    fields = {name: value for name, value in fields.items() if value is not getattr(part, name)}
-    made: object = function(part.replace(**fields) if fields else part)
+    return part._transformed(function) if isinstance(part, Node) else part
+
+
+def with_parts(node: Node, function: Callable[[Node], Node], names: Iterable[str]) -> Any:
+    """Return a node in which some fields are transformed. It is the same object if none has changed."""
+    fields = {name: _transformed(getattr(node, name), function) for name in names}
+    fields = {name: value for name, value in fields.items() if value is not getattr(node, name)}
+    return node.replace(**fields) if fields else node
+
+
+def applied(function: Callable[[Node], Node], node: Node) -> Any:
+    """Call the function of ``transform`` for one node."""
+    made: object = function(node)
     if not isinstance(made, Node):
         raise TypeError(f"the function must return a node, not {type(made).__name__}; return its argument to keep it")
     return made

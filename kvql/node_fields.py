@@ -40,6 +40,20 @@ def check_tree(tree: Any) -> None:
             check_field(type(node), name, getattr(node, name))
 
 
+def check_texts(tree: Any) -> None:
+    """Raise ``TypeError`` for a text in the place of a tuple, which would pass as a tuple of its letters."""
+    for node in tree.walk():
+        for name in _tuples(type(node)):
+            value = getattr(node, name)
+            if isinstance(value, str) and len(value) > 1:
+                check_field(type(node), name, value)
+
+
+@cache
+def _tuples(cls: Any) -> list[str]:
+    return [name for name in cls._fields if str(cls.__annotations__[name]).startswith("tuple[")]
+
+
 @cache
 def _annotations(cls: type) -> dict[str, Any]:
     # the modules of the classes import some names only for type checkers; ``kvql.ast`` has all of them
@@ -80,7 +94,7 @@ def _hint(value: object, wanted: Any) -> str:
     if get_origin(choices[0]) is tuple:
         item = get_args(choices[0])[0]
         if type(value) is not tuple:
-            return "pass a tuple"
+            return f"pass a tuple, such as ({value!r},)" if item is str and type(value) is str else "pass a tuple"
         return next((_hint(one, item) for one in value if not _fits(one, item)), "")
     if choices == [ast.Item] and isinstance(value, ast.Expression):
         return "write kvql.ast.Item(expression)"

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any, TypeAlias
+from collections.abc import Callable
+from operator import is_
+from typing import Any, TypeAlias, TypeGuard
 
 from kvql.ast.administration import FieldDef, Option
 from kvql.ast.expressions import Call, Column, Expression, Field, Index, Name, Operand, Window
-from kvql.node import Node, node
+from kvql.node import Node, applied, changed, node, with_parts
 
 
 @node
@@ -29,6 +31,35 @@ class Join(Node):
     alias: Name | None = None
     left: bool = False
 
+    @property
+    def source(self) -> Source:
+        """The joined table, as ``walk`` and ``transform`` show it."""
+        first, last = self.namespace.span, (self.alias or self.namespace).span
+        return Source(self.namespace, alias=self.alias, span=first and last and first._replace(end=last.end))
+
+    def _parts(self) -> list[Any]:
+        return [self.source, self.condition]
+
+    def _transformed(self, function: Callable[[Node], Node]) -> Any:
+        """Return a ``JoinStep`` if the new table does not fit into a ``Join``."""
+        join: Join = with_parts(self, function, self._fields)
+        source = join.source
+        table = applied(function, source)
+        made = applied(function, join)
+        if table == source or not isinstance(made, Join) or made.source != source:
+            return made
+        if _is_plain(table) and table.as_of is None:
+            return made.replace(namespace=table.namespace, alias=table.alias)
+        return _step(made).replace(source=table)
+
+
+def _is_plain(table: Node) -> TypeGuard[Source]:
+    return isinstance(table, Source) and not table.history and not table.joins
+
+
+def _step(join: Join) -> JoinStep:
+    return JoinStep("LEFT" if join.left else "INNER", join.source, join.condition, span=join.span)
+
 
 @node
 class Source(Node):
@@ -43,6 +74,35 @@ class Source(Node):
     history: bool = False
     alias: Name | None = None
     joins: tuple[Join, ...] = ()
+
+    def in_full(self) -> Joined:
+        """Return the general form of a source with plain joins."""
+        first = changed(self, as_of=None, joins=())
+        return Joined(first, tuple(map(_step, self.joins)), self.as_of, span=self.span)
+
+    def _transformed(self, function: Callable[[Node], Node]) -> Any:
+        head: Source = with_parts(self, function, ("namespace", "as_of", "alias"))
+        made = [join._transformed(function) for join in self.joins]
+        joins = [_short(one, join) for one, join in zip(made, self.joins, strict=True)]
+        if any(isinstance(one, JoinStep) for one in joins):
+            first = applied(function, changed(head, as_of=None, joins=()))
+            steps = [_step(one) if isinstance(one, Join) else one for one in made]
+            return Joined(head, (), head.as_of, span=self.span).replace(first=first, steps=steps)
+        whole = applied(function, head if all(map(is_, joins, self.joins)) else head.replace(joins=joins))
+        times = [one.source.as_of for one in made if isinstance(one, JoinStep) and isinstance(one.source, Source)]
+        if any(as_of != getattr(whole, "as_of", None) for as_of in times):
+            raise TypeError("AS OF holds for all tables of a join; give it to the first table, too")
+        return whole
+
+
+def _short(made: Any, before: Join) -> Any:
+    """Return a transformed join as a ``Join`` if only its AS OF is in the way, which the first table has for all."""
+    if not isinstance(made, JoinStep) or not _is_plain(made.source) or made.source.as_of is None:
+        return made
+    table = made.source
+    return before.replace(
+        namespace=table.namespace, alias=table.alias, condition=made.condition, left=made.kind == "LEFT"
+    )
 
 
 @node

@@ -202,6 +202,7 @@ def _expand(node: ast.Expression | ast.Order | ast.Window | ast.FrameEnd) -> tup
     """Return the operands of an expression in the order of evaluation, and the step that combines their values."""
     match node:
         case ast.Column(parts=parts):
+            assert not isinstance(parts, str) or len(parts) < 2  # a text would pass as a tuple of its letters
             return [], _Step(pb.OP_COLUMN, len(parts), names=parts)
         case ast.Star(qualifier=None):
             return [], _Step(pb.OP_STAR)

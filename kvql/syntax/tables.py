@@ -90,7 +90,7 @@ class _Replacer:
     def _source(self, node: Any, scope: _Scope, as_of: ast.AsOf | None) -> Any:
         """Replace the tables after FROM. ``as_of`` is the clause of the join of which the node is a part."""
         if isinstance(node, ast.Source) and node.joins:
-            return _shortened(self._joined(_in_full(node), scope, as_of), node)
+            return _shortened(self._joined(node.in_full(), scope, as_of), node)
         if isinstance(node, ast.Source):
             return self._table(node, scope, as_of)
         if isinstance(node, ast.Joined):
@@ -124,15 +124,6 @@ class _Replacer:
             )
             raise TypeError(f"the function must return a source after FROM, not {type(made).__name__}; {hint}")
         return made
-
-
-def _in_full(node: ast.Source) -> ast.Joined:
-    """Return the general form of a source with plain joins."""
-    steps = [
-        ast.JoinStep("LEFT" if join.left else "INNER", ast.Source(join.namespace, alias=join.alias), join.condition)
-        for join in node.joins
-    ]
-    return ast.Joined(node.replace(as_of=None, joins=()), tuple(steps), node.as_of, span=node.span)
 
 
 def _shortened(node: ast.Joined, before: ast.Source) -> ast.Source | ast.Joined:

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 from kvql import ast
+from kvql.full_names import full_name, own_name, schema_of, written_name
 from kvql.node import Node
 from kvql.syntax.tables import replace_tables
 
@@ -18,8 +19,17 @@ _WRITE_NAMED: Final = (
 )  # fmt: skip
 
 
+_UNKNOWN: Final = "*"
+_RUN_OTHERS: Final = (ast.SourceFile, ast.Execute)
+"""These run statements that are not in the tree."""
+
+
 class Usage(NamedTuple):
-    """The names that statements use. Only a store knows the tables behind a view, and those that a cascade reaches."""
+    """The names that statements use. ``"*"`` among them stands for tables that the statements do not name, as for
+    SOURCE, RESTORE REVISION and CASCADE.
+
+    The tables behind a view, and those that the action of a foreign key reaches, are never listed.
+    """
 
     reads: frozenset[str]
     """The tables, views and namespaces that are read. The target of a write is here only if a query names it, too."""
@@ -27,6 +37,11 @@ class Usage(NamedTuple):
     """The tables, views, namespaces and sequences whose rows or definitions change. DRY RUN and EXPLAIN count, too."""
     parameters: tuple[str | int, ...]
     """The names of the parameters, or their numbers from 0, in the order of the text. Variables of LET are left out."""
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether neither ``reads`` nor ``writes`` contains ``"*"``."""
+        return _UNKNOWN not in self.reads and _UNKNOWN not in self.writes
 
 
 _NO_TABLES: Final = ("INDEX", "SCHEMA", "TYPE")
@@ -45,6 +60,8 @@ def usage(statements: ast.Statement | Iterable[ast.Statement], *, namespace: str
         for node in statement.walk():
             reads.update(_read(node, namespace))
             writes.update(_written(node, namespace))
+            if _writes_others(node):
+                writes.add(_UNKNOWN)
         found = sorted(statement.find_all(ast.Param), key=lambda one: one.span.start if one.span else 0)
         parameters.update({one.name: None for one in found if one.name not in variables})
         if isinstance(statement, ast.Use):
@@ -75,8 +92,14 @@ def _read(node: Node, in_use: str) -> Iterator[str]:
         yield in_use
     elif isinstance(node, _READ_NAMED) or (isinstance(node, ast.Export) and node.query is None):
         yield _named(node.namespace, in_use)
-    elif isinstance(node, ast.ShowHistory) and node.namespace is not None:
-        yield node.namespace.text
+    elif isinstance(node, ast.ShowHistory):
+        yield _named(node.namespace, _UNKNOWN)
+    elif isinstance(node, _RUN_OTHERS):
+        yield _UNKNOWN
+    elif isinstance(node, ast.Lock):
+        yield from [name.text for name in node.names]
+    elif isinstance(node, ast.SequenceOptions) and node.table is not None:
+        yield node.table.text
     elif isinstance(node, ast.Constraint) and node.parent is not None:
         yield node.parent.text
     elif isinstance(node, ast.FieldDef) and node.like is not None:
@@ -95,7 +118,10 @@ def _written(node: Node, in_use: str) -> Iterator[str]:
             yield from [name.text for name in names]
         case ast.Alter(kind=kind, name=name, actions=actions) if kind not in _NO_TABLES:
             yield name.text
-            yield from [one.new_name.text for one in actions if one.action == "RENAME" and one.new_name is not None]
+            renamed = [one.new_name for one in actions if one.action == "RENAME" and one.new_name is not None]
+            yield from [full_name(schema_of(name.text), own_name(new.text)) for new in renamed]
+            homes = [one.new_name for one in actions if one.action == "SET_SCHEMA" and one.new_name is not None]
+            yield from [full_name(home.text, own_name(name.text)) for home in homes]
         case ast.CreateView(name=name) | ast.CreateSequence(name=name):
             yield name.text
         case ast.CommentOn(kind=kind, name=name) if kind not in _NO_TABLES:
@@ -105,4 +131,20 @@ def _written(node: Node, in_use: str) -> Iterator[str]:
         case ast.CopyStream(is_from=True):
             yield node.table
         case ast.Call(name="nextval" | "setval", arguments=(ast.Literal(value=str(sequence)), *_)):
-            yield sequence
+            yield written_name(sequence, folds=False)
+        case ast.Call(name="nextval" | "setval"):
+            yield _UNKNOWN
+
+
+def _writes_others(node: Node) -> bool:
+    """Return whether a node can change tables that it does not name."""
+    match node:
+        case ast.Drop(cascade=True) | ast.Truncate(cascade=True) | ast.Alteration(cascade=True):
+            return True
+        case ast.Drop(kind="INDEX") | ast.CommentOn(kind="INDEX") | ast.Alter(kind="INDEX"):
+            return True  # only the store knows the table of an index
+        case ast.Alter(kind="SCHEMA" | "TYPE", actions=actions):
+            return any(one.action.startswith(("RENAME", "SET_SCHEMA")) for one in actions)
+        case ast.Discard(what=what):
+            return what in ("ALL", "TEMP", "TEMPORARY")
+    return isinstance(node, (ast.RestoreRevision, *_RUN_OTHERS))

@@ -25,7 +25,7 @@ from tests.kvql.parser import corpus
         ("MERGE INTO a USING b ON true WHEN MATCHED THEN DELETE", "b", "a"),
         ("GET a; USE shop; PUT a 1; COUNT; INSERT VALUES ('b', 1)", "main shop", "shop"),
         ("CREATE TABLE a (x int REFERENCES b); CREATE VIEW v AS SELECT * FROM c", "b c", "a v"),
-        ("ALTER TABLE a RENAME TO b; TRUNCATE c, d; DROP TABLE e, f; DROP INDEX i", "", "a b c d e f"),
+        ("ALTER TABLE a RENAME TO b; TRUNCATE c, d; DROP TABLE e, f; DROP INDEX i", "", "a b c d e f *"),
         ("IMPORT FROM 'a.csv' INTO a; EXPORT b TO 'b.csv'; SELECT * FROM 'c.csv'", "b", "a"),
         ("SELECT nextval('ids')", "", "ids"),
     ],
