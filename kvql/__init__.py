@@ -17,14 +17,15 @@ if TYPE_CHECKING:
     from kvql.dbapi import *  # noqa: F403 - the names in ``_HOME``
     from kvql.errors import MetadataWarning as MetadataWarning
     from kvql.errors import ResultWarning as ResultWarning
+    from kvql.errors import TransactionWarning as TransactionWarning
     from kvql.mapping import Store as Store
     from kvql.mapping import open as open
     from kvql.parser import parse as parse
     from kvql.pool import ConnectionPool as ConnectionPool
-    from kvql.printer import unparse as unparse
     from kvql.syntax.lark_grammar import grammar as grammar
     from kvql.syntax.parsing import parse_expression as parse_expression
     from kvql.syntax.parsing import parse_statement as parse_statement
+    from kvql.syntax.printing import unparse as unparse
     from kvql.syntax.tables import replace_tables as replace_tables
     from kvql.syntax.usages import Usage as Usage
     from kvql.syntax.usages import usage as usage
@@ -41,11 +42,12 @@ _HOME: Final = {
         "kvql.dbapi": "connect Connection Cursor Binary Date Time Timestamp DateFromTicks TimeFromTicks "
         "TimestampFromTicks STRING BINARY NUMBER DATETIME ROWID Watch Event Position",
         "kvql.errors": "Warning Error InterfaceError DatabaseError DataError OperationalError IntegrityError "
-        "InternalError ProgrammingError NotSupportedError KeyNotFound MetadataWarning ResultWarning",
+        "InternalError ProgrammingError NotSupportedError KeyNotFound MetadataWarning ResultWarning "
+        "TransactionWarning",
         "kvql.mapping": "open Store",
         "kvql.parser": "parse",
         "kvql.pool": "ConnectionPool",
-        "kvql.printer": "unparse",
+        "kvql.syntax.printing": "unparse",
         "kvql.values.times": "INFINITY MINUS_INFINITY",
         "kvql.syntax.lark_grammar": "grammar",
         "kvql.syntax.parsing": "parse_expression parse_statement",

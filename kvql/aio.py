@@ -59,7 +59,9 @@ class Connection(AsyncConnection):
 
     def use(self, namespace: str) -> Connection:
         """Return a second connection object that uses another namespace. Both objects share one network connection."""
-        return Connection(self._shared, namespace, autocommit=self._autocommit)
+        other = Connection(self._shared, namespace, autocommit=self._autocommit)
+        other.row_factory = self.row_factory
+        return other
 
     def watch(
         self,
@@ -145,7 +147,10 @@ class Connection(AsyncConnection):
         except BaseException:
             client.give_up()
             raise
-        return Transaction(client), None
+        transaction = Transaction(client)
+        if self.row_factory is not None:
+            transaction.row_factory = self.row_factory
+        return transaction, None
 
     async def run_transaction(self, work: Callable[[Transaction], Awaitable[T]], *, retries: int = 5) -> T:
         """Call ``await work(tx)`` in a transaction and return its result.
@@ -179,6 +184,7 @@ class Transaction(AsyncConnection):
 
     def __init__(self, client: AsyncClient) -> None:
         super().__init__(client, autocommit=True)
+        self._is_in_block = True
         self._ending = False
         """Whether COMMIT or ROLLBACK has been sent. A later statement would run outside the transaction, so it is
         refused."""

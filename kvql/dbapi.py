@@ -68,12 +68,13 @@ def connect(
     limits: Mapping[str, Any] | None = None,
     declared_types: bool = False,
     isolation: str = "serializable",
+    isolation_level: str | None = "",
 ) -> Connection:
     """Connect to a server (``kvql://ann@localhost:7443/shop``), or open a folder or ``:memory:`` in this process.
 
     Use a connection in one thread at a time. A forked child must connect to a server again. See
     ``kvql.client.connect`` for the arguments and errors. A Redis has no transactions, so ``autocommit`` is always on
-    there.
+    there. ``isolation_level=None`` means autocommit, as in ``sqlite3``.
     """
     client = open_client(
         target,
@@ -90,4 +91,7 @@ def connect(
         declared_types=declared_types,
         isolation=isolation,
     )
-    return Connection(client, autocommit=autocommit or parse_target(target).kind == "redis")
+    connection = Connection(client, autocommit=autocommit or parse_target(target).kind == "redis")
+    if isolation_level != "":
+        connection.isolation_level = isolation_level
+    return connection

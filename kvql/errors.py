@@ -121,6 +121,10 @@ class MetadataWarning(ResultWarning):
     """A statement has read a field such as ``version`` that no row has. It probably means ``key.version``."""
 
 
+class TransactionWarning(Warning, RuntimeWarning):
+    """The writes of a finished block were discarded, or a rollback came too late."""
+
+
 class Error(Exception):
     """Base class of all KVQL errors. ``str(error)`` is the text that the shell prints.
 
@@ -176,6 +180,10 @@ class Error(Exception):
         """Add facts to the error, and return it."""
         self.facts = self.facts | facts
         return self
+
+    def without_frames(self) -> Error:
+        """Drop KVQL's own frames from the traceback, unless the fault is KVQL's. Return the error."""
+        return self if self.sqlstate == INTERNAL else self.with_traceback(None)
 
     def limited_by(self, setting: str) -> Error:
         """Name the setting of a limit, in the facts and after the hint. Return the error."""

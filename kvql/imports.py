@@ -30,7 +30,7 @@ LATER: Final = """
     kvql.parser.assist kvql.parser.build.postgres kvql.parser.dumps kvql.parser.dumps.reader kvql.parser.explain
     kvql.parser.rights_hints kvql.printer.words kvql.scripts.copy_rows kvql.scripts.variables kvql.transport.failures
     kvql.transport.repeats kvql.values.date_texts kvql.values.dates kvql.values.interval_spellings logging random
-    urllib.parse
+    urllib.parse kvql.client.settings kvql.client.unsaved
 """
 _BLAS_THREADS: Final = "OPENBLAS_NUM_THREADS"
 _BLAS_MEBIBYTES: Final = 48

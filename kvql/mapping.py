@@ -124,6 +124,7 @@ class Store(MutableMapping[str, Any]):
     def _rows(self, statement: str, parameters: Sequence[Any] = ()) -> list[Row]:
         with self.connection() as connection:
             cursor = connection.execute(statement, parameters)
+            cursor.row_factory = None  # the program may have set one on the connection that it has borrowed
             return [] if cursor.columns is None else cursor.fetchall()
 
     # ── one pair ──────────────────────────────────────────────────────────────────────────────────────────────────

@@ -194,11 +194,17 @@ class ConnectionPool:
         if connection is None or connection.closed:
             return
         try:
-            connection.rollback()
+            connection._end_blocks("the connection went back to its pool without a commit")
+        finally:  # a program can turn the warning into an exception
+            self._take_back(loan, connection)
+
+    def _take_back(self, loan: _Loan, connection: Connection) -> None:
+        try:
+            connection._roll_back_open()
         except Error:
             connection.close()
             return
-        connection.autocommit = self._autocommit
+        connection._reset(autocommit=self._autocommit)
         connection._client.namespace = self._namespace or ""
         now, surplus = time.monotonic(), []
         with self._lock:

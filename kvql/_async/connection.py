@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn, cast
 
 from kvql import ast, errors
-from kvql._async.cursor import AsyncCursor
+from kvql._async.cursor import AsyncCursor, warn
 from kvql._async.transaction import AsyncAttempts
 from kvql._async.watch import AsyncWatch
 from kvql.changes import Changes, of_table, summed
@@ -35,6 +35,7 @@ from kvql.values import Json
 
 if TYPE_CHECKING:
     from kvql.client.messages import Tally
+    from kvql.client.unsaved import Unsaved
     from kvql.scripts.programs import Script
 
 
@@ -57,6 +58,15 @@ class AsyncConnection:
     NotSupportedError: ClassVar = NotSupportedError
     KeyNotFound: ClassVar = KeyNotFound
 
+    row_factory: Callable[[Any, Any], Any] | None = None
+    """A function ``(cursor, tuple)`` that makes the rows of new cursors, or ``sqlite3.Row``. None gives tuples."""
+    _isolation_level: str | None = ""
+    _was_autocommit = False
+    """The value of ``autocommit`` before ``isolation_level`` became None."""
+    _is_in_block = False
+    """Whether a block has begun the open transaction, so that it decides the fate of the blocks inside it."""
+    _unsaved: Unsaved | None = None
+
     def __init__(self, client: AsyncClient, *, autocommit: bool = False) -> None:
         self._client = client
         self._autocommit = autocommit
@@ -75,6 +85,50 @@ class AsyncConnection:
                 errors.ACTIVE_TRANSACTION, "autocommit cannot change inside a transaction", hint="commit or roll back"
             )
         self._autocommit = value
+        if self._isolation_level is None:
+            self._isolation_level = ""
+
+    @property
+    def isolation_level(self) -> str | None:
+        """The setting of ``sqlite3``. None commits the open transaction, and switches ``autocommit`` on.
+
+        A text, such as ``""`` or ``"DEFERRED"``, gives ``autocommit`` its earlier value again.
+        """
+        return self._isolation_level
+
+    @isolation_level.setter
+    def isolation_level(self, level: str | None) -> None:
+        from kvql.client import settings
+
+        if level is None:
+            if self._isolation_level is not None:
+                self._was_autocommit = self._autocommit
+                self._start_autocommit()
+        elif not isinstance(level, str) or level.upper() not in settings.SQLITE_LEVELS:
+            settings.warn_ignored(f"isolation_level = {level!r}", "pass isolation= or autocommit= to connect()")
+            return
+        elif self._isolation_level is None:
+            self._autocommit = self._was_autocommit
+        self._isolation_level = level and level.upper()
+
+    def _start_autocommit(self) -> None:
+        if not (self._autocommit or self._is_in_block):
+            self.autocommit = True  # sync: self.commit()
+        self._autocommit = True
+
+    def _reset(self, *, autocommit: bool) -> None:
+        """Undo the settings of the last user of a pooled connection. No transaction may be open."""
+        vars(self).update(_autocommit=autocommit, _isolation_level="", _is_in_block=False, row_factory=None)
+
+    def _set_attribute(self, name: str, value: Any) -> None:
+        if name[:1] != "_" and not hasattr(self, name):
+            from kvql.client import settings
+
+            settings.check_attribute(name, value)
+        object.__setattr__(self, name, value)
+
+    if not TYPE_CHECKING:  # a type checker would accept every name
+        __setattr__ = _set_attribute
 
     @property
     def closed(self) -> bool:
@@ -125,7 +179,10 @@ class AsyncConnection:
         repeat a write whose answer was lost: requests with the same key are executed once.
         """
         cursor = AsyncCursor(self)
-        cursor.take(await self._run(statement, parameters, timeout, idempotency_key), statement)
+        try:
+            cursor.take(await self._run(statement, parameters, timeout, idempotency_key), statement)
+        except Error as e:
+            raise e.without_frames()
         return cursor
 
     async def get(self, key: str, default: Any = None, *, timeout: float | None = None) -> Any:
@@ -146,7 +203,8 @@ class AsyncConnection:
             # use SELECT: if the key is missing, GET would fail, and the error would abort the open transaction
             statement = _FIND
         try:
-            rows = (await self._run(statement, [key], timeout)).rows
+            result = await self._run(statement, [key], timeout)
+            rows = result.rows
             if isinstance(rows, AsyncRows):  # a large value
                 stream, rows = rows, []
                 while more := await stream.more():
@@ -156,11 +214,12 @@ class AsyncConnection:
         except ProgrammingError as e:
             if e.sqlstate != errors.NO_SUCH_NAMESPACE or open_already:
                 raise
-            await self.rollback()
+            await self._roll_back_open()
             # Error 3F000 means that the namespace does not exist, or that the user may not read it. To find out, try a
             # DRY RUN, which changes nothing: without the right to read, it fails with 42501.
             await self.execute(_TRY, [key], timeout=timeout)
             return default
+        warn(result.notices, None)
         for row in rows:
             return row[-1].to_python() if type(row[-1]) is Json else row[-1]
         return default
@@ -189,6 +248,8 @@ class AsyncConnection:
         self, statement: str | ast.Statement, parameters: Given, timeout: float | None, key: bytes | str | None = None
     ) -> Result:
         client = self._client
+        if self._unsaved is not None:
+            return await self._run_after_block(self._unsaved, statement, parameters, timeout, key)
         if self._autocommit or client.transaction_state != "none":
             return await client.run(statement, parameters, timeout, key=key)
         self._check_open()
@@ -198,6 +259,41 @@ class AsyncConnection:
             client.check(parsed, parameters, source)
             await client.run(_BEGIN, None, timeout)
         return await client.run(parsed, parameters, timeout, source, key)
+
+    async def _run_after_block(
+        self,
+        unsaved: Unsaved,
+        statement: str | ast.Statement,
+        parameters: Given,
+        timeout: float | None,
+        key: bytes | str | None,
+    ) -> Result:
+        """Run a statement in a transaction whose blocks are savepoints, and follow what becomes of their writes."""
+        parsed, source = self._client.read(statement)
+        reason = "a later statement made the transaction fail" if self.transaction_state == "failed" else ""
+        try:
+            result = await self._client.run(parsed, parameters, timeout, source, key)
+        except Error as e:
+            if isinstance(parsed, ast.Commit) and e.sqlstate != errors.OUTCOME_UNKNOWN:
+                reason = reason or f"COMMIT failed with {e.sqlstate}"
+            raise
+        else:
+            unsaved.note(parsed, result.row_count)
+            return result
+        finally:
+            if self.transaction_state == "none":
+                self._end_blocks(reason)
+
+    def _end_blocks(self, reason: str) -> None:
+        """Stop following the finished blocks. ``reason`` is why they are lost, or empty if that is no surprise."""
+        unsaved = self._unsaved
+        if unsaved is None:
+            return
+        self._unsaved = None
+        if reason:
+            unsaved.discard(reason)
+        else:
+            unsaved.forget()
 
     async def _run_rows(self, statement: str | ast.Statement, rows: Iterable[Given], timeout: float | None) -> Tally:
         from kvql.client.frames import parameter_sets
@@ -216,6 +312,8 @@ class AsyncConnection:
                 source=source,
             )
         rows = parameter_sets(parsed, rows)
+        if self._unsaved is not None:
+            self._unsaved.note(parsed, -1)
         if not self._autocommit and client.transaction_state == "none":
             await client.run(_BEGIN, None, timeout)
         carry_on = client.transaction_state == "none"
@@ -314,15 +412,24 @@ class AsyncConnection:
     async def rollback(self, *, timeout: float | None = None) -> None:
         """Roll back the open transaction, if there is one."""
         self._check_open()
+        if self.transaction_state == "none" and self._isolation_level is None:
+            from kvql.client.doubts import emit
+
+            emit(errors.TransactionWarning(_NOTHING_TO_UNDO))
+        await self._roll_back_open(timeout)
+
+    async def _roll_back_open(self, timeout: float | None = None) -> None:
         if self.transaction_state != "none":
             await self._run(_ROLLBACK, None, timeout)
 
     def transaction(self, *, read_only: bool = False, retries: int = 0) -> AsyncAttempts[AsyncConnection]:
         """Return a context manager that commits at the end of the block, or rolls back if the block raises.
 
-        If a transaction is already open, the block becomes a savepoint in it. ``retries`` is the number of times to
-        repeat the block after a conflict or a lost connection. This needs a loop; ``AsyncAttempts`` shows how to write
-        it.
+        If a transaction is already open, the block becomes a savepoint in it, and only ``commit`` saves its writes. If
+        anything but ``rollback`` then discards them, you get a ``TransactionWarning``.
+
+        ``retries`` is the number of times to repeat the block after a conflict or a lost connection. This needs a loop;
+        ``AsyncAttempts`` shows how to write it.
         """
         self._check_open()
         # a savepoint is not repeated alone, because an error that needs a repetition ends the whole transaction
@@ -339,6 +446,7 @@ class AsyncConnection:
                 if self.transaction_state != "none":  # a signal handler has raised, so the block will not run
                     await self.rollback()
                 raise
+            self._is_in_block = True
             return self, None
         if statement.read_only:
             raise errors.error(
@@ -349,13 +457,22 @@ class AsyncConnection:
         self._savepoints += 1
         savepoint = ast.Name(f"kvql_{self._savepoints}")
         await self._client.run(ast.Savepoint(savepoint))
+        if not self._is_in_block:
+            from kvql.client.unsaved import Unsaved
+
+            self._unsaved = self._unsaved or Unsaved()
+            self._unsaved.begin(savepoint)
         return self, savepoint
 
     async def _release(self, savepoint: ast.Name) -> None:
         await self._client.run(ast.Release(savepoint))
+        if self._unsaved is not None:
+            self._unsaved.end(savepoint, self, is_kept=True)
 
     async def _roll_back_to(self, savepoint: ast.Name) -> None:
         """Undo all changes that were made since ``savepoint``, and remove the savepoint."""
+        if self._unsaved is not None:
+            self._unsaved.end(savepoint, self, is_kept=False)
         await self._client.run(ast.Rollback(savepoint))
         await self._client.run(ast.Release(savepoint))
 
@@ -373,7 +490,10 @@ class AsyncConnection:
 
         Any other use of a closed connection raises ``InterfaceError``.
         """
-        await self._client.close()
+        try:
+            await self._client.close()
+        finally:
+            self._end_blocks("the connection was closed without a commit")
 
     def _check_open(self) -> None:
         self._client.check_open()
@@ -394,11 +514,15 @@ class AsyncConnection:
             if kind is None:
                 await self.commit()
         finally:
-            await self._client.close()
+            await AsyncConnection.close(self)
 
 
 _FIND: Final = "SELECT value WHERE key = ?"
 _TRY: Final = "DRY RUN UPSERT ? 0"
+_NOTHING_TO_UNDO: Final = (
+    "rollback() has nothing to undo: with isolation_level = None, each statement is committed at once\n"
+    "HINT: execute BEGIN first, or use con.transaction()"
+)
 _BEGIN: Final = ast.Begin()
 _COMMIT: Final = ast.Commit()
 _ROLLBACK: Final = ast.Rollback()

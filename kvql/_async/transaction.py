@@ -134,7 +134,9 @@ class AsyncAttempts(Generic[C]):
         state = connection.transaction_state
         if savepoint is not None:
             await self._end_savepoint(connection, savepoint, well)
-        elif well and state == "open":
+            return
+        connection._is_in_block = False
+        if well and state == "open":
             await self._commit(connection)
         elif state != "none" and not connection.closed:
             await connection.rollback()

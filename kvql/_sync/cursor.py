@@ -33,6 +33,8 @@ class Cursor:
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
         self.arraysize = 1
+        self.row_factory = connection.row_factory
+        """Makes the rows that ``fetchone``, ``fetchmany``, ``fetchall`` and iteration return; see the connection's."""
         self._result: Result | None = None
         self._rows: list[Row] = []
         self._index = 0
@@ -125,7 +127,10 @@ class Cursor:
         key are executed once, and all get the first result.
         """
         self._begin()
-        self.take(self.connection._run(statement, parameters, timeout, idempotency_key), statement)
+        try:
+            self.take(self.connection._run(statement, parameters, timeout, idempotency_key), statement)
+        except Error as e:
+            raise e.without_frames()
         return self
 
     def take(self, result: Result, statement: str | ast.Statement | None = None) -> None:
@@ -140,7 +145,7 @@ class Cursor:
             result.rows = ()
             self._warned = len(result.notices)
         if result.notices:
-            _warn(result.notices, statement)
+            warn(result.notices, statement)
 
     def _converted(self, rows: list[Row]) -> list[Row]:
         if not self.connection._client.declared_types:
@@ -164,7 +169,7 @@ class Cursor:
         self._changes = tally.changes
         if tally.error is not None:
             raise tally.first_error()
-        _warn(list(dict.fromkeys(tally.notices)), statement)
+        warn(list(dict.fromkeys(tally.notices)), statement)
         return self
 
     def executescript(
@@ -217,7 +222,7 @@ class Cursor:
             return None
         row = self._rows[self._index]
         self._index += 1
-        return row
+        return row if self.row_factory is None else self._made([row])[0]
 
     def fetchmany(self, size: int | None = None) -> list[Row]:
         """Return the next ``size`` rows (default: ``arraysize``), or fewer at the end."""
@@ -225,14 +230,27 @@ class Cursor:
         rows = self._take(wanted)
         while len(rows) < wanted and self._more():
             rows += self._take(wanted - len(rows))
-        return rows
+        return rows if self.row_factory is None else self._made(rows)
 
     def fetchall(self) -> list[Row]:
         """Return all rows that have not been fetched yet."""
         rows = self._take(len(self._rows))
-        while (self._stream is not None or not rows) and self._more():
+        if self._stream is not None or not rows:
+            rows += self._rest()
+        return rows if self.row_factory is None else self._made(rows)
+
+    def _rest(self) -> list[Row]:
+        """Return all remaining rows as tuples."""
+        rows = self._take(len(self._rows))
+        while self._more():
             rows += self._take(len(self._rows))
         return rows
+
+    def _made(self, rows: list[Row]) -> list[Row]:
+        from kvql.client.settings import row_maker
+
+        assert self.row_factory is not None
+        return list(map(row_maker(self.row_factory, self), rows)) if rows else rows
 
     def dicts(self) -> Iterator[dict[str, Any]]:
         """Yield the remaining rows as dicts. Raise error 42702 if two columns have the same name."""
@@ -242,8 +260,9 @@ class Cursor:
             raise errors.error(
                 errors.AMBIGUOUS_COLUMN, f'two columns have the name "{twice[0]}"', hint="rename one with AS"
             )
-        for row in self:
-            yield dict(zip(names, row, strict=True))
+        while self._index < len(self._rows) or self._more():
+            self._index += 1
+            yield dict(zip(names, self._rows[self._index - 1], strict=True))
 
     def df(self, *, coerce_float: bool = True) -> Any:
         """Return the remaining rows as a ``pandas.DataFrame``.
@@ -254,7 +273,7 @@ class Cursor:
 
         self._check_rows()
         pandas = frames.load_pandas()  # before the rows are consumed
-        return frames.as_frame(pandas, self.columns or (), self.fetchall(), coerce_float=coerce_float)
+        return frames.as_frame(pandas, self.columns or (), self._rest(), coerce_float=coerce_float)
 
     def _repr_html_(self) -> str | None:
         """Return the first rows as a table, which notebooks show. This fetches nothing, and consumes no row."""
@@ -286,17 +305,18 @@ class Cursor:
             self._before += len(self._rows)
             self._rows, self._index = self._converted(rows), 0
         else:
-            _warn(self.notices[self._warned :], self._statement)
+            warn(self.notices[self._warned :], self._statement)
         return bool(rows)
 
     def __iter__(self) -> Cursor:
         return self
 
     def __next__(self) -> Row:
-        row = self.fetchone()
-        if row is None:
+        if self._index == len(self._rows) and not self._more():
             raise StopIteration
-        return row
+        row = self._rows[self._index]
+        self._index += 1
+        return row if self.row_factory is None else self._made([row])[0]
 
     # ── the end ───────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -327,7 +347,7 @@ class Cursor:
         self.close()
 
 
-def _warn(notices: list[Notice], statement: str | ast.Statement | None) -> None:
+def warn(notices: list[Notice], statement: str | ast.Statement | None) -> None:
     if notices:
         from kvql.client import doubts
 

@@ -133,7 +133,9 @@ class Attempts(Generic[C]):
         state = connection.transaction_state
         if savepoint is not None:
             self._end_savepoint(connection, savepoint, well)
-        elif well and state == "open":
+            return
+        connection._is_in_block = False
+        if well and state == "open":
             self._commit(connection)
         elif state != "none" and not connection.closed:
             connection.rollback()

@@ -34,7 +34,17 @@ def doubts(notices: Sequence[Notice], statement: str | ast.Statement | None) -> 
 def warn(notices: Sequence[Notice], statement: str | ast.Statement | None) -> None:
     """Emit these warnings at the line of the caller."""
     for warning in doubts(notices, statement):
-        warnings.warn(warning, stacklevel=_caller_level())
+        emit(warning)
+
+
+def emit(warning: Warning) -> None:
+    """Emit a warning at the first frame outside this package."""
+    warnings.warn(warning, stacklevel=_caller_level())
+
+
+def caller() -> FrameType:
+    """Return the first frame outside this package."""
+    return sys._getframe(_caller_level() - 1)
 
 
 def _is_bare(name: str, statement: str | ast.Statement) -> bool:
@@ -58,9 +68,9 @@ def _names(statement: ast.Statement) -> Iterator[tuple[str, ...]]:
 
 
 def _caller_level() -> int:
-    """Return the ``stacklevel`` at which ``warn`` finds the first frame outside this package."""
+    """Return the ``stacklevel`` at which its caller finds the first frame outside this package."""
     level = 1
-    frame: FrameType | None = sys._getframe(1)
-    while frame is not None and frame.f_globals.get("__name__", "").partition(".")[0] == "kvql":
+    frame = sys._getframe(1)
+    while frame.f_back is not None and frame.f_globals.get("__name__", "").partition(".")[0] == "kvql":
         level, frame = level + 1, frame.f_back
     return level
