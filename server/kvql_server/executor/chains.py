@@ -18,6 +18,7 @@ from kvql_server.engines import base
 from kvql_server.engines.base import Absent, Delete, Entry, Put, Unchanged
 from kvql_server.model.key_ranges import denied
 from kvql_server.request.context import Call
+from kvql_server.request.errors import NotAdmitted
 from kvql_server.sql.history import texts
 from kvql_server.statements.write import committing, runs
 from kvql_server.statements.write.runs import DEFAULT_TTL
@@ -104,17 +105,14 @@ class Chain:
         run = runs.Run(runs.UPSERT, [put.key for put in puts], [put.value for put in puts], None, 0, stop=True)
         if puts and runs.check(self._transaction, call, run, self._name, self._record):
             raise NotCommitted
-        locks = call.sessions.locks
-        if locks.stops(call.lane, self._storage, self._entries):
-            raise NotCommitted
-        locks.unlocked.add(call)
+        writes = [write for commit in self._commits for write in commit.writes]
         self._transaction.close()  # while its snapshot is open, the engine must keep all replaced values
         try:
-            last = (await committing.commit(call, self._commits, self._guards))[-1]
-        except (base.Outdated, base.StoreFull, Error):
+            async with call.admitted(writes, has_locks=False):
+                call.work.check()
+                last = (await call.engine.commit_many(self._commits, self._guards))[-1]
+        except (NotAdmitted, base.Outdated, base.StoreFull, Error):
             raise NotCommitted from None
-        finally:
-            locks.unlocked.discard(call)
         assert isinstance(last, int)  # these commits have no guards of their own
         call.work.saw(last)
         call.work.is_done = True  # after an error for CANCEL, the client could repeat the commands

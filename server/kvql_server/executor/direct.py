@@ -150,9 +150,10 @@ class InProcess(Newest):
             self._lane.unprepared = [statement]
         if not (statement.is_due or (statement.variants and not has_tried)):
             return None
-        executor = self._executor
-        needs_space = template.writes and self._lane.transaction is None and executor.space.is_limited
-        return None if needs_space or not self._has_pairs else statement
+        commits = template.writes and self._lane.transaction is None
+        if commits and self._executor.admission.is_needed(is_served=False):
+            return None
+        return statement if self._has_pairs else None
 
     def run(
         self, namespace: str, template: Template, statement: Statement, values: list[Any], shield: Any, work: Work

@@ -24,6 +24,7 @@ from kvql_server.catalog.records import SCHEMA, Catalog
 from kvql_server.engines import base, peers
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict
 from kvql_server.engines.management import ManagedEngine, file_reading
+from kvql_server.executor.admission import Admission
 from kvql_server.executor.counting import changes_of
 from kvql_server.executor.meter import Meter
 from kvql_server.executor.space import Space
@@ -207,6 +208,7 @@ class Executor:
         self.sessions = Sessions(self.settings.user_bytes_max, self.settings.lock_idle_s)
         self.space = Space(engine, self.catalog, self.settings.max_bytes)
         self.hold = Hold(engine)
+        self.admission = Admission(engine, self.space, self.hold, self.sessions)
         self.meter = Meter(self.sessions.figures, self.settings.slow_statement_s)
 
     @cached
@@ -267,7 +269,7 @@ class Executor:
 
     def call(self, request: pb.Request, lane: Lane, principal: Principal, work: Work) -> Call:
         """Return a request together with all that a statement needs to carry it out."""
-        store = self.engine, self.clock, self.access, self.settings, self.watches, self.sessions, self.space
+        store = self.engine, self.clock, self.access, self.settings, self.watches, self.sessions, self.admission
         return Call(request, lane, principal, work, *store, request)
 
     async def execute(
@@ -620,7 +622,7 @@ class Executor:
                 # ``at_once`` says that no other request has run since the transaction began. Then the commit succeeds
                 # even if pairs that the statement has read have expired meanwhile.
                 at_once = not call.work.yields and (not takes_locks or tried >= TRIES_ALONE)
-                outcome = await transaction.commit(at_once=at_once, space=call.space, work=call.work)
+                outcome = await transaction.commit(at_once=at_once, admit=call.admitted, work=call.work)
             except Error:
                 transaction.close()
                 await transaction.writes.drop_all(call.work.pause)

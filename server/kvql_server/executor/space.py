@@ -96,17 +96,11 @@ class Space:
         with self._quotas.reserved(growth):
             yield
 
-    async def admits_run(self, run: PutRun) -> bool:
-        """Return whether the namespace has space for many new pairs that are written together. Raise error 53400 if the
-        whole store has none."""
-        from kvql_server.executor.growth import Growth
-
+    async def admit_run(self, run: PutRun) -> None:
+        """Do the same as ``admit`` for many puts. This reads no pair if they would all fit as new ones."""
         size = run_bytes(run.keys, run.values)
-        if self._is_near(size):
-            growth, pairs = Growth(), zip(run.keys, run.values, strict=True)
-            await growth.add(self._engine, [Put(run.namespace, *pair) for pair in pairs])
-            self._check(growth)
-        return self._quotas.admits(run.namespace, len(run.keys), size)
+        if self._is_near(size) or not self._quotas.admits(run.namespace, len(run.keys), size):
+            await self.admit([Put(run.namespace, *pair) for pair in zip(run.keys, run.values, strict=True)])
 
     def _is_near(self, size: int) -> bool:
         """Return whether ``size`` more bytes could exceed the limit of the store, so that a commit must be measured."""

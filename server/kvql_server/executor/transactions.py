@@ -165,7 +165,7 @@ async def _commit(call: Call) -> Result:
                 return known
             key.remember(transaction, Result())
         is_writing = True
-        outcome = await transaction.commit(space=call.space, work=call.work)
+        outcome = await transaction.commit(admit=call.admitted, work=call.work)
         if key is not None and not isinstance(outcome, Conflict):
             key.committed()
     except errors.Error as e:
@@ -216,7 +216,7 @@ async def _commit_again(call: Call, key: Key) -> Result:
                 return known
             fence(key, transaction)
             call.work.check()
-            outcome = await transaction.commit(space=call.space, work=call.work)
+            outcome = await transaction.commit(admit=call.admitted, work=call.work)
         if not isinstance(outcome, Conflict):
             key.committed()
             call.work.saw(outcome)

@@ -53,6 +53,9 @@ class Hold:
             self._engine.hold_expiry("")
             self._released.set()
 
+    def blocks(self, storage: str) -> bool:
+        return self.call is not None and storage == self._storage
+
     async def passed(self, call: Call, transaction: Transaction | None = None) -> None:
         """Wait while another statement blocks writes to the namespace to which this request or its transaction
         writes."""

@@ -45,8 +45,8 @@ async def write(call: Call, autocommit: Autocommit, statement_of: Callable[[str]
         result = await run_parts.write_run(call, key)
     except own_commits.Constrained:
         return await _one_by_one(autocommit, call, key)
-    except run_parts.Locked as locked:
-        result = await _one_by_one(autocommit, call, key, locked.done)
+    except run_parts.Diverted as diverted:
+        result = await _one_by_one(autocommit, call, key, diverted.done)
         result.changes = ()  # they lack those of the first parts
     if not result.changes and result.row_count > 0:  # a run has no write set, and no cascades
         result.changes = of_table(call.namespace(), **{runs.COUNTED_AS[request.write.mode]: result.row_count})

@@ -6,8 +6,9 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
 
 from msgspec import Struct
 
@@ -19,7 +20,7 @@ from kvql.result import Result
 from kvql.stepping import step as step
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Access, Principal
-from kvql_server.engines.base import EngineError
+from kvql_server.engines.base import EngineError, PutRun, Write
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.request.errors import engine_error, memory_error
 from kvql_server.request.search_path import NO_SESSION, SearchPath
@@ -27,7 +28,7 @@ from kvql_server.system.accounts import Account, Held
 from kvql_server.system.clock import Clock
 from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.interfaces import Space
+from kvql_server.transaction.write_set import WriteSet
 
 if TYPE_CHECKING:
     from kvql_server.request.locks import AskedRows, Locker
@@ -338,6 +339,14 @@ class Lane:
             self.block = None
 
 
+class Admission(Protocol):
+    """The checks before a commit. ``executor.admission`` describes them."""
+
+    def admitted(
+        self, call: Call, writes: Sequence[Write] | PutRun | WriteSet, *, has_locks: bool
+    ) -> AbstractAsyncContextManager[None]: ...
+
+
 class Call(Struct, eq=False):
     """A request, together with all objects that a statement needs to carry it out."""
 
@@ -351,7 +360,7 @@ class Call(Struct, eq=False):
     settings: Settings
     watches: Any
     sessions: Sessions
-    _space: Space
+    _admission: Admission
     statement: pb.Request
     """The whole request, even in a copy whose ``request`` is only the SELECT of an INSERT."""
     constants: Any = None
@@ -372,10 +381,11 @@ class Call(Struct, eq=False):
     def dialect(self) -> Dialect:
         return dialect_of(self.statement)
 
-    @property
-    def space(self) -> Space | None:
-        """The object that must check each commit, or None if neither the store nor a namespace has a limit."""
-        return self._space if self._space.is_limited else None
+    def admitted(
+        self, writes: Sequence[Write] | PutRun | WriteSet, *, has_locks: bool = True
+    ) -> AbstractAsyncContextManager[None]:
+        """Check writes before their commit, as ``Admission.admitted`` does."""
+        return self._admission.admitted(self, writes, has_locks=has_locks)
 
     def namespace(self, named: str = "") -> str:
         """Return the namespace that the statement names, or else the current one. Raises error 3F000 if there is no
@@ -387,7 +397,7 @@ class Call(Struct, eq=False):
 
     def other(self, request: pb.Request, lane: Lane, principal: Principal, work: Work) -> Call:
         """Return a call for another request to the same store."""
-        rest = self.engine, self.clock, self.access, self.settings, self.watches, self.sessions, self._space
+        rest = self.engine, self.clock, self.access, self.settings, self.watches, self.sessions, self._admission
         return Call(request, lane, principal, work, *rest, request, written=self.written)
 
     def temporary_file(self) -> TemporaryFile:

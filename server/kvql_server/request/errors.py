@@ -58,5 +58,9 @@ def about(item: int, part: int) -> Iterator[None]:
         raise
 
 
+class NotAdmitted(Exception):
+    """Tells a fast path that it has committed nothing, and that its statements must go the general way."""
+
+
 class Restart(Exception):
     """Tells a statement outside a transaction to release its locks and begin again."""

@@ -23,7 +23,7 @@ and adds the new row to ``writes``. ``committing`` then gives the guards and the
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Iterable, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, nullcontext
 from copy import copy
 from typing import TYPE_CHECKING, Any
 
@@ -36,7 +36,7 @@ from kvql_server.transaction.committing import Commit, remove_file
 from kvql_server.transaction.conflicts import duplicate_error
 from kvql_server.transaction.guards import Guards
 from kvql_server.transaction.index_use import IndexUse
-from kvql_server.transaction.interfaces import Decided, SharedSnapshot, Space, Work
+from kvql_server.transaction.interfaces import Admit, Decided, SharedSnapshot, Work
 from kvql_server.transaction.names import Names
 from kvql_server.transaction.reading import Reading
 from kvql_server.transaction.snapshots import Snapshots
@@ -47,6 +47,10 @@ from kvql_server.transaction.writing import Writing
 if TYPE_CHECKING:
     from kvql_server.engines.index_entries import Index
     from kvql_server.transaction.checks import Checks
+
+
+def _unchecked(writes: object) -> AbstractAsyncContextManager[None]:
+    return nullcontext()
 
 
 class Transaction:
@@ -298,20 +302,21 @@ class Transaction:
     # ── its end ───────────────────────────────────────────────────────────────────────────────────────────────
 
     async def commit(
-        self, *, at_once: bool = False, space: Space | None = None, work: Work | None = None
+        self, *, at_once: bool = False, admit: Admit = _unchecked, work: Work | None = None
     ) -> int | Conflict:
         """Commit and close the transaction. Returns the revision of the commit. Without writes, this is the newest
         revision that was read. If another commit has changed what the transaction has read, writes nothing and returns
         the conflict. Raises error 23505 if a unique index forbids a write.
 
-        Set ``at_once`` only if no other request has run since the transaction began. With ``space``, raises error 53400
-        if the store has no space for the writes. With ``work``, other requests can run during a large commit.
+        Set ``at_once`` only if no other request has run since the transaction began. Pass ``Call.admitted`` for the
+        writes of a user; the server's own records need no admission. With ``work``, other requests can run during a
+        large commit.
         """
         if not self.writes:
             return self.revision
         time = self.time if at_once else 0
         commit = Commit(
-            self.snapshots, self.guards, self.writes, self.user, self.idempotency_key, time, space, self.close
+            self.snapshots, self.guards, self.writes, self.user, self.idempotency_key, time, admit, self.close
         )
         # take the new indexes away, because closing the transaction would remove them
         built: list[Index] = [] if self._indexes is None else self._indexes.take_built()

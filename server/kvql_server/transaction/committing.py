@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Collection
-from contextlib import nullcontext
 from itertools import chain
 from typing import TYPE_CHECKING, cast
 
@@ -11,10 +10,9 @@ from msgspec import Struct
 
 from kvql_server.engines import base
 from kvql_server.engines.base import CommitOutcome, Guard
-from kvql_server.engines.management import file_reading
 from kvql_server.transaction.converted import conversions_of
 from kvql_server.transaction.guards import Guards
-from kvql_server.transaction.interfaces import Space, Work
+from kvql_server.transaction.interfaces import Admit, Work
 from kvql_server.transaction.snapshots import Snapshots
 from kvql_server.transaction.write_set import WriteSet
 
@@ -32,29 +30,18 @@ class Commit(Struct):
     idempotency_key: bytes
     time: int
     """The time of the snapshot if no other request has run since, and otherwise 0 for the engine's own time."""
-    space: Space | None
+    admit: Admit
     close: Callable[[], None]
     """Closes the snapshot. Call it before the commit: while it is open, the engine must keep all replaced values."""
 
     async def at_once(self) -> CommitOutcome:
-        engine = self.snapshots.engine
         writes = list(chain.from_iterable(self.writes.pages()))
-        if (files := file_reading(engine)) is not None:
-            await files.fetch(writes)
-        if self.space is not None:
-            await self.space.admit(writes)
-        if self.guards.reads_committed and self.guards.reads.parents:
-            await self.guards.renew_parents_last()
-        guards = list(chain.from_iterable(self.guards.pages()))
-        commit = self._message(guards, writes, self.time)
-        self.close()
-        return (await engine.commit_many([commit]))[0]
+        async with self.admit(writes):
+            return await self._send(writes)
 
     async def in_pages(self, work: Work) -> CommitOutcome:
         """Commit many writes page by page, so that other requests can run in between."""
-        if self.space is None:
-            return await self._send_pages(work)
-        async with self.space.admitted(self.writes.pages, work.pause):
+        async with self.admit(self.writes):
             return await self._send_pages(work)
 
     async def in_bulk(self, built: Collection[Index], work: Work) -> CommitOutcome:
@@ -62,17 +49,17 @@ class Commit(Struct):
         from kvql_server.transaction import bulk_writes
 
         writes = self.writes
-        space = self.space
         file = writes.file
         writes.file = None  # ``close`` would remove it, but an ordinary commit reads it after that
         try:
-            async with space.admitted(writes.pages, work.pause) if space and space.is_limited else nullcontext():
-                self.space = None
+            async with self.admit(writes):
                 head = await self._head(work, self.time)
                 first = self.snapshots.first_revision
                 outcome = await bulk_writes.commit(self.snapshots.engine, head, first, writes, built, work)
-                if outcome is None:
-                    outcome = await (self._send_pages(work) if work.yields else self.at_once())
+                if outcome is None and work.yields:
+                    outcome = await self._send_pages(work)
+                elif outcome is None:
+                    outcome = await self._send(list(chain.from_iterable(writes.pages())))
             if work.yields and type(outcome) is int:
                 await self.guards.free(cast("list[Guard]", head.guards), work.pause)
             return outcome
@@ -80,6 +67,14 @@ class Commit(Struct):
             self.close()
             writes.file = file
             remove_file(self.snapshots, writes)
+
+    async def _send(self, writes: list[base.Write]) -> CommitOutcome:
+        if self.guards.reads_committed and self.guards.reads.parents:
+            await self.guards.renew_parents_last()
+        guards = list(chain.from_iterable(self.guards.pages()))
+        commit = self._message(guards, writes, self.time)
+        self.close()
+        return (await self.snapshots.engine.commit_many([commit]))[0]
 
     async def _send_pages(self, work: Work) -> CommitOutcome:
         head = await self._head(work, 0)

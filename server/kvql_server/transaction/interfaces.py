@@ -2,35 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, Protocol, TypeAlias
 
 from kvql_server.engines import base
 from kvql_server.engines.base import Delete, Entry, Order, Page, Put, Snapshot
 from kvql_server.engines.row_layouts import Conversion
-from kvql_server.transaction.write_set import Own
+from kvql_server.transaction.write_set import Own, WriteSet
 
-
-class Space(Protocol):
-    """Checks that writes do not exceed the memory limit of the store, or the quota of a namespace."""
-
-    @property
-    def is_limited(self) -> bool:
-        """Whether the store or a namespace has a limit, so that commits must be checked."""
-
-    async def admit(self, writes: Sequence[base.Write]) -> None:
-        """Raise error 53400 if there is no space for these writes."""
-
-    async def admits_run(self, run: base.PutRun) -> bool:
-        """Return whether the namespace has space for many new pairs that are written together. Raise error 53400 if the
-        whole store has none."""
-
-    def admitted(
-        self, pages: Callable[[], Iterable[Sequence[base.Write]]], pause: base.Pause
-    ) -> AbstractAsyncContextManager[None]:
-        """Raise error 53400 if there is no space for the writes of a large commit, which is made inside the ``with``
-        block. Count the writes in small portions, and call ``pause`` in between, so that other requests can run."""
+Admit: TypeAlias = Callable[[Sequence[base.Write] | WriteSet], AbstractAsyncContextManager[None]]
+"""Checks the writes of a commit, which is then made inside the ``with`` block (``executor.admission``)."""
 
 
 class Work(Protocol):

@@ -1,4 +1,4 @@
-"""Build and commit the transactions of PUT, UPDATE and UPSERT statements that run outside BEGIN … COMMIT.
+"""Build the transactions of PUT, UPDATE and UPSERT statements that run outside BEGIN … COMMIT.
 
 These statements are checked against a snapshot that does not record what is read. So their commit has guards for all
 that a check can read: the catalog, and the result under the request's repeat key. If another server has changed one of
@@ -13,7 +13,6 @@ from itertools import repeat
 from kvql_server.catalog.records import NAMESPACE, ROLE, USER
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Put, RangeUnchanged
-from kvql_server.engines.management import file_reading
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.request.idempotency import Key
@@ -52,15 +51,3 @@ def built(call: Call, run: Run, storage: str, indexes: Sequence[int]) -> list[ba
         )
         for first, last in map(bounds.__getitem__, indexes)
     ]
-
-
-async def commit(
-    call: Call, transactions: Sequence[base.Transaction], guards: Sequence[base.Guard]
-) -> list[base.CommitOutcome]:
-    """Commit the transactions if the store and the quotas have space for all. Otherwise raise 53400."""
-    if (files := file_reading(call.engine)) is not None:
-        await files.fetch([write for transaction in transactions for write in transaction.writes])
-    call.work.check()
-    if call.space is not None:
-        await call.space.admit([write for transaction in transactions for write in transaction.writes])
-    return await call.engine.commit_many(transactions, guards)

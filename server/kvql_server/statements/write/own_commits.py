@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from kvql import errors
 from kvql.errors import Error
 from kvql.result import Result
-from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE, Namespace, encode
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Conflict, Duplicate, Put, Unchanged
@@ -94,6 +93,18 @@ class Batch:
     def relied(self) -> list[base.Guard]:
         return committing.relied(self.call, self.checked_at, None if self.completed else self.key)
 
+    @property
+    def puts(self) -> base.PutRun | None:
+        """The pairs that the valid statements would write, or None if there are no such statements."""
+        run = self.run
+        if len(self.failures) >= run.count:
+            return None
+        if not self.failures:
+            return base.PutRun(self.storage, run.keys, run.values)
+        valid = [bounds for index, bounds in enumerate(run.bounds()) if index not in self.failures]
+        positions = [at for first, last in valid for at in range(first, last)]
+        return base.PutRun(self.storage, [run.keys[at] for at in positions], [run.values[at] for at in positions])
+
     def refuse(self, error: Error) -> None:
         """Handle the error that the user may not write to the namespace. An invalid statement gets the error for its
         own mistake instead, as if it had been sent alone."""
@@ -133,18 +144,13 @@ class Batch:
         creates, sent = self.creates, transactions
         if creates is not None:
             sent = [_creating(transactions[0], self.namespace, creates), *transactions[1:]]
+        self.call.work.check()
         try:
-            outcomes = await committing.commit(self.call, sent, self.relied)
+            outcomes = await engine.commit_many(sent, self.relied)
         except base.Outdated:
             if not self.completed:
                 raise
             raise outdated() from None
-        except Error as e:
-            # If the quota of the namespace is exceeded, some of the statements may still fit, so commit them one by
-            # one. Only this error names the namespace. If the whole store is full, no statement fits.
-            if len(transactions) == 1 or e.part != pb.PART_NAMESPACE:
-                raise
-            return await self._commit_each(indexes, transactions)
         self.creates = None
         if creates is not None and type(outcomes[0]) is int:
             retention.follow(self.call, sent[0].writes)
@@ -233,8 +239,6 @@ async def _plain_puts(batch: Batch) -> bool:
     call = batch.call
     call.work.check()
     puts = base.PutRun(batch.storage, run.keys, run.values, call.principal.name, call.request.comment, batch.line)
-    if call.space is not None and not await call.space.admits_run(puts):
-        return False
     first = await call.engine.commit_puts(puts, batch.relied)
     if first is None:
         return False

@@ -7,9 +7,8 @@ a part also stores how many statements are done. So the repeated request goes on
 from __future__ import annotations
 
 import copy
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import nullcontext
-from typing import Any
 
 from kvql import errors
 from kvql.errors import Error
@@ -18,15 +17,15 @@ from kvql_server.engines import base, peers
 from kvql_server.engines.management import file_reading
 from kvql_server.model import rules
 from kvql_server.request.context import Call
-from kvql_server.request.errors import engine_error
+from kvql_server.request.errors import NotAdmitted, engine_error
 from kvql_server.request.idempotency import WHOLE, Key, Progress, final, progress
 from kvql_server.statements.keys import ERRORS_MAX
 from kvql_server.statements.write.own_commits import Batch, Constrained, checked, outdated, write_together
 from kvql_server.statements.write.runs import Run, compute, read
 
 
-class Locked(Exception):
-    """The remaining statements need transactions, because they may have to wait for locks."""
+class Diverted(Exception):
+    """The remaining statements need transactions, because they may have to wait, or may not all fit."""
 
     def __init__(self, done: Progress) -> None:
         self.done = done
@@ -72,33 +71,27 @@ async def _write_part(call: Call, key: Key | None, run: Run, done: Progress) -> 
     # check the rights before the group begins, because others may run during the search for similar names, and their
     # commits must not get into the group
     batch = await checked(call, part)
-    if (files := file_reading(call.engine)) is not None and len(batch.failures) < part.count:
-        await files.fetch_run(batch.storage, part.keys, part.values)
-    locks = None if call.lane.account is None or len(batch.failures) >= part.count else call.sessions.locks
-    if locks and locks.lockers and locks.stops(call.lane, batch.storage, part.keys, _terms(call, batch.storage, part)):
-        raise Locked(done)
-    blocking = nullcontext() if files is None else files.blocking()
-    if key is None:
-        with blocking:
-            return await _write(key, run, batch, done)
+    puts = batch.puts
+    files = file_reading(call.engine)
+    try:
+        async with nullcontext() if puts is None else call.admitted(puts, has_locks=False):
+            with nullcontext() if files is None else files.blocking():
+                return await (_write(None, run, batch, done) if key is None else _write_once(key, run, batch, done))
+    except NotAdmitted:
+        raise Diverted(done) from None
+
+
+async def _write_once(key: Key, run: Run, batch: Batch, done: Progress) -> tuple[Progress, Error | None]:
+    """Write some statements and their result as one record, unless an earlier try of the request has done so."""
+    call = batch.call
     batch.key = key
-    with blocking, call.engine.together:
+    with call.engine.together:
         newest = await progress(call, key)
         if newest.next != done.next:  # the same request runs a second time, and has written this part already
             return newest, None
         # if the user has no memory for the result, raise the error before anything is written
         key.put(newest.result, call.clock.now())
         return await _write(key, run, batch, newest)
-
-
-def _terms(call: Call, storage: str, part: Run) -> Iterator[tuple[str, str, Any]]:
-    """Yield the names of the locks on the unique values of some writes."""
-    from kvql_server.request.lock_modes import term_lock
-
-    for index in call.engine.indexes.named(storage).values():
-        for key, value in zip(part.keys, part.values, strict=True) if index.unique else ():
-            if term := index.definition.term(key, value):
-                yield term_lock(storage, index, term)
 
 
 async def _write_shared(call: Call, key: Key | None, run: Run, done: Progress) -> tuple[Progress, Error | None]:

@@ -1,0 +1,119 @@
+"""Decide whether a commit may go to the engine. Every way to write asks ``Admission.admitted``.
+
+A commit must meet four conditions, in this order:
+
+1. Files: the pairs that the engine needs are in memory, because a commit cannot wait for a file.
+2. The hold: no long statement blocks writes to its namespace (``write_block``).
+3. Locks: no transaction has locked its rows or its unique values (``request.locks``).
+4. Space: the store and its namespaces stay within their limits (``space``).
+
+A statement with a transaction waits for the hold and takes its locks before it gets here, because a wait can make it
+run again. The fast paths never wait for these. They get ``NotAdmitted``, and send their statements the general way.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import asynccontextmanager
+from typing import Any
+
+from kvql.errors import Error
+from kvql_server.engines.base import Clear, Put, PutRun, Write
+from kvql_server.engines.management import ManagedEngine, file_reading
+from kvql_server.executor.space import Space
+from kvql_server.executor.write_block import Hold
+from kvql_server.request.context import Call
+from kvql_server.request.errors import NotAdmitted
+from kvql_server.request.sessions import Sessions
+from kvql_server.transaction.write_set import WriteSet
+
+
+class Admission:
+    """The checks before each commit of one store."""
+
+    def __init__(self, engine: ManagedEngine, space: Space, hold: Hold, sessions: Sessions) -> None:
+        self._engine = engine
+        self._files = file_reading(engine)
+        self._space = space
+        self._hold = hold
+        self._sessions = sessions
+
+    def is_needed(self, *, is_served: bool) -> bool:
+        """Return whether a limit, the hold or a lock may apply. If not, a prepared statement that has read all its
+        pairs can commit without a request. In process, there is no hold, and no lock."""
+        if self._space.is_limited:
+            return True
+        return is_served and (self._hold.call is not None or bool(self._sessions.locks.lockers))
+
+    @asynccontextmanager
+    async def admitted(
+        self, call: Call, writes: Sequence[Write] | PutRun | WriteSet, *, has_locks: bool = True
+    ) -> AsyncIterator[None]:
+        """Check some writes. Commit them inside the ``with`` block, and let no other request run before that.
+
+        Pass a large transaction as its ``WriteSet``. With ``has_locks``, raise 53400 if there is no space. A fast path
+        has no locks, and gets ``NotAdmitted`` instead of any wait or refusal.
+        """
+        await self._fetch(writes)
+        locks = None if has_locks or call.lane.account is None else self._sessions.locks
+        if locks is not None:
+            assert not isinstance(writes, WriteSet)  # only transactions are large
+            if self._must_wait(call, writes):
+                raise NotAdmitted
+            locks.unlocked.add(call)  # a transaction that locks these rows now waits for this commit
+        try:
+            if not self._space.is_limited:
+                yield
+            elif isinstance(writes, WriteSet):
+                async with self._space.admitted(writes.pages, call.work.pause):
+                    yield
+            else:
+                await self._check_space(writes, has_locks)
+                yield
+        finally:
+            if locks is not None:
+                locks.unlocked.discard(call)
+
+    async def _fetch(self, writes: Sequence[Write] | PutRun | WriteSet) -> None:
+        if self._files is None or isinstance(writes, WriteSet):  # the engine fetches for each page of a large commit
+            return
+        if isinstance(writes, PutRun):
+            await self._files.fetch_run(writes.namespace, writes.keys, writes.values)
+        else:
+            await self._files.fetch(writes)
+
+    def _must_wait(self, call: Call, writes: Sequence[Write] | PutRun) -> bool:
+        """Return whether the hold or a lock is in the way. A fast path writes to one namespace."""
+        storage = writes.namespace if isinstance(writes, PutRun) else writes[0].namespace
+        if self._hold.blocks(storage):
+            return True
+        locks = self._sessions.locks
+        if not locks.lockers:
+            return False
+        if isinstance(writes, PutRun):
+            keys = writes.keys
+            pairs = list(zip(writes.keys, writes.values, strict=True))
+        else:
+            keys = [write.key for write in writes if not isinstance(write, Clear)]
+            pairs = [(write.key, write.value) for write in writes if isinstance(write, Put)]
+        return locks.stops(call.lane, storage, keys, self._unique_terms(storage, pairs))
+
+    def _unique_terms(self, storage: str, pairs: Sequence[tuple[str, Any]]) -> Iterator[tuple[str, str, Any]]:
+        """Yield the names of the locks on the unique values of some pairs."""
+        from kvql_server.request.lock_modes import term_lock
+
+        for index in self._engine.indexes.named(storage).values():
+            for key, value in pairs if index.unique else ():
+                if term := index.definition.term(key, value):
+                    yield term_lock(storage, index, term)
+
+    async def _check_space(self, writes: Sequence[Write] | PutRun, has_locks: bool) -> None:
+        try:
+            if isinstance(writes, PutRun):
+                await self._space.admit_run(writes)
+            else:
+                await self._space.admit(writes)
+        except Error:
+            if has_locks:
+                raise
+            raise NotAdmitted from None  # some of the statements may still fit
