@@ -1,4 +1,8 @@
-"""Find the writes of a transaction that a unique index forbids."""
+"""Find the writes of a transaction that a unique index forbids.
+
+Stored pairs can share a term, if the meaning of an indexed expression was corrected after they were written. They may
+keep it, but no further pair may get it.
+"""
 
 from __future__ import annotations
 
@@ -47,7 +51,7 @@ class Check:
                     claimed[term] = other = key  # the transaction has changed that pair again
             if other == key and not self._keeps_term(index, key, term):
                 other = self._holder(namespace, index, term)
-            if other is None or other == key:
+            if other is None or other == key or self._share_already(index, term, key, other):
                 continue
             if self._write(SYSTEM_NAMESPACE, dropping(namespace, index.definition)) is None:
                 return Duplicate(namespace, index.definition, key, write.value, other)
@@ -59,6 +63,17 @@ class Check:
             return False
         old = self._indexes.pairs.live(index.namespace, key)
         return old is not None and old.expires_at is None and index.term_at(key, old) == term
+
+    def _share_already(self, index: Index, term: str, *keys: str) -> bool:
+        if not index.is_kept or index.namespace in self._cleared:
+            return False
+        for key in keys:
+            old = self._indexes.pairs.live(index.namespace, key)
+            if old is None or (old.expires_at is not None and old.expires_at <= self._now):
+                return False
+            if index.term_at(key, old) != term:
+                return False
+        return True
 
     def _holder(self, namespace: str, index: Index, term: str) -> str | None:
         """Return the key of a pair that has this term already, and that the transaction does not write."""
@@ -90,6 +105,6 @@ class Check:
                 key = claimed[term]
                 other = self._holder(index.namespace, index, term)
                 write = self._write(index.namespace, key)
-                if other is not None and isinstance(write, Put):
+                if other is not None and isinstance(write, Put) and not self._share_already(index, term, key, other):
                     return Duplicate(index.namespace, index.definition, key, write.value, other)
         return None

@@ -41,6 +41,7 @@ from kvql_server.tools.copying import copy_file
 from kvql_server.tools.examine import examine
 from kvql_server.tools.sequence import Sequence
 from kvql_server.tools.status import read_manifest
+from kvql_server.tools.stored_pairs import broken_rows
 from kvql_server.tools.targets import NoBackup, Target
 
 OPEN_AGAIN: Final = 100
@@ -62,6 +63,8 @@ class Backup:
     left_out: int
     """The number of damaged bytes at the end of the log that were not copied. A crash of the server leaves such
     bytes."""
+    violations: int = 0
+    """How often the copied rows break a CHECK or a unique index with an expression."""
 
 
 class _Source(NamedTuple):
@@ -100,6 +103,8 @@ def copy_store(
         done = examine(target.reader, target.folder)
         if done.effect is not None:
             raise NoBackup(f"the copy is damaged ({done.findings[0]}); run kvql-server verify", damaged=True)
+        assert done.manifest is not None
+        violations = sum(1 for _ in broken_rows(target.reader, target.folder, done.manifest, only_expressions=True))
         target.finish()
     except OSError as e:
         raise NoBackup(f"the backup to {target.name} failed and was removed: {e.strerror or e}") from None
@@ -107,10 +112,9 @@ def copy_store(
         target.close()
         source.close()
     size = sum(line.size for line in done.lines())
-    assert done.manifest is not None
     if manifest.SPARE in done.names:
         size += done.manifest_size
-    return Backup(target.name, done.manifest.store, done.revision, size, left_out)
+    return Backup(target.name, done.manifest.store, done.revision, size, left_out, violations)
 
 
 class _Progress:

@@ -12,6 +12,7 @@ import os
 import signal
 import sys
 import time
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Final
@@ -35,6 +36,8 @@ if TYPE_CHECKING:
 _DAMAGE_LINES: Final = 20
 """The maximum number of damaged places that ``kvql-server verify`` prints for one file. A failing disk causes
 thousands."""
+_ROW_LINES: Final = 1_000
+"""The maximum number of rows of one table that it prints because they break a constraint."""
 _SILENT_S: Final = 15
 """After this number of seconds without a report, a gateway is probably stopped."""
 _AHEAD_S: Final = 5
@@ -99,7 +102,7 @@ def verify(target: str, repair: bool, hashed: bool, yes: bool) -> None:
             done = examine(place.reader, place.folder)
             if is_written:
                 done.leave_out_unfinished()
-            _report(done)
+            _report(place.reader, done)
             if repair:
                 done = _repair(place, done, yes=yes)
             if hashed:
@@ -123,7 +126,7 @@ def _code(done: Examination) -> int:
             return DAMAGED
 
 
-def _report(done: Examination) -> None:
+def _report(reader: Reader, done: Examination) -> None:
     lines = done.lines()
     names = max((len(line.file) for line in lines), default=0)
     sizes = max((len(f"{line.size:,}") for line in lines), default=0)
@@ -139,7 +142,25 @@ def _report(done: Examination) -> None:
             click.echo(f"DAMAGE {file}: {number - _DAMAGE_LINES:,} more places")
     for name in done.leftovers:
         click.echo(f"left over: {name}; the next start removes it")
+    _report_rows(reader, done)
     click.echo(_verdict(done))
+
+
+def _report_rows(reader: Reader, done: Examination) -> None:
+    from kvql_server.tools.stored_pairs import broken_rows
+
+    if done.effect not in (None, Effect.CUT) or done.manifest is None:
+        return
+    counts: Counter[str] = Counter()
+    for row in broken_rows(reader, done.folder, done.manifest):
+        counts[row.table] += 1
+        if counts[row.table] <= _ROW_LINES:
+            click.echo(f"CONSTRAINT {row}")
+    for table, count in counts.items():
+        if count > _ROW_LINES:
+            click.echo(f"CONSTRAINT {table}: {count - _ROW_LINES:,} more")
+    if counts:
+        click.echo(f"{counted(counts.total(), 'violation')} of constraints; correct or delete these rows")
 
 
 def _verdict(done: Examination) -> str:
@@ -200,7 +221,7 @@ def _repair(place: Place, done: Examination, *, yes: bool) -> Examination:
         fail(f"the repair failed ({e.strerror or e}); the original files are kept as ….before-repair", FAILED)
     click.echo(f"repaired; the original files are kept as {', '.join(copies)}" if copies else "repaired")
     done = examine(place.reader, done.folder)
-    _report(done)
+    _report(place.reader, done)
     return done
 
 
@@ -331,6 +352,9 @@ def _copy(target: str, to: str) -> bool:
     click.echo(f"{name}: store {done.store}, up to revision {done.revision}, {done.size:,} bytes, verified")
     if done.left_out:
         click.echo(f"left out: {done.left_out:,} bytes of an unfinished commit at the end of the log", err=True)
+    if done.violations:
+        violations = counted(done.violations, "violation")
+        click.echo(f"warning: the rows have {violations} of constraints; kvql-server verify names them", err=True)
     return in_use
 
 

@@ -150,16 +150,31 @@ class IndexUse:
                     if term_of(first) == term_of(second):
                         yield key_of(first), [key_of(first), key_of(second)]
             return
+        shared: set[str] = set()
         async for some in pages_of(entries, turn):
             if len(some) >= _MANY_TERMS and self._engine.abilities.is_only_server:
                 with self._guards.looking():  # the commit checks unique indexes again
                     doubtful = await self._doubtful(storage, definition, sorted(set(map(term_of, some))), turn)
                 some = [entry for entry in some if term_of(entry) in doubtful] if doubtful else []
             for entry in some:
+                if (term := term_of(entry)) in shared:
+                    continue
                 with self._guards.looking():
-                    holders = await self.holders(storage, definition, term_of(entry), turn)
-                if len(holders) > 1:
+                    holders = await self.holders(storage, definition, term, turn)
+                if len(holders) <= 1:
+                    continue
+                if not are_all and await self._share(storage, definition, term, holders):
+                    shared.add(term)
+                else:
                     yield key_of(entry), holders
+
+    async def _share(self, storage: str, definition: Definition, term: str, keys: list[str]) -> bool:
+        """Return whether these pairs have this term already in a committed index (see ``engines.unique``)."""
+        index = self._engine.indexes.named(storage).get(definition.name)
+        if index is None or not index.is_kept or storage in self._writes.cleared:
+            return False
+        olds = zip(keys, await self._reading.stored(storage, keys), strict=True)
+        return all(old is not None and definition.term(key, old.value) == term for key, old in olds)
 
     async def _doubtful(self, storage: str, definition: Definition, terms: list[str], turn: base.Pause) -> set[str]:
         """Return those of some sorted terms that several pairs may have."""

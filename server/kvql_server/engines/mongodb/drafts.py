@@ -331,12 +331,19 @@ class Draft:
             # the entry of an expired pair may belong to another one by now
             if place is not None and (entry := self.present(place)) is not None and entry.value == key:
                 puts[place] = None
-        for key, _, new in moves:
+        # Unless the index is new, stored pairs may share a term (see ``engines.unique``). One of them has the entry.
+        is_old = not is_cleared and not index.filled
+        kept: set[str] = set()
+        for key, old, new in moves:
             place = None if new is None else index.place(key, new.value)
             if place is None or (new.expires_at is not None and new.expires_at <= self.now):
                 continue
             other = puts[place] if place in puts else None if is_cleared else self._live(place)
+            if is_old and old is not None and index.place(key, old.value) == place:
+                kept.add(key)
             if other is not None and other.value != key:
+                if key in kept and (puts.get(place) is None or other.value in kept):
+                    continue
                 return Duplicate(index.namespace, index.definition, key, new.value, str(other.value))
             puts[place] = Put(index.storage, "", key, new.expires_at)
         return None

@@ -347,6 +347,9 @@ class MongoEngine:
                 holder = await snapshot.get(index.storage, place[len(index.storage) + 1 :])
                 other = put.key if holder is None or written(put.namespace, str(holder.value)) else str(holder.value)
             if other != put.key:
+                old = await snapshot.get(put.namespace, put.key)
+                if old is not None and index.place(put.key, old.value) == place:
+                    continue  # stored pairs may keep a term that they share
                 return Duplicate(put.namespace, index.definition, put.key, put.value, other)
             claimed[place] = put.key
         return None

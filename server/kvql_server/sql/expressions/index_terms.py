@@ -18,6 +18,7 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 
+from kvql import __version__
 from kvql.dialects import KVQL, dialect_of
 from kvql.errors import Error
 from kvql.names import VALUE, exact, short
@@ -32,13 +33,15 @@ from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.fields import MISSING, kvql, reach, shown
 from kvql_server.sql.expressions.library import casts, json_scalars, types
 from kvql_server.sql.expressions.library.ordering import group_key, json_python, narrow_decoder
-from kvql_server.sql.expressions.partial import computed, decoded, has_other_order, reads_array_text, test
+from kvql_server.sql.expressions.partial import computed, decoded, test
 
 Paths: TypeAlias = tuple[tuple[str, ...], ...]
 TermOf: TypeAlias = Callable[[str, Any], str | None]
 VERSION: Final = 1
-"""Increase this if a pair gets another term, or if the condition of a partial index gets another meaning. Programs then
-ignore the entries in their layers, and build the indexes again."""
+"""Increase this if a stored value gets another term. Programs then ignore the entries in their layers, and build the
+indexes again."""
+RELEASE: Final = ".".join(__version__.split(".")[:3])
+"""Any release can correct the meaning of an expression. So each builds the indexes with expressions again."""
 BOOLEAN, NUMBER, NAN, TIMESTAMP, TEXT, BYTES, JSON = ("1", "2", "3", "5", "6", "7", "8")
 """The first character of a part, for each type of value. They are sorted as the types are in ORDER BY."""
 LENGTH_MAX: Final = 200
@@ -85,13 +88,7 @@ def definition(index: Index, fields: tuple[Field, ...], conversion: Conversion |
         term = _partial(term, test(index.condition, fields, dialect))
     names = _names_in(index)
     used = [(one.name, one.type) for one in fields if one.name.casefold() in names or (one.name,) in index.paths]
-    version = VERSION + 0.5 if index.condition and reads_array_text(index.condition) else VERSION
-    if any(one.name.casefold() in names and has_other_order(one) for one in fields):
-        version += 0.25  # earlier releases compared these values as texts
-    if dialect.has_json_scalars and any(name.casefold() in names for (name,) in jsons):
-        version += 0.125  # earlier releases took JSON's null for NULL
-    if not dialect.folds_intervals and any(one.name.casefold() in names and one.type == "interval" for one in fields):
-        version += 0.0625  # earlier releases counted 24 hours as a day
+    version = f"{VERSION} {RELEASE}" if index.condition or formulas else VERSION
     steps = [] if conversion is None else _steps_for(index, fields, conversion)
     rules = [] if dialect is KVQL else [dialect.name]
     rules += ["nulls not distinct"] if index.nulls_equal else []

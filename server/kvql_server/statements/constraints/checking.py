@@ -4,7 +4,8 @@ A statement writes a changed row under its old key. Each *round* then moves the 
 changes their children, which the next round handles. At the end all rows are checked as they are then. The checks read
 rows that the user may not read, so an error shows only values of rows that the statement itself has written.
 
-Only changed columns are checked. Each collection of rows is a dict that ``scratch.lightened`` can move to a file.
+Only changed columns are checked, so a row that breaks a constraint under a corrected meaning stays writable.
+Each collection of rows is a dict that ``scratch.lightened`` can move to a file.
 """
 
 from __future__ import annotations
@@ -280,7 +281,7 @@ class _Checker:
                 row[field.name] = assigned(field, new, self._rules)
         value = declared.dump_row(fields, row)
         if (complete := completer(child.name, child.record, self._rules.zone)) is not None:
-            value = complete(value, row.keys() - key.columns)
+            value = complete(value, row.keys() - key.columns, entry.value)
         if (error := value_error(value, False, 0)) is not None:
             raise error
         transaction.put(child.name, name, value, entry.expires_at)

@@ -8,6 +8,7 @@ from threading import get_ident
 from typing import Any, Final, NamedTuple, Protocol
 
 from kvql.dialects import dialect_of
+from kvql.errors import Error
 from kvql.values import Json
 from kvql_server.catalog.records import CHECK, Constraint, Field, Namespace
 from kvql_server.sql.expressions import Builder, Scope
@@ -45,6 +46,21 @@ def check(table: str, fields: tuple[Field, ...], constraint: Constraint, value: 
         raise violations.failed_check(table, constraint, list(map(json_python(value).get, constraint.columns)))
 
 
+def is_broken(table: str, fields: tuple[Field, ...], constraint: Constraint, value: Json, zone: str) -> bool:
+    """Return whether a CHECK is false for a row, or fails with an error."""
+    try:
+        check(table, fields, constraint, value, zone)
+    except Error:
+        return True
+    return False
+
+
+def _same_columns(constraint: Constraint, old: Json, new: Json) -> bool:
+    before = json_python(old)
+    after = json_python(new)
+    return all(repr(before.get(name)) == repr(after.get(name)) for name in constraint.columns)  # TRUE equals 1
+
+
 class Generator(NamedTuple):
     """Computes the member of a generated column from a row. ``reads`` are the columns that it needs."""
 
@@ -68,9 +84,12 @@ def _generator(table: str, fields: tuple[Field, ...], field: Field, zone: str, _
 
 
 class Completer(Protocol):
-    def __call__(self, value: Json, kept: Container[Any] = (), /) -> Json:
+    def __call__(self, value: Json, kept: Container[Any] = (), old: Json | None = None, /) -> Json:
         """Add the generated columns to a row, and check it. A generated column keeps its member if it reads only
-        ``kept`` columns, which the statement has not assigned."""
+        ``kept`` columns, which the statement has not assigned.
+
+        ``old`` is the stored row that this one replaces. If it breaks a validated CHECK, whose meaning has then been
+        corrected since, it may go on doing so with the same values."""
 
 
 def completer(table: str, record: Namespace, zone: str) -> Completer | None:
@@ -78,7 +97,7 @@ def completer(table: str, record: Namespace, zone: str) -> Completer | None:
     fields, generated = record.fields, [field for field in record.fields if field.generated]
     checks = sorted([one for one in record.constraints if one.kind == CHECK], key=lambda one: one.name)
 
-    def completed(value: Json, kept: Container[Any] = ()) -> Json:
+    def completed(value: Json, kept: Container[Any] = (), old: Json | None = None) -> Json:
         if generated:
             row = json_python(value)
             for field in generated:
@@ -87,7 +106,13 @@ def completer(table: str, record: Namespace, zone: str) -> Completer | None:
                     row[field.name] = compute(value)
             value = dump_row(fields, row)
         for constraint in checks:
-            check(table, fields, constraint, value, zone)
+            try:
+                check(table, fields, constraint, value, zone)
+            except Error:
+                if old is None or constraint.not_valid or not _same_columns(constraint, old, value):
+                    raise
+                if not is_broken(table, fields, constraint, old, zone):
+                    raise
         return value
 
     return completed if generated or checks else None

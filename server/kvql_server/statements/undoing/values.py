@@ -135,7 +135,12 @@ class Rows(Documents):
         # the CHECKs that come back are validated afterwards, so that DO NOTHING can leave them out
         checks = [one for one in target.constraints if one.kind == CHECK]
         present = {one.name for one in records.now.constraints}
-        enforced = msgspec.structs.replace(target, constraints=tuple([one for one in checks if one.name in present]))
+        applied = [
+            one if one in records.now.constraints else msgspec.structs.replace(one, not_valid=True)
+            for one in checks
+            if one.name in present
+        ]
+        enforced = msgspec.structs.replace(target, constraints=tuple(applied))
         self._complete = completer(name, enforced, schema.zone)
         is_as_before = records.before.fields == target.fields and {*checks} <= {*records.before.constraints}
         is_retyped = any(change.is_retyped for change in past.since(commits.last))
@@ -266,7 +271,9 @@ class Rows(Documents):
             row = {name: cell for name, cell in row.items() if name in old or name not in undone}
         if row == current and not self._revived:
             return Merged(now.value, _changed_later("column", clashes))
-        return Merged(self._completed(row, current), _changed_later("column", clashes))
+        return Merged(
+            self._completed(row, current, None if self.changes_all else now.value), _changed_later("column", clashes)
+        )
 
     async def _fill(self, row: Cells, fields: list[Field]) -> None:
         """Give a row the columns that the table did not have when it was written."""
@@ -283,12 +290,13 @@ class Rows(Documents):
             elif field.default:
                 row[field.name] = cells.of_member(declared.default_of(field, transaction.time, schema.zone))
 
-    def _completed(self, row: Cells, stored: Cells) -> Json:
+    def _completed(self, row: Cells, stored: Cells, now: Json | None = None) -> Json:
         """Compute the generated columns whose inputs differ from a ``stored`` row, and check the result."""
         fields = self._target.fields
         value = cells.joined({field.name: row[field.name] for field in fields if field.name in row})
         if self._complete is not None:
-            value = self._complete(value, {one.name for one in fields if row.get(one.name) == stored.get(one.name)})
+            kept = {one.name for one in fields if row.get(one.name) == stored.get(one.name)}
+            value = self._complete(value, kept, now)
             row = cells.of_row(value)
         for name in self._required:
             if row.get(name) is None:

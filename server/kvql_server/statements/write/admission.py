@@ -54,8 +54,8 @@ class Admission:
         from kvql_server.statements import formats
 
         if not formats.has(engine, formats.ROW_VALUES):
-            complete = self.complete or (lambda row, kept=(): row)
-            self.complete = lambda row, kept=(): formats.check_row(engine, self.fields, complete(row, kept))
+            complete = self.complete or (lambda row, kept=(), old=None: row)
+            self.complete = lambda *given: formats.check_row(engine, self.fields, complete(*given))
 
     @classmethod
     def anywhere(cls) -> Admission:
@@ -71,26 +71,30 @@ class Admission:
             if error is not None:
                 raise error
 
-    def value(self, value: Any, now: int, item: int = 0, *, is_built: bool = False, kept: Container[str] = ()) -> Any:
+    def value(
+        self, value: Any, now: int, item: int = 0, *, is_built: bool = False, kept: Container[str] = (), old: Any = None
+    ) -> Any:
         """Return the value to store, with the declared fields in their types and their defaults for the time ``now``.
         ``is_built`` says that its members are already converted. ``kept`` names the fields that come from a stored
-        row."""
+        row, and ``old`` is the value that the pair has now."""
         if self.fields and not is_built:
             from kvql_server.statements.constraints import declared
 
             value = declared.conform(self.fields, value, now, self._zone, takes_scalars=self._is_constrained, kept=kept)
         if self.complete is not None:
-            value = self.complete(value, kept)
+            value = self.complete(value, kept, old)
         value = stored(value)
         error = rules.value_error(value, self.words, item)
         if error is not None:
             raise error
         return value
 
-    def pair(self, key: str, value: Any, now: int, is_new: bool, item: int = 0, kept: Container[str] = ()) -> Any:
+    def pair(
+        self, key: str, value: Any, now: int, is_new: bool, item: int = 0, kept: Container[str] = (), old: Any = None
+    ) -> Any:
         """Check a whole pair, and return the value to store."""
         self.key(key, item, is_new)
-        value = self.value(value, now, item, kept=kept)
+        value = self.value(value, now, item, kept=kept, old=old)
         if self.reach is not None and not self.reach.may_write(key):
             raise denied(self.namespace, key, item)
         return value

@@ -202,7 +202,7 @@ class Assignments:
             if document is not None:
                 value = self._dump(document, changed_inside)
             kept = unchanged(entry.value, value) if self._sets_whole and self._admission.fields else self._kept
-            value = self._admission.value(value, self._now, is_built=not self._sets_whole, kept=kept)
+            value = self._admission.value(value, self._now, is_built=not self._sets_whole, kept=kept, old=entry.value)
         except Error as e:
             e.item, e.part = target.step, pb.PART_STEP
             raise

@@ -296,7 +296,7 @@ class _Restoring:
         for difference in found:
             await self.call.work.turn()
             if is_plain:
-                values.append(self._value(difference.key, difference.then, 0))
+                values.append(self._value(difference.key, difference.then, 0, difference.now))
             else:
                 self._write(difference, 0)
         if is_plain:
@@ -320,15 +320,17 @@ class _Restoring:
             return
         if difference.now is None:
             self.admission.key(key)
-        value = self._value(key, then, item)
+        value = self._value(key, then, item, difference.now)
         effect = INSERTED if difference.now is None else UPDATED
         self.transaction.put(self.namespace, key, value, expires_at, effect=effect)
         self.count += 1
 
-    def _value(self, key: str, then: Entry, item: int) -> Any:
+    def _value(self, key: str, then: Entry, item: int, now: Entry | None) -> Any:
         kept = {field.name for field in self.record.fields if then.revision > self.added.get(field.name, 0)}
+        old = None if now is None else now.value
         try:
-            return self.admission.value(then.value, self.transaction.time, is_built=self.is_conforming, kept=kept)
+            time = self.transaction.time
+            return self.admission.value(then.value, time, is_built=self.is_conforming, kept=kept, old=old)
         except Error as e:
             e.message = f"key {key}: {e.message}"
             e.item, e.part = item, pb.PART_KEY if item else pb.PART_UNSPECIFIED

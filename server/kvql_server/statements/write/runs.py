@@ -159,13 +159,16 @@ def reads_old(command: pb.WriteCommand) -> bool:
 # ── rules ─────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def check(transaction: Transaction, call: Call, run: Run, namespace: str, record: Namespace) -> dict[int, Error]:
+def check(
+    transaction: Transaction, call: Call, run: Run, namespace: str, record: Namespace, olds: Sequence[Any] = ()
+) -> dict[int, Error]:
     """Check statements against the rules of their namespace and the keys that the user may write, without reading any
-    pairs. Return the errors by the index of their statement. Call ``granted`` first."""
+    pairs. Return the errors by the index of their statement. Call ``granted`` first. ``olds`` has the present value
+    for each key, if a CHECK may need it."""
     admission, failures = Admission(transaction, call, namespace, record), run.not_computed.copy()
     has_twice = run.mode == PUT and run.sizes is not None and not _are_different(run.keys)
     if failures or has_twice or not admission.takes_all(run.keys, run.values, run.mode != UPDATE):
-        _admit(run, admission, transaction.time, failures)
+        _admit(run, admission, transaction.time, failures, olds)
     return failures
 
 
@@ -176,14 +179,15 @@ def invalid_everywhere(run: Run) -> dict[int, Error]:
     return failures
 
 
-def _admit(run: Run, admission: Admission, now: int, failures: dict[int, Error]) -> None:
+def _admit(run: Run, admission: Admission, now: int, failures: dict[int, Error], olds: Sequence[Any] = ()) -> None:
     """Replace the values by those to store, and add the first error of each statement to ``failures``."""
     for index, (start, end) in enumerate(run.bounds()):
         seen: set[str] = set()
         for item, at in enumerate(range(start, end) if index not in failures else (), 1):
             key = run.keys[at]
+            old = olds[at] if olds else None
             try:
-                run.values[at] = admission.pair(key, run.values[at], now, run.mode != UPDATE, item, run.kept)
+                run.values[at] = admission.pair(key, run.values[at], now, run.mode != UPDATE, item, run.kept, old)
                 if run.mode == PUT and key in seen:
                     raise exists(key, item)
             except Error as e:

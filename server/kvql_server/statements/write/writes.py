@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 from kvql.errors import Error
 from kvql.result import Notice, Result
-from kvql_server.catalog.records import NAMESPACE, Namespace, encode
+from kvql_server.catalog.records import CHECK, NAMESPACE, Namespace, encode
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.request.context import Call
 from kvql_server.sql.history import texts
@@ -57,7 +57,11 @@ async def _write_all(
     """Write the pairs of several PUT, UPDATE or UPSERT statements. An error contains the index of its statement in the
     message; ``first`` is the index of the first of these statements."""
     await compute(call, run, transaction.time)
-    failures = await many(call, len(run.keys), check, transaction, call, run, namespace, record)
+    olds: list[Any] = []
+    if run.mode != PUT and record.constraints and any(one.kind == CHECK for one in record.constraints):
+        async for keys in call.work.pieces(run.keys):
+            olds += [entry and entry.value for entry in await transaction.reading.look_up(namespace, keys)]
+    failures = await many(call, len(run.keys), check, transaction, call, run, namespace, record, olds)
     if run.mode != UPSERT:
         await transaction.reading.expect(namespace, run.keys)
     for index, (start, end) in enumerate(run.bounds()):

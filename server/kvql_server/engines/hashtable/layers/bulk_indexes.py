@@ -49,6 +49,8 @@ class IndexChanges:
         self.is_whole = is_whole or name not in stack.sections
         """Whether all entries are written, also those of the pairs that stay as they are."""
         self.section = Section(name, NO_PAIRS if self.is_whole else stack.totals(name), self.is_whole)
+        self._may_have_twins = not is_whole
+        """Whether stored pairs can share a term (see ``engines.unique``). The index is neither new nor emptied."""
         self._stack = stack
         self._sorter = sorter
         self._now = now
@@ -116,7 +118,9 @@ class IndexChanges:
         added = texts if _are_plain(texts) else [text for text in texts if not text.endswith((_REMOVED, _EXPIRED))]
         new = {text.partition(END)[0]: text for text in added}
         for text in added if len(new) < len(added) else ():
-            if new[term := term_of(text)] != text and not is_null(term):
+            if new[term := term_of(text)] == text or is_null(term):
+                continue
+            if not (self._may_have_twins and self._was_stored(text) and self._was_stored(new[term])):
                 raise self._twins(new[term], text)
         if self.is_whole or not self._stack.totals(self.section.namespace).pairs:
             return
@@ -126,6 +130,14 @@ class IndexChanges:
                 holder = look_up(self._stack.parts(self.index.namespace), unescaped(key_of(text)))
                 if holder is not None and not self._has_expired(holder):
                     raise self._twins(new[term], text)
+
+    def _was_stored(self, text: str) -> bool:
+        """Return whether the pair of an entry had this term before the commit."""
+        key = unescaped(key_of(text))
+        old = look_up(self._stack.parts(self.index.namespace), key)
+        if old is None or self._has_expired(old):
+            return False
+        return self.index.term_at(key, old) == unescaped(term_of(text))
 
     def _twins(self, *texts: str) -> Twins:
         return Twins(self.index, *[unescaped(key_of(text)) for text in texts])

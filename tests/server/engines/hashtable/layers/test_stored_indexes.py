@@ -229,8 +229,11 @@ def test_the_terms_are_those_of_the_kept_store(tmp_path: Path) -> None:
     with kvql.connect(folder, autocommit=True, read_only=True) as con:
         con.execute("SHOW NAMESPACES")
         store = con._client._transport._store._shared.engine._store
-        indexes = store.indexes.of("visits").values()
-        assert {f"visits{INDEX}{index.definition.form}" for index in indexes} == stack_of(folder).indexes["visits"]
+        declared = store.indexes.of("visits").values()
+        kept = stack_of(folder).indexes["visits"]
+        indexes = [index for index in declared if f"visits{INDEX}{index.definition.form}" in kept]
+        assert indexes == [index for index in declared if not index.name.condition]  # each release builds the others
+        assert len(indexes) == len(kept) - 1
         for index in indexes:
             store.indexes.load(index)
             terms_now = {key: index.term(key, entry.value) for key, entry in store.tables["visits"].live_pairs()}
