@@ -23,7 +23,7 @@ SECONDS ?= 1800
 # without the compiled files of tests and of changed modules, each process compiles them again
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install shell cluster cluster-down shards shards-down edge edge-down test test-long test-all check check-types check-others format proto grammar sync reference docs pictures console check-console golden bench fuzz logictest soak soak-kill mutants examples lock dist clean
+.PHONY: help install shell cluster cluster-down shards shards-down edge edge-down test test-long test-all check check-types check-others format proto grammar sync reference docs pictures console check-console golden bench twin fuzz logictest soak soak-kill mutants examples lock dist clean
 
 help: ## this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## (.*)/  make \1\t\2/' | expand -t 20
@@ -152,6 +152,9 @@ golden: $(STAMP) ## rewrite the transcripts in tests/golden and tests/shell/sess
 
 bench: $(STAMP) ## measure, and rewrite the figures in docs/benchmarks.md: ROW=load|import|files|gets|put64|get64|executemany|cluster|shards|repeats|redis|commands|foreign|parse|shape|inprocess|processes|folders|memory|history|aged|long_history|timeline|undo|queries|families|prefix|where|stream|watch|turns|edge|http|start|whole|bulk|layers|tables|postgres|catalog|contention|all
 	@$(RUN) -m bench $(ROW)
+
+twin: $(STAMP) ## compare N=20000 generated statements with a real PostgreSQL; SEED= repeats a run, FOCUS=queries narrows it
+	@$(RUN) -m tests.twin --count $(N) $(if $(SEED),--seed $(SEED)) $(if $(FOCUS),--focus $(FOCUS))
 
 fuzz: $(STAMP) ## N=20000 statements and wire messages from the grammar, mutated; SEED= repeats a run
 	@$(RUN) -m tests.fuzz $(N) $(if $(SEED),--seed $(SEED))

@@ -54,6 +54,8 @@ class Server:
     postgres_port: int = 0
     """The port for PostgreSQL's clients, if ``arguments`` contains ``--postgres``."""
     logs: list[Path] = field(default_factory=list)
+    programs: Path = BIN
+    """The folder that contains ``kvql-server``."""
 
     @property
     def data(self) -> Path:
@@ -94,7 +96,7 @@ class Server:
             self.process = subprocess.Popen(
                 [
                     *self.prefix,
-                    str(BIN / "kvql-server"),
+                    str(self.programs / "kvql-server"),
                     "start",
                     "--data",
                     str(self.data),

@@ -1,0 +1,59 @@
+"""Compare KVQL's PostgreSQL port with a real PostgreSQL on generated statements: ``python -m tests.twin``."""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import random
+import sys
+from pathlib import Path
+
+from tests.postgres import cluster
+from tests.twin import report, scenes, sides, vocabulary
+from tests.twin.compare import Verdict
+from tests.twin.runner import Runner
+
+_ERRORS = {"refuses": Verdict.REFUSES, "accepts": Verdict.ACCEPTS, "other-error": Verdict.OTHER_ERROR}
+_REFUSED_MAX = 0.05
+
+
+def _arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="python -m tests.twin", description=__doc__)
+    add = parser.add_argument
+    add("--seed", type=int, default=random.randrange(10**6), help="repeats a run; the default is a new one")
+    add("--count", type=int, default=5000, help="the number of statements")
+    add("--focus", nargs="+", default=[], choices=scenes.FOCUSES, help="generate only these kinds of cases")
+    add("--first", type=int, default=0, metavar="N", help="begin with scene N")
+    add("--checkout", type=Path, metavar="FOLDER", help="test the server of another checkout, which has a .venv")
+    add("--alone", action="store_true", help="check the generator: compare PostgreSQL with itself")
+    add("--shrink", nargs="+", default=[], choices=_ERRORS, help="also shrink and print these kinds of differences")
+    add("--messages", type=int, default=15, metavar="N", help="print the N most frequent errors of each kind")
+    return parser.parse_args()
+
+
+def main() -> int:
+    arguments = _arguments()
+    print(f"-- seed {arguments.seed}", flush=True)
+    shrunk = [Verdict.SILENT, Verdict.INTERNAL, *[_ERRORS[name] for name in arguments.shrink]]
+    with contextlib.ExitStack() as stack:
+        theirs, mirror = stack.enter_context(sides.postgres(cluster.programs() or sys.exit(cluster.HOW_TO_INSTALL)))
+        words = vocabulary.load(theirs.connection)
+        if arguments.alone:
+            runner = Runner(theirs, mirror, None, shrunk)
+        else:
+            ours, _ = stack.enter_context(sides.kvql(arguments.checkout))
+            runner = Runner(theirs, ours, mirror, shrunk)
+        with contextlib.suppress(KeyboardInterrupt):
+            runner.run(words, arguments.seed, arguments.count, arguments.focus, arguments.first)
+    results = runner.results
+    for verdict in shrunk:
+        for finding in results.of(verdict):
+            print(report.script(finding), end="\n\n")
+    for verdict in _ERRORS.values():
+        print(*report.messages(results, verdict, arguments.messages), sep="\n")
+    print("", *report.summary(results), sep="\n")
+    return int(bool(results.of(Verdict.SILENT, Verdict.INTERNAL)) or results.refused_share > _REFUSED_MAX)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

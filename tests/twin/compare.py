@@ -1,0 +1,156 @@
+"""Decide whether two outcomes of a case are the same, and if not, in which way they differ."""
+
+from __future__ import annotations
+
+import math
+import re
+from decimal import Context, Decimal
+from enum import Enum
+from typing import Final, NamedTuple
+
+from tests.twin import tree
+from tests.twin.model import Case
+from tests.twin.sides import TIMEOUT, Answer, Outcome
+from tests.twin.tree import Trait
+
+_NUMBER: Final = re.compile(r"-?\d+(?:\.\d+)?(?:e[-+]?\d+)?")
+_INTERVAL: Final = re.compile(r"(?:([-+]?\d+) (year|mon|day)s? ?)|([-+]?)(\d+):(\d\d):([\d.]+)")
+_DAYS: Final = {"year": 360, "mon": 30, "day": 1}
+
+
+class Verdict(Enum):
+    SAME = "same"
+    SILENT = "silent differences"
+    INTERNAL = "internal errors"
+    REFUSES = "KVQL refuses what PostgreSQL answers"
+    ACCEPTS = "KVQL accepts what PostgreSQL refuses"
+    OTHER_ERROR = "both refuse, with different codes"
+    INTENDED = "intended differences"
+    UNDECIDED = "no single right answer"
+
+
+class Difference(NamedTuple):
+    verdict: Verdict
+    aspect: str
+    """The thing that differs, such as ``rows``, or the code and the shape of an error's message."""
+    expected: Answer
+    found: Answer
+    where: str = ""
+    """The execution or the probe that shows it."""
+
+
+def difference(case: Case, expected: Outcome, found: Outcome) -> Difference | None:
+    """Return the first difference."""
+    traits = tree.traits(case.sql)
+    other_error = None
+    for execution, answers in enumerate(zip(expected.answers, found.answers, strict=False), 1):
+        first = _of_answers(*answers, traits)
+        if first is not None:
+            first = first._replace(where=f"execution {execution}" if case.executions > 1 else "")
+            if first.verdict is not Verdict.OTHER_ERROR:
+                return first
+            other_error = other_error or first
+    afterwards = [("tables", case.probes, expected.probes, found.probes)]
+    afterwards.append(("effects", case.effects, expected.effects, found.effects))
+    for aspect, texts, theirs, ours in afterwards:
+        for text, one, other in zip(texts, theirs, ours, strict=False):
+            first = _of_answers(one, other, traits & ~Trait.ORDERED)
+            if first is not None:
+                return first._replace(aspect=f"{aspect}: {first.aspect}", where=text)
+    return other_error
+
+
+def _of_answers(expected: Answer, found: Answer, traits: Trait) -> Difference | None:
+    if found.error.startswith("XX"):
+        return Difference(Verdict.INTERNAL, _shape(found), expected, found)
+    if expected.error == TIMEOUT:
+        return Difference(Verdict.UNDECIDED, "timeout", expected, found)
+    if expected.error and found.error:
+        if expected.error == found.error:
+            return None
+        return Difference(Verdict.OTHER_ERROR, f"{found.error} for {expected.error}", expected, found)
+    if found.error:
+        return Difference(Verdict.REFUSES, _shape(found), expected, found)
+    if expected.error:
+        return Difference(Verdict.ACCEPTS, _shape(expected), expected, found)
+    aspects = {
+        "types": expected.types == found.types,
+        "rows": expected.types != found.types or have_same_rows(expected, found, traits),
+        "count": expected.tag == found.tag,
+        "names": expected.names == found.names,
+    }
+    aspect = next((name for name, is_same in aspects.items() if not is_same), None)
+    return Difference(Verdict.SILENT, aspect, expected, found) if aspect else None
+
+
+def _shape(answer: Answer) -> str:
+    """Return the code and the message without the input that it quotes."""
+    message = re.sub(r"\"[^\"]*\"|'[^']*'|-?\b\d[\d.:e+-]*", "…", answer.message.partition("\n")[0])
+    if answer.error.startswith(("22", "23")):
+        message = message.partition(": ")[0]
+    return f"{answer.error} {message[:70]}"
+
+
+def have_same_rows(expected: Answer, found: Answer, traits: Trait) -> bool:
+    if expected.rows == found.rows:
+        return True
+    if len(expected.rows) != len(found.rows):
+        return False
+    theirs, ours = ([_row(row, one.types, traits) for row in one.rows] for one in (expected, found))
+    if Trait.ORDERED in traits and Trait.ROUNDS not in traits:
+        return theirs == ours
+    if sorted(theirs) == sorted(ours):
+        return True
+    if Trait.ROUNDS not in traits:
+        return False
+    for row in theirs:
+        partner = next((other for other in ours if all(map(_is_close, row, other, expected.types))), None)
+        if partner is None:
+            return False
+        ours.remove(partner)
+    return True
+
+
+def _row(row: tuple[str | None, ...], types: tuple[str, ...], traits: Trait) -> tuple[str, ...]:
+    cells = []
+    for cell, type in zip(row, types, strict=True):
+        if cell is None:
+            cells.append("\0")
+        else:
+            cells.append(_by_value(cell, type.removesuffix("[]")) if Trait.CHOOSES in traits else cell)
+    return tuple(cells)
+
+
+def _by_value(text: str, type: str) -> str:
+    """Return one text for all values that are equal."""
+    if type in ("numeric", "float4", "float8", "jsonb", "json"):
+        return _NUMBER.sub(lambda number: _plain(number[0]), text)
+    if type == "interval":
+        return ",".join(map(_seconds, text.split(",")))
+    return text.rstrip(" ") if type == "bpchar" else text
+
+
+def _plain(number: str) -> str:
+    value = Decimal(number)
+    return str(value.normalize(Context(prec=len(number)))) if value else "0"
+
+
+def _seconds(interval: str) -> str:
+    total = Decimal(0)
+    for count, unit, sign, hours, minutes, seconds in _INTERVAL.findall(interval):
+        if unit:
+            total += int(count) * _DAYS[unit] * 86_400
+        else:
+            total += (int(hours) * 3600 + int(minutes) * 60 + Decimal(seconds)) * (-1 if sign == "-" else 1)
+    return _plain(str(total)) + "".join(re.findall(r"NULL|[{}]", interval))
+
+
+def _is_close(one: str, other: str, type: str) -> bool:
+    if one == other or type not in ("float4", "float8"):
+        return one == other
+    try:
+        a, b = float(one), float(other)
+    except ValueError:
+        return False
+    tolerance = 1e-5 if type == "float4" else 1e-9
+    return math.isclose(a, b, rel_tol=tolerance, abs_tol=tolerance)

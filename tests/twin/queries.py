@@ -1,0 +1,373 @@
+"""Generate queries that have one right answer: joins, groups, windows, set operations, subqueries and WITH."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from kvql.functions import Kind
+from tests.twin.aggregates import DIRECTIONS, Aggregates
+from tests.twin.expressions import COMPARISONS, Expressions
+from tests.twin.model import ALIASES, COLUMN_NAMES, Column, Dice, Scope, Source, Table
+from tests.twin.tree import Sql, Trait, joined, listed, optional, sql
+from tests.twin.vocabulary import family, is_ordered, narrower
+
+_JOINS: Final = ("JOIN", "JOIN", "INNER JOIN", "LEFT JOIN", "LEFT JOIN", "LEFT OUTER JOIN", "RIGHT JOIN", "FULL JOIN")
+_SET_OPERATIONS: Final = ("UNION", "UNION ALL", "UNION ALL", "INTERSECT", "INTERSECT ALL", "EXCEPT", "EXCEPT ALL")
+
+
+class Query(NamedTuple):
+    sql: Sql
+    columns: list[Column]
+
+
+class Queries:
+    def __init__(self, dice: Dice) -> None:
+        self.dice = dice
+        self.expressions = Expressions(dice, self._subquery)
+        self.aggregates = Aggregates(self.expressions)
+        self.budget = 0
+        """The number of inner queries that the current statement may still get."""
+
+    def statement(self, tables: Sequence[Table]) -> Sql:
+        self.budget = self.dice.pick((0, 1, 1, 2, 3))
+        return self.query(Scope(tables=tables), is_top=True).sql
+
+    def _spend(self) -> bool:
+        self.budget -= 1
+        return self.budget >= 0
+
+    def inside(self, sources: Sequence[Source], outer: Scope) -> Scope:
+        return Scope(sources, outer if outer.sources else outer.outer, tables=outer.tables if self.budget > 0 else ())
+
+    def query(self, outer: Scope, types: Sequence[str] | None = None, *, is_top: bool = False) -> Query:
+        """Return a query with columns of these types, or of any."""
+        dice = self.dice
+        head = None
+        if dice.chance(0.15) and self._spend():
+            head, outer = self.with_clause(outer)
+        if dice.chance(0.18) and self._spend():
+            body = self._set_operation(outer, types)
+        else:
+            body = self.select(outer, types)
+        tail = self._order(body.columns, is_top) if dice.chance(0.4 if is_top else 0.15) else None
+        return Query(sql(head, body.sql, tail, type="query"), body.columns)
+
+    def _order(self, columns: Sequence[Column], is_top: bool) -> Sql | None:
+        """Sort by all columns, so that only equal rows are peers."""
+        dice = self.dice
+        if not all(is_ordered(one.type) for one in columns):
+            return None
+        names = [one.name for one in columns]
+        keys = [name if names.count(name) == 1 and dice.chance(0.5) else str(at) for at, name in enumerate(names, 1)]
+        dice.random.shuffle(keys)
+        order = joined(key + dice.pick(DIRECTIONS) for key in keys)
+        count, skipped = dice.pick("0112235"), dice.pick("0112")
+        limits = (
+            f" LIMIT {count}",
+            f" LIMIT {count}",
+            f" LIMIT {count} OFFSET {skipped}",
+            f" OFFSET {skipped}",
+            f" OFFSET {skipped} ROWS FETCH FIRST {count} ROWS ONLY",
+            f" FETCH FIRST {count} ROWS WITH TIES",
+            dice.pick((" LIMIT ALL", " LIMIT NULL", " LIMIT (SELECT 2)")),
+        )
+        limit = dice.maybe(0.5 if is_top else 0.9, lambda: optional(dice.pick(limits), label="LIMIT"))
+        traits = Trait.CHOOSES | Trait.ORDERED if is_top else Trait.CHOOSES
+        return optional(" ORDER BY ", order, limit, label="ORDER BY", traits=traits)
+
+    def _subquery(self, scope: Scope, types: Sequence[str], is_single: bool) -> Sql:
+        self._spend()
+        if not is_single:
+            return self.query(scope, types).sql
+        if self.dice.chance(0.5):
+            return self.select(scope, types, shape="total").sql
+        order = f" ORDER BY 1{self.dice.pick(DIRECTIONS)} LIMIT 1"
+        return sql(self.select(scope, types).sql, order, traits=Trait.CHOOSES)
+
+    def _set_operation(self, outer: Scope, types: Sequence[str] | None) -> Query:
+        dice = self.dice
+        left = self.select(outer, types)
+        text, columns = left.sql, left.columns
+        for _ in range(dice.pick((1, 1, 1, 2))):
+            others = []
+            for column in columns:
+                kin = narrower(column.type) if types else family(column.type)
+                others.append(dice.pick(kin) if dice.chance(0.4) else column.type)
+            if dice.chance(0.25):
+                right = sql("(", self.query(outer, others).sql, ")")
+            else:
+                right = self.values(outer, others) if dice.chance(0.15) else self.select(outer, others).sql
+            operation = dice.pick(_SET_OPERATIONS) if all(map(is_ordered, others)) else "UNION ALL"
+            text = sql(text, f" {operation} ", right, type="query", label=operation, traits=Trait.CHOOSES)
+            columns = [_common(column, other) for column, other in zip(columns, others, strict=True)]
+        return Query(text, columns)
+
+    def values(self, outer: Scope, types: Sequence[str]) -> Sql:
+        count = self.dice.random.randint(1, 4)
+        columns = [self.expressions.alike(type, Scope(), 0, count) for type in types]
+        rows = [sql("(", joined(row), ")") for row in zip(*columns, strict=True)]
+        return sql("VALUES ", listed(rows), type="query", label="VALUES")
+
+    # ── WITH ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def with_clause(self, outer: Scope) -> tuple[Sql, Scope]:
+        """Return the clause, and a scope that prefers its query. The name can hide a table."""
+        dice = self.dice
+        name = dice.pick(ALIASES)
+        others = [one for one in outer.tables if one.name != name]
+        if dice.chance(0.3) and others:
+            word, query = "WITH RECURSIVE", self._recursive(name, outer._replace(tables=others))
+        else:
+            word, query = "WITH", self.query(outer)
+        names, columns = self._renamed(query.columns, is_needed=word != "WITH")
+        if word != "WITH":
+            names, columns = f" ({', '.join(one.name for one in query.columns)})", query.columns
+        hint = dice.pick(("", "", "", "MATERIALIZED ", "NOT MATERIALIZED "))
+        clause = optional(f"{word} {name}{names} AS {hint}(", query.sql, ") ", label=word)
+        return clause, outer._replace(tables=[*others, *[Table(name, columns)] * 3])
+
+    def _recursive(self, name: str, outer: Scope) -> Query:
+        dice = self.dice
+        type = dice.type()
+        type = type if is_ordered(type) else "int4"
+        columns = [Column("depth", "int4"), Column(dice.pick(COLUMN_NAMES), type)]
+        table, source = self.table(dice.pick(outer.tables), [name])
+        start = self.expressions.of(type, Scope([source]), 0)
+        sources = [Source(name, columns)]
+        join = None
+        if dice.chance(0.5):
+            sources.append(source)
+            join = sql(" JOIN ", table, " ON ", self.link(Scope(sources), sources[:1], source))
+        step = self.expressions.of(type, Scope(sources), 1)
+        union = dice.pick(("UNION", "UNION ALL"))
+        first = sql("SELECT 1, (", start, f")::{type} FROM ", table)
+        rest = sql(f"SELECT {name}.depth + 1, (", step, f")::{type} FROM {name}", join, f" WHERE {name}.depth < 3")
+        return Query(sql(first, f" {union} ", rest, traits=Trait.CHOOSES), columns)
+
+    # ── FROM ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _renamed(self, columns: Sequence[Column], *, is_needed: bool = False) -> tuple[str, list[Column]]:
+        """Return a list of new names for the columns, or no list."""
+        names = [one.name for one in columns]
+        if not is_needed and len(set(names)) == len(names) and self.dice.chance(0.8):
+            return "", [*columns]
+        names = []
+        for _ in columns:
+            names.append(self.dice.fresh(COLUMN_NAMES, names))
+        return f" ({', '.join(names)})", [Column(name, one.type) for name, one in zip(names, columns, strict=True)]
+
+    def table(self, table: Table, taken: Sequence[str]) -> tuple[Sql, Source]:
+        dice = self.dice
+        label = "view" if table.is_view else ""
+        if table.name not in taken and dice.chance(0.5):
+            return sql(table.name, label=label), Source(table.name, table.columns, table.key, table.former_names)
+        alias = dice.fresh(ALIASES, taken)
+        if dice.chance(0.06):
+            names, columns = self._renamed(table.columns, is_needed=True)
+            return sql(f"{table.name} AS {alias}{names}", label="column aliases"), Source(alias, columns)
+        word = " " if len(alias) == 1 and dice.chance(0.5) else " AS "
+        return sql(table.name, word, alias, label=label), Source(alias, table.columns, table.key, table.former_names)
+
+    def source(self, outer: Scope, earlier: Sequence[Source], *, is_lateral: bool = False) -> tuple[Sql, Source]:
+        dice = self.dice
+        taken = [one.alias for one in earlier]
+        alias = dice.fresh(ALIASES, taken)
+        visible = Scope(earlier, outer, tables=outer.tables) if is_lateral else outer
+        if outer.tables and dice.chance(0.7 if is_lateral else 0.2) and self._spend():
+            query = self.query(visible)
+            names, columns = self._renamed(query.columns)
+            word = "LATERAL " if is_lateral else ""
+            return sql(word, "(", query.sql, f") AS {alias}{names}", label=f"{word}subquery"), Source(alias, columns)
+        if dice.chance(0.8 if is_lateral else 0.04):
+            return self.function_source(visible._replace(tables=()), alias)
+        if not outer.tables or dice.chance(0.08):
+            types = [dice.type() for _ in dice.times(1, 2)]
+            names, columns = self._renamed([Column("", type) for type in types], is_needed=True)
+            return sql("(", self.values(outer, types), f") AS {alias}{names}"), Source(alias, columns)
+        return self.table(dice.pick(outer.tables), taken)
+
+    def function_source(self, scope: Scope, alias: str) -> tuple[Sql, Source]:
+        dice = self.dice
+        overload = self.expressions.overload(Kind.ROWS)
+        if dice.chance(0.5 - dice.wild / 2):
+            overload = dice.pick(dice.vocabulary.overloads[dice.pick(("unnest", "generate_series"))])
+        call = self.expressions.call(overload, scope, 0)
+        if getattr(overload.record, "has_open_columns", False):
+            columns = [Column(name, dice.pick(("int4", "text", "jsonb", "numeric"))) for name in ("a", "b")]
+            definitions = ", ".join(f"{one.name} {one.type}" for one in columns)
+            return sql(call, f" AS {alias} ({definitions})"), Source(alias, columns)
+        if call.type == "record":
+            columns = [Column(name, "text") for name in getattr(overload.record, "columns", ())][:1]
+            return sql(call, f" AS {alias}"), Source(alias, columns)
+        columns = [Column(alias, call.type)]
+        if dice.chance(0.25):
+            return sql(call, f" AS {alias}"), Source(alias, columns)
+        has_numbers = dice.chance(0.4)
+        names, columns = self._renamed(columns + [Column("", "int8")] * has_numbers, is_needed=True)
+        return sql(call, " WITH ORDINALITY" if has_numbers else "", f" AS {alias}{names}"), Source(alias, columns)
+
+    def link(self, scope: Scope, earlier: Sequence[Source], new: Source, operator: str = "") -> Sql:
+        """Compare a column of a new source with one of the earlier sources."""
+        pairs = [
+            ((source, one), (new, other))
+            for source in earlier
+            for one in source.columns
+            for other in new.columns
+            if other.type in family(one.type) and is_ordered(one.type) and source.alias != new.alias
+        ]
+        if not pairs:
+            return sql("true", type="bool") if operator else self.expressions.condition(scope, 0)
+        left, right = self.dice.some([self.expressions.reference(scope, *one) for one in self.dice.pick(pairs)], 2, 2)
+        if not operator:
+            operator = "=" if self.dice.chance(0.7) else self.dice.pick((*COMPARISONS, "IS NOT DISTINCT FROM"))
+        return sql(left, f" {operator} ", right, type="bool", label=f"link {operator}({left.type}, {right.type})")
+
+    def from_clause(self, outer: Scope) -> tuple[Sql, list[Source]]:
+        dice = self.dice
+        first, source = self.source(outer, [])
+        parts, sources = [first], [source]
+        for _ in range(dice.pick((0, 0, 0, 1, 1, 1, 2) if not outer.sources else (0, 0, 0, 1))):
+            is_lateral = dice.chance(0.15)
+            item, new = self.source(outer, sources, is_lateral=is_lateral)
+            word = dice.pick(_JOINS[:-2] if is_lateral else _JOINS)
+            shared = _shared_names(sources, new)
+            if dice.chance(0.12):
+                parts.append(optional(" CROSS JOIN ", item, label="CROSS JOIN"))
+            elif shared and dice.chance(0.08):
+                parts.append(optional(f" NATURAL {word} ", item, label=f"NATURAL {word}", traits=Trait.CHOOSES))
+            elif shared and dice.chance(0.35):
+                using = sql(" USING (", listed(dice.some(shared, 1, 2)), ")")
+                parts.append(optional(f" {word} ", item, using, label=f"{word} USING", traits=Trait.CHOOSES))
+            else:
+                scope = self.inside([*sources, new], outer)
+                conditions = [self.link(scope, sources, new, "=" if word == "FULL JOIN" else "")]
+                if dice.chance(0.3):
+                    conditions.append(self.expressions.condition(scope, 1))
+                parts.append(optional(f" {word} ", item, " ON ", listed(conditions, " AND "), label=word))
+            sources.append(new)
+        if dice.chance(0.08):
+            item, new = self.source(outer, sources, is_lateral=dice.chance(0.4))
+            parts.append(optional(", ", item, label="comma join"))
+            sources.append(new)
+        return sql(" FROM ", *parts), sources
+
+    def where(self, scope: Scope, probability: float = 0.5) -> Sql | None:
+        conditions = []
+        if scope.outer is not None and scope.outer.terms is None and self.dice.chance(0.7):
+            hidden = [one.alias for one in scope.sources]
+            visible = [one for one in scope.outer.sources if one.alias not in hidden]
+            conditions.append(self.link(scope, visible, self.dice.pick(scope.sources)))
+            probability /= 2
+        if self.dice.chance(probability):
+            conditions.append(self.expressions.condition(scope, self.dice.pick((1, 1, 2))))
+        return optional(" WHERE ", listed(conditions, " AND "), label="WHERE") if conditions else None
+
+    # ── SELECT ────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def select(self, outer: Scope, types: Sequence[str] | None = None, shape: str = "") -> Query:
+        dice = self.dice
+        shape = shape or dice.weighted({"plain": 10, "groups": 3.5, "total": 1.5, "windows": 2.5})
+        from_clause, sources = self.from_clause(outer)
+        rows = scope = self.inside(sources, outer)
+        where = self.where(scope)
+        if shape == "plain" and types is None and len(sources) == 1 and dice.chance(0.15):
+            star = dice.pick(("*", f"{sources[0].alias}.*"))
+            return Query(sql(f"SELECT {star}", from_clause, where, type="query"), [*sources[0].columns])
+        group = having = None
+        preferred: list[Sql] = []
+        if shape in ("groups", "total"):
+            keys, group = self._group_by(rows) if shape == "groups" else ([], None)
+            totals = [self.aggregates.aggregate(rows, type) for type in types or [""] * dice.random.randint(1, 2)]
+            preferred = [*keys, *totals]
+            scope = rows._replace(terms=preferred, tables=())
+            having = dice.maybe(
+                0.25, lambda: optional(" HAVING ", self.expressions.condition(scope, 1), label="HAVING")
+            )
+            if shape == "total" and types and totals[0].type != types[0]:
+                # without an aggregate in the list, only this makes one row
+                group = sql(" GROUP BY ()")
+        named: list[Sql] = []
+        if shape == "windows" or (shape == "groups" and dice.chance(0.1)):
+            preferred = [*preferred, *[self.aggregates.window(scope, named) for _ in range(dice.pick((1, 1, 2)))]]
+        items = self._items(scope, types, preferred)
+        window = optional(" WINDOW ", listed(named)) if named else None
+        columns, select_list = self._named(items)
+        clauses = sql(select_list, from_clause, where, group, having, window)
+        return Query(self._distinct(clauses, items, can_choose=shape == "plain"), columns)
+
+    def _distinct(self, clauses: Sql, items: list[Sql], *, can_choose: bool) -> Sql:
+        dice = self.dice
+        if not all(is_ordered(one.type) for one in items) or dice.chance(0.85):
+            return sql("SELECT ", clauses, type="query")
+        if can_choose and len(items) > 1 and dice.chance(0.4):
+            order = ", ".join(f"{at}{dice.pick(DIRECTIONS)}" for at in range(1, len(items) + 1))
+            chosen = sql("(SELECT DISTINCT ON (1) ", clauses, f" ORDER BY {order})")
+            return sql("SELECT * FROM ", chosen, " AS chosen", type="query", label="DISTINCT ON", traits=Trait.CHOOSES)
+        return sql("SELECT ", optional("DISTINCT ", label="DISTINCT", traits=Trait.CHOOSES), clauses, type="query")
+
+    def _items(self, scope: Scope, types: Sequence[str] | None, preferred: list[Sql]) -> list[Sql]:
+        dice = self.dice
+        expressions = self.expressions
+        if types is not None:
+            items = []
+            for type in types:
+                fitting = [one for one in preferred if one.type == type]
+                items.append(fitting[-1] if fitting else expressions.of(type, scope, dice.pick((0, 0, 1))))
+            return items
+        items = [*preferred]
+        for _ in dice.times(0, 1) if scope.terms is not None else dice.times(1, 3):
+            items.append(expressions.of(expressions.near_type(scope, ordered=False), scope, dice.pick((0, 0, 1, 2))))
+        if not preferred and dice.chance(0.05):
+            overload = dice.pick(dice.vocabulary.overloads[dice.pick(("unnest", "generate_series"))])
+            items.append(expressions.call(overload, scope._replace(tables=()), 0))
+        return items
+
+    def _named(self, items: Sequence[Sql]) -> tuple[list[Column], Sql]:
+        columns: list[Column] = []
+        parts = []
+        for item in items:
+            taken = [one.name for one in columns]
+            is_column = len(item.parts) == 1 and isinstance(item.parts[0], str)
+            name = str(item).rpartition(".")[2] if is_column else ""
+            if name and name not in taken and self.dice.chance(0.7):
+                parts.append(sql(item))
+            else:
+                name = self.dice.fresh(COLUMN_NAMES, taken)
+                parts.append(sql(item, f" AS {name}"))
+            columns.append(Column(name, item.type))
+        return columns, listed(parts)
+
+    def _group_by(self, scope: Scope) -> tuple[list[Sql], Sql]:
+        dice = self.dice
+        inner = scope._replace(outer=None, tables=())
+        keys = []
+        for _ in dice.times(1, 2):
+            key = self.expressions.of(self.expressions.near_type(inner), inner, dice.pick((0, 0, 0, 1)))
+            # a bare constant would be the number of a column
+            keys.append(key if key.parts else sql("(", key, f")::{key.type}", type=key.type))
+        form = dice.weighted({"": 7, "ROLLUP": 1, "CUBE": 1, "GROUPING SETS": 1})
+        if not form:
+            return keys, sql(" GROUP BY ", listed(keys), label="GROUP BY", traits=Trait.CHOOSES)
+        sets = keys
+        if form == "GROUPING SETS":
+            sets = [sql("(", joined(keys), ")"), sql("(", keys[-1], ")"), sql("()")]
+        clause = sql(f" GROUP BY {form} (", listed(sets), ")", label=form, traits=Trait.CHOOSES)
+        if dice.chance(0.5):
+            keys = [*keys, sql("grouping(", joined(keys), ")", type="int4", label="grouping(any)")]
+        return keys, clause
+
+
+def _shared_names(earlier: Sequence[Source], new: Source) -> list[str]:
+    """Return the names for USING: each is in one earlier source, with a type that can be compared."""
+    columns = [one for source in earlier for one in source.columns]
+    shared = []
+    for column in new.columns:
+        same = [one for one in columns if one.name == column.name]
+        if len(same) == 1 and column.type in family(same[0].type) and is_ordered(column.type):
+            shared.append(column.name)
+    return shared
+
+
+def _common(column: Column, other: str) -> Column:
+    return column._replace(type=max(column.type, other, key=family(other).index))

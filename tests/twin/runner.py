@@ -1,0 +1,228 @@
+"""Run scenes on two sides, and group their differences by the likely cause."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field, replace
+
+from tests.twin import compare, intended, scenes, shrink, tree
+from tests.twin.compare import Difference, Verdict
+from tests.twin.model import Case
+from tests.twin.sides import Outcome, Side
+from tests.twin.vocabulary import Vocabulary
+
+
+@dataclass
+class Finding:
+    """The first of several differences that probably have one cause."""
+
+    difference: Difference
+    case: Case
+    history: list[Case]
+    """The statements that must run before the case."""
+    scene: int
+    labels: frozenset[str] = frozenset()
+    count: int = 1
+
+
+@dataclass
+class Results:
+    verdicts: Counter[Verdict] = field(default_factory=Counter)
+    """The numbers of statements. Each execution counts, and a case with a difference has one such statement."""
+    answered: int = 0
+    """The number of statements that PostgreSQL did not refuse."""
+    with_rows: int = 0
+    findings: list[Finding] = field(default_factory=list)
+    intended: Counter[intended.Entry] = field(default_factory=Counter)
+    labels: set[str] = field(default_factory=set)
+    """The constructs in statements that both sides answered."""
+    types: set[str] = field(default_factory=set)
+    texts: list[str] = field(default_factory=list)
+    """These statements, if the rules of the grammar are to be counted."""
+
+    @property
+    def statements(self) -> int:
+        return self.verdicts.total()
+
+    @property
+    def refused_share(self) -> float:
+        return self.verdicts[Verdict.REFUSES] / max(self.answered, 1)
+
+    def of(self, *verdicts: Verdict) -> list[Finding]:
+        return [one for one in self.findings if one.difference.verdict in verdicts]
+
+
+@dataclass
+class Runner:
+    theirs: Side
+    ours: Side
+    mirror: Side | None = None
+    """A second PostgreSQL. If it disagrees with the first, a case has no single right answer."""
+    shrunk: Collection[Verdict] = (Verdict.SILENT, Verdict.INTERNAL)
+    """The kinds of differences that are worth the time to shrink them."""
+    keeps_texts: bool = False
+    results: Results = field(default_factory=Results)
+    _history: list[Case] = field(default_factory=list)
+    _is_stale: bool = False
+    """Whether the databases may contain something else than the history has made."""
+
+    def run(self, vocabulary: Vocabulary, seed: int, count: int, focus: Sequence[str] = (), first: int = 0) -> Results:
+        """Run scenes, beginning with number ``first``, until ``count`` statements have run."""
+        number = first
+        while self.results.statements < count:
+            scene = scenes.scene(vocabulary, seed, number, focus)
+            self.play([*scene.setup, *scene.cases], number)
+            number += 1
+        return self.results
+
+    def play(self, cases: Sequence[Case], number: int = 0) -> None:
+        """Run cases on empty databases. A change that the sides disagree about is taken back."""
+        self._history = []
+        self._is_stale = True
+        for case in cases:
+            self._refresh()
+            found = self.ours.run(case)
+            is_refused = case.lasts and case.executions == 1 and found.has_failed
+            expected = self.theirs.run(case)
+            difference = compare.difference(case, expected, found)
+            self._count(case, expected, found)
+            if difference is None or difference.verdict is Verdict.OTHER_ERROR:
+                if case.lasts and not is_refused:
+                    self._history.append(case)
+            elif case.lasts:
+                self._is_stale = True
+            verdict = self._judge(case, difference, number) if difference else Verdict.SAME
+            self.results.verdicts[verdict] += 1
+            self.results.verdicts[Verdict.SAME] += len(expected.answers) - 1
+
+    def _count(self, case: Case, expected: Outcome, found: Outcome) -> None:
+        results = self.results
+        results.answered += sum(not one.error for one in expected.answers)
+        results.with_rows += sum(bool(one.rows) or bool(re.search(r" [1-9]\d*$", one.tag)) for one in expected.answers)
+        if not expected.has_failed and not found.has_failed:
+            for node in tree.walk(case.sql):
+                results.labels.add(node.label)
+                results.types.add(node.type)
+            if self.keeps_texts:
+                results.texts.append(tree.render(case.sql))
+
+    def _refresh(self) -> None:
+        if self._is_stale:
+            _fill((self.theirs, self.ours), self._history)
+            self._is_stale = False
+
+    def _judge(self, case: Case, difference: Difference, number: int) -> Verdict:
+        """Record a difference, and return its final verdict."""
+        if self._is_intended(case, difference):
+            return Verdict.INTENDED
+        if self._add_to_known(case, difference):
+            return difference.verdict
+        finding = Finding(difference, case, [*self._history], number)
+        if difference.verdict in self.shrunk:
+            self._shrink_statement(finding)
+            if self._is_intended(finding.case, finding.difference):
+                return Verdict.INTENDED
+            if difference.verdict is Verdict.SILENT and self._is_undecided(finding):
+                finding.difference = finding.difference._replace(verdict=Verdict.UNDECIDED)
+            elif self._add_to_known(finding.case, finding.difference):
+                return difference.verdict
+            else:
+                self._shrink_script(finding)
+        finding.labels = _cause(finding.case)
+        self.results.findings.append(finding)
+        return finding.difference.verdict
+
+    def _is_intended(self, case: Case, difference: Difference) -> bool:
+        entry = intended.entry_for(case, difference)
+        if entry is not None:
+            self.results.intended[entry] += 1
+        return entry is not None
+
+    def _add_to_known(self, case: Case, difference: Difference) -> bool:
+        """Count the difference for an earlier one with the same error, or all of whose constructs it contains."""
+        labels = _cause(case)
+        for known in self.results.findings:
+            if known.difference[:2] != difference[:2]:
+                continue
+            if difference.verdict is not Verdict.SILENT or known.labels == labels or _is_telling(known.labels, labels):
+                known.count += 1
+                if difference.verdict not in self.shrunk and len(str(case.sql)) < len(str(known.case.sql)):
+                    known.case = case
+                    known.difference = difference
+                    known.history = [*self._history]
+                return True
+        return False
+
+    def _differs(self, case: Case, finding: Finding) -> bool:
+        """Run a variant of the finding's case. If it differs in the same way, keep its answers."""
+        expected = self.theirs.run(case)
+        self._is_stale |= case.lasts
+        if expected.has_failed and case.executions == 1 and not finding.difference.expected.error:
+            return False
+        difference = compare.difference(case, expected, self.ours.run(case))
+        if difference is None or difference.verdict is not finding.difference.verdict:
+            return False
+        if difference.verdict is not Verdict.SILENT and difference.aspect != finding.difference.aspect:
+            return False
+        finding.difference = difference
+        return True
+
+    def _shrink_statement(self, finding: Finding) -> None:
+        def still_differs(case: Case) -> bool:
+            self._refresh()
+            return self._differs(case, finding)
+
+        undone = replace(finding.case, is_undone=True)
+        if finding.case.lasts and still_differs(undone):
+            finding.case = undone
+        finding.case = shrink.statement(finding.case, still_differs, 15 if finding.case.lasts else 150)
+
+    def _shrink_script(self, finding: Finding) -> None:
+        def still_differs(history: list[Case]) -> bool:
+            self._is_stale = True
+            # PostgreSQL is much faster, and rules out most candidates
+            if not _fill([self.theirs], history):
+                return False
+            if self.theirs.run(replace(finding.case, is_undone=True)).has_failed and is_answered:
+                return False
+            _fill([self.ours], history)
+            return self._differs(finding.case, finding)
+
+        is_answered = finding.case.executions == 1 and not finding.difference.expected.error
+        text = str(finding.case.sql)
+        if not re.search(r"\b(FROM|INTO|UPDATE|TABLE|ON|mood)\b", text) and not finding.case.before:
+            finding.history = finding.history[:1]  # only the zone can matter
+            return
+        finding.history = shrink.script(finding.history, still_differs)
+
+    def _is_undecided(self, finding: Finding) -> bool:
+        if self.mirror is None or not re.search(r"\b(FROM|UPDATE)\b", str(finding.case.sql)):
+            return False
+        self._refresh()
+        _fill([self.mirror], self._history)
+        case = replace(finding.case, is_undone=finding.case.changes)
+        return compare.difference(case, self.theirs.run(case), self.mirror.run(case)) is not None
+
+
+def _fill(sides: Sequence[Side], history: Sequence[Case]) -> bool:
+    """Empty the databases, and run these cases. Return whether all definitions and first rows were accepted."""
+    is_whole = True
+    for side in sides:
+        side.clear()
+        for case in history:
+            outcome = side.run(replace(case, probes=(), effects=()))
+            is_whole &= case.kind != "setup" or not outcome.has_failed
+    return is_whole
+
+
+def _cause(case: Case) -> frozenset[str]:
+    """Return the constructs of a case, with the ways to send it that the shrinker could not remove."""
+    ways = {"parameters": case.is_bound, "repeated": case.executions > 1}
+    return tree.labels(case.sql) | {name for name, is_used in ways.items() if is_used}
+
+
+def _is_telling(known: frozenset[str], labels: frozenset[str]) -> bool:
+    """Return whether the labels contain the known ones, and these name a call or a type, not only usual clauses."""
+    return known <= labels and any(re.search(r"[(:]|^assign", one) for one in known)

@@ -1,0 +1,165 @@
+"""Generate scenes: a schema with its rows, and cases that run on it in order. This needs no database.
+
+A scene depends only on its seed, its number, the focus and the vocabulary.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from random import Random
+from typing import Final, NamedTuple
+
+from kvql.functions import Kind
+from tests.twin import tree, values
+from tests.twin.expressions import can_be_bare
+from tests.twin.model import Case, Dice, Scope, Source, Table
+from tests.twin.queries import Queries
+from tests.twin.schemas import Schema
+from tests.twin.tree import Constant, Spelling, Sql, listed, optional, sql
+from tests.twin.vocabulary import Vocabulary, family
+from tests.twin.writes import Writes
+
+FOCUSES: Final = {
+    "expressions": 42,
+    "queries": 30,
+    "writes": 17,
+    "repeats": 3,
+    "definitions": 4,
+    "effects": 2,
+    "names": 2,
+}
+"""The kinds of cases, with their shares."""
+CASES: Final = 100
+_EXECUTIONS: Final = 6
+
+
+class Scene(NamedTuple):
+    setup: list[Case]
+    cases: list[Case]
+    tables: list[Table]
+    """The tables and views as they are after the setup."""
+
+
+def scene(vocabulary: Vocabulary, seed: int, number: int, focus: Sequence[str] = (), count: int = CASES) -> Scene:
+    random = Random(f"{seed} {number}")
+    dice = Dice(random, vocabulary, special=random.choice((0.0, 0.1, 0.1, 0.4)))
+    for _ in range(3):
+        type = dice.any_type()
+        dice.types += [type, dice.pick(family(type))]
+    dice.types += ["int4", "text"]
+    maker = _Maker(dice)
+    setup = maker.schema.setup()
+    tables = [replace(one, columns=[*one.columns]) for one in maker.schema.tables]
+    shares = {kind: share for kind, share in FOCUSES.items() if not focus or kind in focus}
+    return Scene(setup, [maker.case(dice.weighted(shares)) for _ in range(count)], tables)
+
+
+class _Maker:
+    def __init__(self, dice: Dice) -> None:
+        self.dice = dice
+        self.queries = Queries(dice)
+        self.expressions = self.queries.expressions
+        self.schema = Schema(self.queries)
+        self.writes = Writes(self.schema)
+
+    def case(self, kind: str) -> Case:
+        makers: dict[str, Callable[[], Case]] = {
+            "expressions": self._expression,
+            "queries": lambda: Case(self.queries.statement(self.schema.tables), kind),
+            "writes": self.writes.write,
+            "repeats": self._repeated,
+            "definitions": self.schema.change,
+            "effects": self.writes.effect,
+            "names": self._names,
+        }
+        dice = self.dice
+        usual = dice.special, dice.wild
+        if kind in ("expressions", "repeats"):
+            dice.special, dice.wild = (0.4, 0.7) if kind == "expressions" else (0.0, 0.7)
+        case = makers[kind]()
+        dice.special, dice.wild = usual
+        can_bind = kind in ("expressions", "queries", "writes", "repeats")
+        return replace(case, kind=kind, is_bound=can_bind and dice.chance(0.3 if kind == "repeats" else 0.1))
+
+    def _value(self, scope: Scope) -> Sql:
+        dice = self.dice
+        expressions = self.expressions
+        depth = dice.pick((0, 0, 0, 1))
+        form = dice.weighted({"call": 12, "condition": 3, "construct": 2, "cast": 2.5, "rare cast": 0.1})
+        if form == "call":
+            return expressions.call(expressions.overload(Kind.SCALAR), scope, depth)
+        if form == "condition":
+            return expressions.condition(scope, depth)
+        if form == "construct":
+            return expressions.construct(dice.any_type(), scope, depth + 1)
+        if form == "cast":
+            return expressions.cast(dice.any_type(), scope, depth)
+        type = dice.pick(dice.vocabulary.rare_types)
+        return sql(expressions.constant(type), type=type, label=f"text::{type}")
+
+    def _expression(self) -> Case:
+        """Return a query for one expression, of constants or of the columns of one table."""
+        dice = self.dice
+        types, dice.types = dice.types, []
+        if dice.chance(0.05):
+            item, _ = self.queries.function_source(Scope(), "f")
+            statement = sql("SELECT * FROM ", item)
+        elif dice.chance(0.08):
+            statement = self._aggregate_of_values()
+        elif dice.chance(0.65):
+            statement = sql("SELECT ", self._value(Scope()))
+        else:
+            table = dice.pick(self.schema.stored)
+            value = self._value(Scope([Source(table.name, table.columns)]))
+            statement = sql("SELECT ", optional("id, "), value, optional(f" FROM {table.name}"))
+        dice.types = types
+        return Case(statement, "expressions")
+
+    def _aggregate_of_values(self) -> Sql:
+        item, source = self.queries.source(Scope(), [])
+        scope = Scope([source])
+        aggregates = self.queries.aggregates
+        named: list[Sql] = []
+        call = aggregates.aggregate(scope) if self.dice.chance(0.7) else aggregates.window(scope, named)
+        return sql("SELECT ", call, " FROM ", item, sql(" WINDOW ", listed(named)) if named else None)
+
+    def _repeated(self) -> Case:
+        """Return one shape with other constants in each execution. An early execution has special ones."""
+        dice = self.dice
+        if dice.chance(0.55):
+            case = self.writes.write(is_short=True)
+        else:
+            table = dice.pick(self.schema.stored)
+            scope = Scope([Source(table.name, table.columns)], is_bare=True)
+            key = Constant(type=table.columns[0].type, values=("1",), spelling=Spelling.QUOTED, theme="key")
+            where = sql("id = ", key) if dice.chance(0.7) else self.expressions.condition(scope, 0)
+            case = Case(sql("SELECT ", self._value(scope), f" FROM {table.name} WHERE ", where), "")
+        odd_one = dice.pick((0, 1, 2, 2, 2, 3))
+        varied: dict[Sql, Sql | None] = {one: self._varied(one, odd_one) for one in tree.constants(case.sql)}
+        return replace(case, sql=tree.rewritten(case.sql, varied), executions=_EXECUTIONS)
+
+    def _varied(self, constant: Constant, odd_one: int) -> Constant:
+        found: list[str | None] = []
+        for execution in range(_EXECUTIONS):
+            special = 0.9 if execution == odd_one and constant.theme != "key" else 0.1
+            value = values.draw(self.dice.random, constant.type, special, constant.theme)
+            is_spelt_alike = constant.spelling is not Spelling.BARE or can_be_bare(constant.type, value)
+            found.append(value if is_spelt_alike else constant.values[0])
+        return replace(constant, values=tuple(found))
+
+    def _names(self) -> Case:
+        """Use a name that may mean nothing, or something else: a former column, another case, a table or an alias."""
+        dice = self.dice
+        table = dice.pick(self.schema.stored)
+        item, source = self.queries.table(table, [])
+        own = dice.pick(table.columns).name
+        names = [own.strip('"'), own.upper(), '"' + own.strip('"').upper() + '"', *table.former_names * 4]
+        name = dice.pick(names)
+        if dice.chance(0.3):
+            name = f"{dice.pick((source.alias, table.name))}.{name}"
+        label = "former name" if name.rpartition(".")[2] in table.former_names else "name in another case"
+        if dice.chance(0.7):
+            return Case(sql(f"SELECT {name} FROM ", item, label=label), "")
+        statement = sql(f"DELETE FROM {table.name} WHERE {name} IS NOT NULL", label=label)
+        return Case(statement, "", probes=self.schema.probes(table), changes=True, is_undone=True)

@@ -1,0 +1,167 @@
+"""Start PostgreSQL and KVQL, and run a case on one of them."""
+
+from __future__ import annotations
+
+import contextlib
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+import psycopg
+from psycopg import pq
+
+from kvql.values.sql_types import named
+from tests.postgres import cluster
+from tests.servers import ADMIN, PASSWORD, Server
+from tests.twin import tree
+from tests.twin.model import Case
+from tests.twin.vocabulary import type_name
+
+TIMEOUT: Final = "57014"
+LOST: Final = "XX-connection"
+_LIMIT: Final = "SET statement_timeout = '20s'"
+_OTHER_PLANS: Final = "SET enable_hashagg = off; SET enable_hashjoin = off"
+_DROPS: Final = {"v": "VIEW", "r": "TABLE", "S": "SEQUENCE"}
+_OBJECTS: Final = """
+    SELECT relkind, relname FROM pg_class
+    WHERE relnamespace = 'public'::regnamespace AND relkind IN ('v', 'r', 'S') ORDER BY relkind DESC"""
+
+
+class Answer(NamedTuple):
+    """The result of one statement. Values are in PostgreSQL's text format."""
+
+    rows: tuple[tuple[str | None, ...], ...] = ()
+    types: tuple[str, ...] = ()
+    names: tuple[str, ...] = ()
+    tag: str = ""
+    """The command and its number of rows, such as ``UPDATE 2``."""
+    error: str = ""
+    """The SQLSTATE."""
+    message: str = ""
+
+    def __str__(self) -> str:
+        if self.error:
+            return f"{self.error} {self.message}"
+        if not self.types:
+            return self.tag
+        rows = ["|".join("NULL" if cell is None else cell for cell in row) for row in self.rows]
+        columns = ", ".join(f"{name} {type}" for name, type in zip(self.names, self.types, strict=True))
+        return f"({columns}) {rows}"[:600]
+
+
+class Outcome(NamedTuple):
+    answers: list[Answer]
+    """One for each execution. In a transaction, the first error ends them."""
+    probes: list[Answer]
+    effects: list[Answer]
+
+    @property
+    def has_failed(self) -> bool:
+        return any(one.error for one in self.answers)
+
+
+class Side:
+    """A session with one of the two databases."""
+
+    def __init__(self, options: dict[str, Any], *, backwards: bool = False) -> None:
+        """With ``backwards``, tables are filled in the opposite order, and PostgreSQL prefers other plans."""
+        self._options = options
+        self._backwards = backwards
+        self._connect()
+
+    def _connect(self) -> None:
+        self.connection = psycopg.connect(**self._options, autocommit=True)
+        self.ask(f"{_LIMIT}; {_OTHER_PLANS}" if self._backwards else _LIMIT)
+
+    def ask(self, text: str, parameters: list[tuple[str | None, str]] | None = None) -> Answer:
+        raw = self.connection.pgconn
+        if parameters is None:
+            result = raw.exec_(text.encode())
+        else:
+            texts = [None if value is None else value.encode() for value, _ in parameters]
+            result = raw.exec_params(text.encode(), texts, [named(type).oid if type else 0 for _, type in parameters])
+        if raw.status != pq.ConnStatus.OK:
+            self._connect()
+            return Answer(error=LOST, message="the connection was lost")
+        return _answer(result)
+
+    def run(self, case: Case) -> Outcome:
+        for text in case.before:
+            self.ask(text)
+        if case.is_undone:
+            self.ask("BEGIN")
+        outcome = Outcome([], [], [])
+        for execution in range(case.executions):
+            if case.is_bound:
+                outcome.answers.append(self.ask(*tree.render_bound(case.sql, execution)))
+            else:
+                outcome.answers.append(self.ask(tree.render(case.sql, execution, backwards=self._backwards)))
+            if case.is_undone and outcome.has_failed:
+                break
+        if not (case.is_undone and outcome.has_failed):
+            outcome.probes.extend(map(self.ask, case.probes))
+        if not outcome.has_failed:
+            outcome.effects.extend(map(self.ask, case.effects))
+        if case.is_undone:
+            self.ask("ROLLBACK")
+        return outcome
+
+    def clear(self) -> None:
+        """Drop all that a scene has made."""
+        self.ask("SET TimeZone = 'UTC'")
+        drops = [f'DROP {_DROPS[str(kind)]} IF EXISTS "{name}" CASCADE' for kind, name in self.ask(_OBJECTS).rows]
+        drops += [f'DROP TYPE "{name}"' for (name,) in self.ask("SELECT typname FROM pg_type WHERE typtype = 'e'").rows]
+        for text in drops:
+            answer = self.ask(text)
+            if answer.error:
+                raise RuntimeError(f"{text}: {answer}")
+
+
+def _answer(result: Any) -> Answer:
+    if result.status == pq.ExecStatus.FATAL_ERROR:
+        code = result.error_field(pq.DiagnosticField.SQLSTATE) or LOST.encode()
+        message = result.error_field(pq.DiagnosticField.MESSAGE_PRIMARY) or b""
+        return Answer(error=code.decode(), message=message.decode(errors="replace"))
+    places = range(result.nfields)
+    rows = []
+    for row in range(result.ntuples):
+        cells = [result.get_value(row, place) for place in places]
+        rows.append(tuple(None if cell is None else cell.decode(errors="replace") for cell in cells))
+    types = tuple(type_name(result.ftype(place)) or "enum" for place in places)
+    names = tuple(result.fname(place).decode() for place in places)
+    return Answer(tuple(rows), types, names, (result.command_status or b"").decode())
+
+
+@contextlib.contextmanager
+def postgres(programs: Path) -> Iterator[tuple[Side, Side]]:
+    """Start PostgreSQL. The second side is another database, which shows whether a case has several right answers."""
+    with cluster.started(programs) as started:
+        sides = []
+        for name in ("twin", "mirror"):
+            started.run(f"CREATE DATABASE {name} TEMPLATE template0 LC_CTYPE 'C.UTF-8'")
+            options = {"host": str(started._folder), "port": 5432, "user": "postgres", "dbname": name}
+            side = Side(options, backwards=name == "mirror")
+            for extension in ("pgcrypto", "uuid-ossp"):
+                side.ask(f'CREATE EXTENSION "{extension}" SCHEMA pg_catalog')
+            sides.append(side)
+        with sides[0].connection, sides[1].connection:
+            yield sides[0], sides[1]
+
+
+@contextlib.contextmanager
+def kvql(checkout: Path | None = None) -> Iterator[tuple[Side, Server]]:
+    """Start a server of this checkout, or of another one that has its own ``.venv``."""
+    with tempfile.TemporaryDirectory(prefix="kvql-twin-") as folder:
+        server = Server(Path(folder), arguments=("--postgres", "localhost:0", "--isolation", "postgres"))
+        if checkout:
+            server.programs = checkout.resolve() / ".venv" / "bin"
+        server.start()
+        try:
+            place = {"host": "localhost", "port": server.postgres_port, "dbname": "kvql", "sslmode": "disable"}
+            side = Side(place | {"user": ADMIN, "password": PASSWORD})
+            yield side, server
+            side.connection.close()
+        finally:
+            server.kill()
+            server.stop()

@@ -1,0 +1,282 @@
+"""Generate INSERT, UPDATE, DELETE and MERGE, and queries that call functions with effects."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from tests.twin.model import ALIASES, Case, Column, Scope, Source, Table
+from tests.twin.schemas import SEQUENCE, Schema
+from tests.twin.tree import Constant, Spelling, Sql, Trait, joined, listed, optional, sql
+from tests.twin.vocabulary import family, is_ordered
+
+
+class Writes:
+    def __init__(self, schema: Schema) -> None:
+        self.schema = schema
+        self.queries = schema.queries
+        self.expressions = schema.expressions
+        self.dice = schema.dice
+        self._next_number = 100
+
+    def _restart(self, sequence: str) -> str:
+        """Return a statement after which the sequence does not depend on how far a failed statement got."""
+        self._next_number += 100
+        return f"SELECT setval('{sequence}', {self._next_number}), nextval('{sequence}')"
+
+    def write(self, *, is_short: bool = False) -> Case:
+        """Return a write. A short one has the forms that applications repeat: one row, found by its key."""
+        dice = self.dice
+        table = dice.pick(self.schema.stored)
+        self.queries.budget = 0 if is_short else dice.pick((0, 1, 1, 2))
+        if is_short:
+            make = dice.weighted({self._update_by_key: 6, self._insert_row: 3, self._delete_by_key: 0.5})
+        else:
+            make = dice.weighted({self._insert: 4, self._update: 4, self._delete: 2, self._merge: 2, self._chain: 1})
+        statement = make(table)
+        counts = table.sequence and make not in (self._delete, self._delete_by_key)
+        return Case(
+            statement,
+            "writes",
+            before=(self._restart(table.sequence),) if counts else (),
+            probes=self.schema.probes(table),
+            effects=(f"SELECT nextval('{table.sequence}')",) if counts else (),
+            changes=True,
+            is_undone=dice.chance(0.2 if is_short else 0.85 if make in (self._delete, self._chain) else 0.5),
+        )
+
+    def _scope(self, sources: Sequence[Source]) -> Scope:
+        return self.queries.inside(sources, Scope(tables=self.schema.tables))
+
+    def _target(self, table: Table) -> tuple[str, Source]:
+        alias = self.dice.pick(ALIASES) if self.dice.chance(0.3) else table.name
+        text = table.name if alias == table.name else f"{table.name} AS {alias}"
+        return text, Source(alias, table.columns, table.key, table.former_names)
+
+    def _number(self, column: Column, most: int = 12) -> Sql:
+        spelling = Spelling.BARE if column.type == "int4" else Spelling.QUOTED
+        value = str(self.dice.random.randint(1, most))
+        return Constant(type=column.type, values=(value,), spelling=spelling, theme="key")
+
+    def _value(self, column: Column, scope: Scope, depth: int = 1) -> Sql:
+        """Return a value to assign, perhaps of another type."""
+        dice = self.dice
+        if column.is_computed or dice.chance(0.05):
+            return sql("DEFAULT", label="DEFAULT value")
+        if column.is_key and dice.chance(0.85):
+            return self._number(column, 12 if column.name not in [one.name for one in self.schema.tables] else 3)
+        type = column.type
+        if dice.chance(0.25):
+            type = dice.type() if type == "text" else dice.pick(family(type))
+        value = self.expressions.of(type, scope, depth, is_placed=type == column.type)
+        return sql(value, label=f"assign {type} to {column.type}")
+
+    def _returning(self, scope: Scope) -> Sql | None:
+        dice = self.dice
+        if dice.chance(0.6):
+            return None
+        scope = scope._replace(tables=())
+        items = [self.expressions.of(self.expressions.near_type(scope), scope, 1) for _ in dice.times(1, 2)]
+        star = f"{scope.sources[0].alias}.*" if dice.chance(0.5) else "*"
+        return optional(" RETURNING ", star if dice.chance(0.4) else listed(items), label="RETURNING")
+
+    def _assignments(self, table: Table, scope: Scope, depth: int = 2) -> Sql:
+        dice = self.dice
+        candidates = [one for one in table.columns if one.name != "id" or dice.chance(0.2)]
+        columns = dice.some(candidates, 1, 2)
+        values = [self._value(one, scope, dice.random.randint(0, depth)) for one in columns]
+        if len(columns) > 1 and dice.chance(0.2):
+            names = ", ".join(one.name for one in columns)
+            return sql(f"({names}) = ", dice.pick(("(", "ROW(")), joined(values), ")", label="SET row")
+        return listed(sql(f"{one.name} = ", value) for one, value in zip(columns, values, strict=True))
+
+    def _filled(self, table: Table, *, needs_key: bool = False) -> list[Column]:
+        """Choose the columns of an INSERT."""
+        columns = [
+            one
+            for one in table.columns
+            if one.is_required or (one.name == "id" and needs_key) or (not one.is_computed and self.dice.chance(0.7))
+        ]
+        if self.dice.chance(0.2):
+            self.dice.random.shuffle(columns)
+        return columns or table.columns[:1]
+
+    # ── INSERT ────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _insert_row(self, table: Table) -> Sql:
+        return self._insert(table, is_short=True)
+
+    def _insert(self, table: Table, *, is_short: bool = False) -> Sql:
+        dice = self.dice
+        target, source = self._target(table)
+        is_query = not is_short and dice.chance(0.35)
+        columns = self._filled(table, needs_key=is_query)
+        names = f" ({', '.join(one.name for one in columns)}) "
+        if is_query:
+            rows = sql(names, self._rows_of_query(columns))
+        elif dice.chance(0.03):
+            rows = sql(" DEFAULT VALUES", label="DEFAULT VALUES")
+        else:
+            scope = self._scope([])
+            lists = [
+                sql("(", joined(self._value(one, scope, dice.pick((0, 0, 1))) for one in columns), ")")
+                for _ in dice.times(1, 1 if is_short else 3)
+            ]
+            rows = sql(names, "VALUES ", listed(lists))
+        conflict = self._on_conflict(table, source) if dice.chance(0.6) else None
+        return sql(f"INSERT INTO {target}", rows, conflict, self._returning(Scope([source])), label="INSERT")
+
+    def _rows_of_query(self, columns: Sequence[Column]) -> Sql:
+        """Return a sorted query, because the first of two rows with one key wins. Keys are usually made new."""
+        types = [one.type if is_ordered(one.type) else "text" for one in columns]
+        query = self.queries.query(Scope(tables=self.schema.tables), types)
+        names = [f"c{at}" for at in range(len(columns))]
+        keys = ", ".join(names)
+        items = []
+        for name, column in zip(names, columns, strict=True):
+            if column.name == "id" and self.dice.chance(0.7):
+                name = f"{self.dice.pick((3, 20, 40))} + row_number() OVER (ORDER BY {keys})"
+            items.append(name if is_ordered(column.type) else f"to_json({name})")
+        head = f"SELECT {', '.join(items)} FROM ("
+        return sql(head, query.sql, f") AS q ({keys}) ORDER BY {keys}", label="INSERT query", traits=Trait.CHOOSES)
+
+    def _on_conflict(self, table: Table, source: Source) -> Sql:
+        dice = self.dice
+        if not table.unique or dice.chance(0.15):
+            return optional(" ON CONFLICT DO NOTHING", label="DO NOTHING")
+        target = dice.pick(table.unique)
+        if target == "(id)" and dice.chance(0.15):
+            target = f"ON CONSTRAINT {table.name}_pkey"
+        if dice.chance(0.25):
+            return optional(f" ON CONFLICT {target} DO NOTHING", label="DO NOTHING")
+        scope = self._scope([source, Source("excluded", table.columns)])
+        action = sql("DO UPDATE SET ", self._assignments(table, scope, 1), self.queries.where(scope, 0.3))
+        return optional(f" ON CONFLICT {target} ", action, label="DO UPDATE")
+
+    # ── UPDATE, DELETE and MERGE ──────────────────────────────────────────────────────────────────────────────────
+
+    def _update_by_key(self, table: Table) -> Sql:
+        scope = Scope([Source(table.name, table.columns)], is_bare=True)
+        where = sql(" WHERE id = ", self._number(table.columns[0], 5))
+        assignments = self._assignments(table, scope)
+        return sql(f"UPDATE {table.name} SET ", assignments, where, self._returning(scope), label="UPDATE")
+
+    def _delete_by_key(self, table: Table) -> Sql:
+        return sql(f"DELETE FROM {table.name} WHERE id = ", self._number(table.columns[0]), label="DELETE")
+
+    def _partner(self, target: Source) -> tuple[Sql, Source, Sql]:
+        """Return another source, and a condition that finds at most one of its rows for a row of the target."""
+        dice = self.dice
+        keyed = [one for one in self.schema.stored if one.key]
+        if keyed and dice.chance(0.7):
+            item, source = self.queries.table(dice.pick(keyed), [target.alias])
+            key = source.columns[0]
+        else:
+            alias = dice.fresh(ALIASES, [target.alias])
+            key, other = Column("id", "int4"), Column(dice.pick(target.columns[1:]).name, dice.type())
+            cells = self.expressions.alike(other.type, Scope(), 0, 3)
+            rows = [sql(f"({at}, ", cell, ")") for at, cell in zip(dice.some(range(10), 3, 3), cells, strict=True)]
+            item = sql("(VALUES ", listed(rows), f") AS {alias} (id, {other.name})")
+            source = Source(alias, [key, other])
+        columns = [one for one in target.columns if one.type in family(key.type)]
+        left = f"{target.alias}.{dice.pick(columns).name}" if columns else f"{target.alias}.id::{key.type}"
+        return item, source, sql(f"{left} = {source.alias}.{key.name}")
+
+    def _update(self, table: Table) -> Sql:
+        target, source = self._target(table)
+        if self.dice.chance(0.3):
+            item, other, link = self._partner(source)
+            scope = self._scope([source, other])
+            more = self.dice.maybe(0.4, lambda: optional(" AND ", self.expressions.condition(scope, 1)))
+            tail: Sql | None = sql(" FROM ", item, " WHERE ", link, more, label="UPDATE FROM")
+        else:
+            scope = self._scope([source])
+            tail = self.queries.where(scope, 0.8)
+        assignments = self._assignments(table, scope)
+        return sql(f"UPDATE {target} SET ", assignments, tail, self._returning(scope), label="UPDATE")
+
+    def _delete(self, table: Table) -> Sql:
+        target, source = self._target(table)
+        scope = self._scope([source])
+        if self.dice.chance(0.25):
+            item, other = self.queries.source(Scope(tables=self.schema.tables), [source])
+            link = self.queries.link(self._scope([source, other]), [source], other)
+            returning = self.dice.maybe(0.4, lambda: optional(f" RETURNING {source.alias}.*", label="RETURNING"))
+            return sql(f"DELETE FROM {target} USING ", item, " WHERE ", link, returning, label="DELETE USING")
+        return sql(f"DELETE FROM {target}", self.queries.where(scope, 0.95), self._returning(scope), label="DELETE")
+
+    def _merge(self, table: Table) -> Sql:
+        dice = self.dice
+        target, source = self._target(table)
+        item, other, link = self._partner(source)
+        both, new = self._scope([source, other]), self._scope([other])
+        branches = []
+        for is_matched in dice.some((True, True, False), 1, 3):
+            scope = both if is_matched else new
+            if dice.chance(0.1):
+                action = sql("DO NOTHING")
+            elif not is_matched:
+                columns = self._filled(table, needs_key=True)
+                key = sql(f"{other.alias}.{other.columns[0].name}::{table.columns[0].type}")
+                cells = [key if one.name == "id" else self._value(one, scope) for one in columns]
+                action = sql(f"INSERT ({', '.join(one.name for one in columns)}) VALUES (", joined(cells), ")")
+            else:
+                action = sql("DELETE") if dice.chance(0.25) else sql("UPDATE SET ", self._assignments(table, scope, 1))
+            condition = optional(" AND ", self.expressions.condition(scope, 1)) if dice.chance(0.6) else None
+            branches.append(sql(" WHEN MATCHED" if is_matched else " WHEN NOT MATCHED", condition, " THEN ", action))
+        return sql(f"MERGE INTO {target} USING ", item, " ON ", link, listed(branches, ""), label="MERGE")
+
+    def _chain(self, table: Table) -> Sql:
+        """Return a write inside WITH, with a query that reads its rows and the tables as they were before."""
+        dice = self.dice
+        scope = self._scope([Source(table.name, table.columns)])
+        if dice.chance(0.5):
+            write = sql(f"UPDATE {table.name} SET ", self._assignments(table, scope, 1), self.queries.where(scope))
+        else:
+            write = sql(f"DELETE FROM {table.name}", self.queries.where(scope, 0.9))
+        tables = [*self.schema.tables, *[Table("changed", table.columns)] * 4]
+        query = self.queries.select(Scope(tables=tables))
+        return sql("WITH changed AS (", write, " RETURNING *) ", query.sql, label="write in WITH")
+
+    # ── functions with effects ────────────────────────────────────────────────────────────────────────────────────
+
+    def effect(self) -> Case:
+        """Return a query that calls a function with an effect, in a place that decides how often it runs."""
+        dice = self.dice
+        table = dice.pick(self.schema.stored)
+        scope = Scope([Source(table.name, table.columns)])
+        number = f"{table.name}.id::int4"
+        if dice.chance(0.5):
+            call = dice.pick((f"nextval('{SEQUENCE}')", f"nextval('{SEQUENCE}')", f"setval('{SEQUENCE}', 5000)"))
+            before = self._restart(SEQUENCE)
+            effects = f"SELECT currval('{SEQUENCE}'), lastval(), nextval('{SEQUENCE}')"
+        else:
+            shared = dice.pick(("", "", "_shared"))
+            call = f"{dice.pick(('pg_try_advisory_lock', 'pg_advisory_lock'))}{shared}({number})"
+            before = "SELECT pg_advisory_unlock_all()"
+            effects = f"SELECT n, pg_advisory_unlock{shared}(n) FROM generate_series(1, 12) AS n"
+        name = call.partition("(")[0]
+        # which row gets which number is not defined
+        item = sql(f"{call}::text IS NULL", type="bool", label=f"{name}()")
+        if dice.chance(0.3):
+            condition = self.expressions.condition(scope, 0)
+            item = sql("CASE WHEN ", condition, " THEN ", item, " END", type="bool", label="CASE effect")
+        key = self.expressions.of(self.expressions.near_type(scope), scope, 0)
+        total = self.queries.aggregates.total_order(scope)
+        order = sql(" ORDER BY ", optional("(", key, f")::{key.type}, "), total, f" LIMIT {dice.pick('0123')}")
+        tail = dice.maybe(0.5, lambda: optional(order, label="ORDER BY LIMIT"))
+        where = self.queries.where(scope, 0.4)
+        query = sql(f"SELECT {table.name}.id, ", item, f" AS done FROM {table.name}", where, tail, type="query")
+        forms = (
+            ("", ""),
+            ("", ""),
+            ("SELECT count(*) FROM (", ") AS s"),
+            ("SELECT id FROM (", ") AS s"),
+            ("SELECT id FROM (", ") AS s WHERE id::int4 > 2"),
+            ("WITH s AS (", ") SELECT count(*) FROM s, s AS again"),
+            ("WITH s AS (", ") SELECT 1"),
+            ("SELECT DISTINCT done FROM (", ") AS s"),
+            ("SELECT 1 FROM ((", ") UNION ALL SELECT NULL, NULL) AS s"),
+        )
+        head, end = dice.pick(forms)
+        statement = sql(head, query, end, type="query", label=f"{head}…{end}" if head else "")
+        return Case(statement, "effects", before=(before,), effects=(effects,))
