@@ -31,6 +31,7 @@ from kvql_server.executor.space import Space
 from kvql_server.executor.write_block import LOOK_S, Hold
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import prefix_end
+from kvql_server.request.contents import may_change_sequences, names_an_enum
 from kvql_server.request.context import Call, Lane, Pages, Statement, Work
 from kvql_server.request.errors import Restart, engine_error, memory_error
 from kvql_server.request.sessions import Sessions
@@ -113,7 +114,7 @@ def _plain(command: str | None) -> Statement:
 
 
 def _defining(statement: Statement, transaction: Transaction, call: Call) -> Any:
-    if not call.lane.path.temporary and b"enum:" not in call.request.SerializeToString():
+    if not call.lane.path.temporary and not names_an_enum(call.request):
         return statement(transaction, call)
     from kvql_server.executor import naming
 
@@ -135,11 +136,7 @@ def _with_effects(statement: Statement, command: str, transaction: Transaction, 
         from kvql_server.statements.write import in_with
 
         statement, more = partial(in_with.run, _plain), {}
-    parts = getattr(call.request, command), *call.request.queries
-    data = b"".join([part.SerializeToString() for part in parts]).lower()
-    assignments = *call.request.update_rows.assignments, *call.request.insert.on_conflict.assignments
-    sets_default = b"default" in data and any("".join(one.expression.names).lower() == "default" for one in assignments)
-    if more or not (sets_default or b"nextval" in data or b"setval" in data):
+    if more or not may_change_sequences(call.request, command):
         return statement(transaction, call, **more)
     from kvql_server.statements.write import sequences
 

@@ -15,8 +15,8 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values.enum_types import EnumType, enum_in
 from kvql.values.sql_types import ENUM_KEY
 from kvql_server.catalog.records import FORMULA, Index, Namespace, View, formula_in
+from kvql_server.request.contents import messages_in
 from kvql_server.sql.expressions.decoding import nodes_with
-from kvql_server.sql.expressions.encoding import messages_in
 
 
 def of_types(names: Iterable[str]) -> dict[int, EnumType]:

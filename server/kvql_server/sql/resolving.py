@@ -18,10 +18,10 @@ from kvql.values.enum_types import enum_in
 from kvql.values.sql_types import ENUM_KEY, SQL_TYPES, named
 from kvql_server.catalog import schemas
 from kvql_server.catalog.auth import Subject, is_of_catalog, rights_on
+from kvql_server.request.contents import messages_in
 from kvql_server.request.context import Call
 from kvql_server.request.search_path import NO_SESSION, OWN_SCHEMA, USUAL
 from kvql_server.sql.expressions.decoding import nodes_of, nodes_with
-from kvql_server.sql.expressions.encoding import messages_in
 from kvql_server.transaction import Transaction
 
 _CREATED: Final[dict[type, str]] = {

@@ -5,7 +5,7 @@ The server needs this form for the statements that it writes itself, such as the
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Callable, Container, Sequence
 from copy import copy
 from typing import Any
 
@@ -14,17 +14,6 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.costing import expressions_of
 from kvql_server.sql.expressions.decoding import WITH_NAMES, nodes_with
 from kvql_server.sql.expressions.trees import QUERIES, Node
-
-
-def messages_in(root: Any) -> Iterator[Any]:
-    """Yield a message and all messages in it, without the parts of expressions."""
-    waiting = [root]
-    for message in waiting:
-        yield message
-        if type(message) is not pb.Expression:
-            for field, value in message.ListFields():
-                if field.message_type is not None:
-                    waiting += [value] if hasattr(value, "ListFields") else value
 
 
 def column(parts: Sequence[str]) -> pb.Expression:

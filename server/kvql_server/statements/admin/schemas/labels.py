@@ -17,10 +17,10 @@ from kvql.values.enum_types import EnumType
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field, Namespace
 from kvql_server.engines.base import Entry
+from kvql_server.request.contents import messages_in
 from kvql_server.sql import enum_uses
 from kvql_server.sql.expressions import Scope, encoding
 from kvql_server.sql.expressions.decoding import nodes_of
-from kvql_server.sql.expressions.encoding import messages_in
 from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.partial import decoded
 from kvql_server.sql.expressions.trees import Node

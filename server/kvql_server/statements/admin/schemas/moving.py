@@ -12,8 +12,8 @@ from kvql.node import Node
 from kvql.parser import parse
 from kvql.printer import unparse
 from kvql.v1 import kvql_pb2 as pb
+from kvql_server.request.contents import messages_in
 from kvql_server.sql.expressions import encoding
-from kvql_server.sql.expressions.encoding import messages_in
 from kvql_server.statements.admin.tables import views
 from kvql_server.statements.admin.tables.schema import Schema
 
