@@ -87,15 +87,10 @@ def habits(path: str, paragraphs: Iterator[tuple[int, str]]) -> Iterator[Finding
 
 
 def long_subjects(folder: Path) -> Iterator[Finding]:
-    """Yield the commit subjects that are too long. Ignore commits that are older than this file."""
-
-    def git(*arguments: str) -> str:
-        return subprocess.run(
-            ["git", "-C", str(folder), *arguments], capture_output=True, text=True, check=False
-        ).stdout
-
-    begun = git("log", "--diff-filter=A", "--format=%H", "--", "tools/check_english.py").split()
-    for subject in git("log", "--no-merges", "--format=%s", f"{begun[-1]}..HEAD").splitlines() if begun else []:
+    """Yield the subjects that are too long, of the commits that can still be changed: those that are not pushed."""
+    command = ["git", "-C", str(folder), "log", "--no-merges", "--format=%s", "@{upstream}..HEAD"]
+    # without an upstream branch or a repository, git fails and prints no subject
+    for subject in subprocess.run(command, capture_output=True, text=True, check=False).stdout.splitlines():
         if len(subject) > SUBJECT_MAX:
             yield Finding("commit", 0, subject, f"at most {SUBJECT_MAX} characters")
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import subprocess
+
 import pytest
 
-from tools.check_english import habits, paragraphs_of_code, paragraphs_of_page
+from tools.check_english import habits, long_subjects, paragraphs_of_code, paragraphs_of_page
 
 
 @pytest.mark.parametrize(
@@ -30,3 +32,19 @@ def test_pages() -> None:
         (3, "Who writes it owns it."),
         (10, "Of lists too."),
     ]
+
+
+@pytest.mark.long
+def test_only_new_commit_subjects_are_checked(tmp_path):
+    def git(*arguments):
+        identity = ["-c", "user.name=test", "-c", "user.email=test@example.com"]
+        subprocess.run(["git", "-C", tmp_path, *identity, *arguments], check=True, capture_output=True)
+
+    git("init")
+    git("commit", "--allow-empty", "-m", "old " * 20)
+    assert list(long_subjects(tmp_path)) == []
+    git("branch", "pushed")
+    git("branch", "--set-upstream-to=pushed")
+    git("commit", "--allow-empty", "-m", "area: a short one")
+    git("commit", "--allow-empty", "-m", "n" * 73)
+    assert [finding.text for finding in long_subjects(tmp_path)] == ["n" * 73]
