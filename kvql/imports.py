@@ -1,7 +1,7 @@
 """Import modules by their names, ahead of time, and safely for forks and for a limited address space.
 
 A program loads only the code for its statements: a large module that few statements need is imported inside the
-functions that use it. ``LATER``, here and in ``kvql_server``, lists enough of these modules to load them all.
+functions that use it. ``load_all`` finds all modules in the packages, so a new one needs no entry in a list.
 
 A child that is forked during an import in another thread would inherit half a module, and its import lock, which only a
 thread of the parent can release. So a fork waits for the imports of KVQL.
@@ -23,15 +23,38 @@ from types import FrameType, ModuleType
 from typing import Any, Final
 
 _PACKAGES: Final = ("kvql", "kvql_server", "kvql_shell")
-LATER: Final = """
-    asyncio difflib hashlib kvql._async.script kvql._sync.script kvql.client.doubts kvql.client.event_loop
-    kvql.client.frames kvql.client.notebooks kvql.client.pipeline kvql.compiler.administration kvql.compiler.inserts
-    kvql.compiler.places kvql.compiler.single_keys kvql.compiler.templates kvql.inputs kvql.node_fields
-    kvql.parser.assist kvql.parser.build.postgres kvql.parser.dumps kvql.parser.dumps.reader kvql.parser.explain
-    kvql.parser.rights_hints kvql.printer.words kvql.scripts.copy_rows kvql.scripts.variables kvql.transport.failures
-    kvql.transport.repeats kvql.values.date_texts kvql.values.dates kvql.values.interval_spellings logging random
-    urllib.parse kvql.client.settings kvql.client.unsaved
-"""
+_LEFT_OUT: Final = (
+    # these need a large or optional package, such as numpy or gRPC
+    "kvql.client.files",
+    "kvql.files",
+    "kvql.pygments_lexer",
+    "kvql.sqlalchemy_dialect",
+    "kvql.syntax",
+    "kvql.transport",
+    "kvql.v1",
+    "kvql_server.sql.operators.columnar",
+    "kvql_server.sql.vectors",
+    # a server or a store loads those of these that it needs when it starts
+    "kvql_server.catalog",
+    "kvql_server.engines",
+    "kvql_server.frontends",
+    "kvql_server.main",
+    "kvql_server.serving",
+    "kvql_server.start",
+    "kvql_server.system.certs",
+    "kvql_server.system.event_loop",
+    "kvql_server.tools",
+)
+"""The packages and modules that ``load_all`` does not look for."""
+_NEEDED: Final = (
+    "kvql.transport.failures",
+    "kvql.transport.repeats",
+    "kvql_server.frontends.local",
+    "kvql_server.frontends.shared.text",
+)
+"""The parts of these that statements need all the same."""
+_STANDARD: Final = ("asyncio", "difflib", "hashlib", "logging", "random", "tempfile", "urllib.parse")
+"""The modules of Python's library that our functions import."""
 _BLAS_THREADS: Final = "OPENBLAS_NUM_THREADS"
 _BLAS_MEBIBYTES: Final = 48
 """The address space of each further thread of OpenBLAS."""
@@ -50,14 +73,28 @@ def load(name: str) -> ModuleType:
 
 def load_all() -> None:
     """Import the modules that statements would otherwise import when they first need them."""
-    _load_each(LATER)
-    _load_each(getattr(sys.modules.get("kvql_server"), "LATER", ""))
+    _load_package("kvql")
+    if "kvql_server" in sys.modules:
+        _load_package("kvql_server")
 
 
 @cache
-def _load_each(names: str) -> None:
-    for name in names.split():
+def _load_package(top: str) -> None:
+    for name in _STANDARD:
         load(name)
+    for name in (top, *_NEEDED):
+        if name.partition(".")[0] == top:
+            _load_tree(name)
+
+
+def _load_tree(name: str) -> None:
+    """Import a module, or a package with all its modules that are not left out."""
+    import pkgutil
+
+    folders = getattr(load(name), "__path__", [])
+    for found in pkgutil.iter_modules(folders, prefix=name + "."):
+        if found.name not in _LEFT_OUT and not found.name.endswith(".__main__"):
+            _load_tree(found.name)
 
 
 class _NoRoom(MemoryError, ImportError):
@@ -131,9 +168,9 @@ class _Refill(str):
 def keep_importable() -> None:
     """Let the imports in KVQL's functions succeed while Python exits. It cannot load modules then, and forgets all."""
     load_all()
-    key, wanted = _Refill("kvql at exit"), LATER.split()
+    key = _Refill("kvql at exit")
     # move them to the end, because Python forgets the modules in order, and may call a finalizer after each
-    key.modules = {name: sys.modules.pop(name) for name in list(sys.modules) if _is_ours(name) or name in wanted}
+    key.modules = {name: sys.modules.pop(name) for name in list(sys.modules) if _is_ours(name) or name in _STANDARD}
     sys.modules.update({**key.modules, key: None})  # type: ignore[dict-item]  # None is allowed there
 
 

@@ -255,9 +255,10 @@ OPTIONAL = (
 
 
 @pytest.mark.long
-def test_all_imports_inside_functions_are_listed() -> None:
-    """If this fails, add the module to ``LATER`` in ``kvql.imports`` or in ``kvql_server``."""
+def test_loading_all_covers_the_imports_inside_functions_and_no_large_package() -> None:
+    """If this fails, look at the exceptions in ``kvql.imports``."""
     loaded = set(run(LOADED).stdout.split())
+    assert not {"numpy", "grpc", "lark", "cryptography", "duckdb", "pyarrow", "pandas", "sqlalchemy", "re2"} & loaded
     wanted = {f"kvql_server.statements.{module}" for module, _ in STATEMENTS_OF_SERVER.values()}
     for name in loaded:
         if name.startswith("kvql") and not name.startswith(("kvql_server.engines", "kvql_server.frontends.local")):

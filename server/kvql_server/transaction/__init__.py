@@ -35,7 +35,6 @@ from kvql_server.model.key_ranges import Range, Reach
 from kvql_server.transaction.committing import Commit, remove_file
 from kvql_server.transaction.conflicts import duplicate_error
 from kvql_server.transaction.guards import Guards
-from kvql_server.transaction.index_use import IndexUse
 from kvql_server.transaction.interfaces import Admit, Decided, SharedSnapshot, Work
 from kvql_server.transaction.names import Names
 from kvql_server.transaction.reading import Reading
@@ -47,6 +46,7 @@ from kvql_server.transaction.writing import Writing
 if TYPE_CHECKING:
     from kvql_server.engines.index_entries import Index
     from kvql_server.transaction.checks import Checks
+    from kvql_server.transaction.index_use import IndexUse
 
 
 def _unchecked(writes: object) -> AbstractAsyncContextManager[None]:
@@ -109,6 +109,8 @@ class Transaction:
     @property
     def indexes(self) -> IndexUse:
         if self._indexes is None:  # most transactions never use an index
+            from kvql_server.transaction.index_use import IndexUse
+
             self._indexes = IndexUse(self.reading)
         return self._indexes
 

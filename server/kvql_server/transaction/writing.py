@@ -14,9 +14,7 @@ from kvql_server.engines.base import Delete, Put
 from kvql_server.model.key_ranges import denied
 from kvql_server.transaction.interfaces import Work
 from kvql_server.transaction.reading import Reading
-from kvql_server.transaction.scratch import lightening
 from kvql_server.transaction.statement_writes import DELETED, INSERTED, UPDATED, StatementWrites
-from kvql_server.transaction.steps import finished
 from kvql_server.transaction.write_set import PutNew, has_none
 
 if TYPE_CHECKING:
@@ -218,9 +216,12 @@ class Writing:
                 await work.turn()
 
     def _spill(self) -> None:
-        finished(self._spilling())
+        for _ in self._spilling():
+            pass
 
     def _spilling(self) -> Generator[None, None, None]:
+        from kvql_server.transaction.scratch import lightening
+
         yield from self._writes.spilling()
         if not self._writes.is_spilled:
             return
