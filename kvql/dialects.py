@@ -30,6 +30,12 @@ class Dialect:
     """A field of a document hides ``current_date`` and its like, and the word in ``array[1]``."""
     columns_hide_pair: bool = False
     """In every source, a column called ``key`` or ``value`` hides the key or the value of the pair."""
+    prefers_sources: bool = False
+    """In ``a.b``, a table or alias ``a`` of any query wins over a JSON column, over ``key``, ``value`` and ``old``."""
+    prefers_exact_case: bool = False
+    """Names can differ only in case. A name in another case counts only if no query has an exact match."""
+    retires_pair_names: bool = False
+    """Once a table has had a column ``key`` or ``value``, this name does not mean the pair's any more."""
     prefers_aliases: bool = True
     """WHERE and HAVING know the aliases of the result, and an alias can hide a field."""
     refuses_ambiguous_results: bool = False
@@ -82,6 +88,8 @@ class Dialect:
     """A query without FROM can read the namespace of the session."""
     nulls_missing_rows: bool = False
     """The whole row of a subquery is NULL where an outer join finds no partner for it."""
+    has_records: bool = False
+    """The whole row of a table is compared and sorted by its columns in their order, and not as a JSON object."""
     numbers_integer_keys: bool = True
     """A lone INTEGER PRIMARY KEY counts by itself, as in SQLite."""
     replaces_view_types: bool = True
@@ -107,6 +115,10 @@ class Dialect:
     row_width_code: str = errors.INVALID
     """The SQLSTATE for a row of INSERT with too many or too few values."""
 
+    def name_key(self, name: str) -> str:
+        """Return a text that is equal for two names if one table or one WITH cannot have both."""
+        return name if self.prefers_exact_case else name.lower()
+
 
 class _Postgres(Dialect):
     __slots__ = ()
@@ -118,6 +130,9 @@ class _Postgres(Dialect):
     names_columns_internally = True
     fields_hide_keywords = False
     columns_hide_pair = True
+    prefers_sources = True
+    prefers_exact_case = True
+    retires_pair_names = True
     prefers_aliases = False
     refuses_ambiguous_results = True
     has_global_index_names = True
@@ -144,6 +159,7 @@ class _Postgres(Dialect):
 
     has_implicit_from = False
     nulls_missing_rows = True
+    has_records = True
     numbers_integer_keys = False
     replaces_view_types = False
     drops_including_indexes = True

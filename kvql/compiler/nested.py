@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from kvql import ast, errors
 
 if TYPE_CHECKING:
+    from kvql.dialects import Dialect
     from kvql.inputs import Input
 
 LANGUAGE: Final = 2
@@ -27,10 +28,11 @@ class Waiting(NamedTuple):
 class Nested:
     """The queries of the statement that is being compiled."""
 
-    def __init__(self) -> None:
+    def __init__(self, dialect: Dialect) -> None:
+        self._name_key = dialect.name_key
         self.queries: list[Waiting] = []
         self.names: Mapping[str, int] = {}
-        """The index of each query of WITH that the current query can use, by its name in lower case."""
+        """The index of each query of WITH that the current query can use, by the ``name_key`` of its name."""
         self.is_new = False
         """Whether the statement uses anything of ``LANGUAGE`` besides scalar subqueries."""
         self.is_newest = False
@@ -42,6 +44,10 @@ class Nested:
         self.inputs: list[Input] = []
         """The rows of the files after FROM."""
 
+    def named(self, name: str) -> int | None:
+        """Return the index of the query of WITH that a name after FROM means."""
+        return self.names.get(self._name_key(name))
+
     def add(self, select: ast.Select) -> int:
         self.queries.append(Waiting(select, self.names))
         return len(self.queries) - 1
@@ -50,7 +56,7 @@ class Nested:
         """Add the queries of a WITH, and return their indexes. Raise 42712 if two have the same name."""
         first, own = len(self.queries), dict[str, int]()
         for at, query in enumerate(clause.queries, first):
-            if own.setdefault(query.name.text.lower(), at) != at:
+            if own.setdefault(self._name_key(query.name.text), at) != at:
                 message = f'WITH query name "{query.name.text}" specified more than once'
                 raise errors.error(errors.DUPLICATE_ALIAS, message, span=query.name.span)
         if len(own) > _NAMES_MAX:

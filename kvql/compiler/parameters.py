@@ -54,7 +54,7 @@ class Parameters:
         from kvql.compiler.nested import Nested
 
         if self._nested is None:
-            self._nested = Nested()
+            self._nested = Nested(self.dialect)
         return self._nested
 
     def end_nested(self) -> None:

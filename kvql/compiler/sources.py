@@ -90,8 +90,10 @@ def as_of_in(source: From | None) -> ast.AsOf | None:
 
 def is_plain(source: ast.Source, bound: Parameters) -> bool:
     """Return whether a FROM clause has no name of WITH. Then it fits the fields that released servers know."""
-    named = bound.nested.names if bound.has_nested else ()
-    return not any(name.text.lower() in named for name in (source.namespace, *[one.namespace for one in source.joins]))
+    if not bound.has_nested:
+        return True
+    names = (source.namespace, *[one.namespace for one in source.joins])
+    return all(bound.nested.named(name.text) is None for name in names)
 
 
 def compile_sources(source: From, bound: Parameters, into: Any) -> None:
@@ -105,8 +107,8 @@ def compile_sources(source: From, bound: Parameters, into: Any) -> None:
             out.alias = name_of(part.alias)
         if part.name is not None:
             out.name = name_of(part.name)
-            if part.kind == pb.Source.NAMESPACE and out.name.lower() in nested.names:
-                out.kind, out.query = pb.Source.NAMED, nested.names[out.name.lower()]
+            if part.kind == pb.Source.NAMESPACE and (query := nested.named(out.name)) is not None:
+                out.kind, out.query = pb.Source.NAMED, query
         if part.select is not None:
             out.query = nested.add(part.select)
         if part.file is not None:

@@ -24,6 +24,7 @@ import msgspec
 from msgspec.structs import replace
 
 from kvql.full_names import is_temporary
+from kvql.names import RESERVED
 from kvql.recent import Recent
 from kvql.values import Json
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Pause, at_once
@@ -306,6 +307,16 @@ class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
     """Whether it was declared UNLOGGED. This is only shown, and so is ``tuning``."""
     tuning: tuple[str, ...] = ()
     """PostgreSQL's storage parameters, such as ``fillfactor=70``."""
+    pair_names: tuple[str, ...] = ()
+    """Which of the names ``key`` and ``value`` a column has had. It outlasts ``changes``."""
+
+    @cached_property
+    def retired_names(self) -> frozenset[str]:
+        """Which of the names ``key`` and ``value`` a column has had, although none has it today."""
+        earlier = [change.before for change in self.changes if change.before]
+        earlier += [field for layout in self.layouts for field in layout.fields]
+        had = RESERVED.intersection([*self.pair_names, *[field.name.lower() for field in earlier]])
+        return had.difference([field.name.lower() for field in self.fields]) if had else had
 
     @cached_property
     def conversion(self) -> Conversion | None:

@@ -287,13 +287,14 @@ class Resolver:
             key = await self.type(node.name)
             return ast.TypeName(named(key).title) if key.startswith(ENUM_KEY) else node
         fields = {}
+        name_key = self._call.dialect.name_key
         if clause := getattr(node, "with_", None):
-            own = [one.name.text.lower() for one in clause.queries]
+            own = [name_key(one.name.text) for one in clause.queries]
             seen = [of_with.union(own if clause.recursive else own[:at]) for at in range(len(own))]
             queries = [await self._in_tree(*both) for both in zip(clause.queries, seen, strict=True)]
             fields["with_"] = changed(clause, queries=tuple(queries))
             of_with = of_with.union(own)
-        if isinstance(node, ast.Source | ast.Join) and node.namespace.text.lower() not in of_with:
+        if isinstance(node, ast.Source | ast.Join) and name_key(node.namespace.text) not in of_with:
             fields["namespace"] = ast.Name(await self.name(with_public(node.namespace.text)))
         for field in node._fields:
             if field not in fields:

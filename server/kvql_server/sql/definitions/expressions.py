@@ -145,7 +145,7 @@ class Expressions:
             parts = (full, *parts[2:])
         if len(parts) == 1 and place.alias is not None and (aliased := place.alias(parts[0])) is not None:
             return aliased
-        if found := place.sources.find(parts):
+        if found := place.sources.find(parts, self.translation.source):
             if found[0].source.is_open and len(found) == 1 and not (self.is_translated or self._is_standard):
                 return _without_table(node) if place.subquery is None and found[0].is_qualified else node
             return self.merged(found, place)
@@ -177,7 +177,10 @@ class Expressions:
         is_plain = sources.members == [source] and reference.column.lower() not in place.hidden
         is_item = bool(source.item) and reference.column == source.name
         is_needed = reference.is_qualified or not is_plain or (reference.path and sources.source(reference.column))
-        is_possible = source.name and source.name.lower() not in RESERVED and sources.source(source.name) is source
+        is_usable = source.name.lower() not in RESERVED or (
+            self.translation.reader.prefers_sources and not source.is_open
+        )
+        is_possible = source.name and is_usable and sources.source(source.name) is source
         before = self.qualifier(source, sources) if is_needed and is_possible and not is_item else ()
         column = ast.Column((*before, self.part(reference.column)))
         self.types.marked(column, reference.type)

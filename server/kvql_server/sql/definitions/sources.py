@@ -9,8 +9,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from kvql.dialects import KVQL, Dialect
 from kvql.full_names import own_name
 from kvql.names import CLOCKS, KEY, RESERVED, VALUE, exact, is_metadata
+from kvql.values import Type
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import Field
 from kvql_server.sql.definitions.typed import TEXT, UNKNOWN
@@ -48,6 +50,10 @@ class Source:
             return next(iter(self.columns))
         folded = part.lower() if self.is_open else name.lower()  # "Value" is a field of documents
         return next((one for one in self.columns if one.lower() == folded), None)
+
+    def has_members(self, part: str) -> bool:
+        """Return whether the column with this name can be JSON."""
+        return self.columns.get(self.declared(part) or "", UNKNOWN).stored in (Type.JSON, Type.NULL)
 
     def reference(self, parts: Sequence[str], *, is_qualified: bool = False) -> Reference | None:
         """Return the meaning of a name in this source, or None if it is metadata or unknown."""
@@ -122,9 +128,11 @@ class Sources:
     def declares(self, part: str) -> bool:
         return any(one.declared(part) for one in self.members)
 
-    def find(self, parts: Sequence[str]) -> Merged:
+    def find(self, parts: Sequence[str], dialect: Dialect = KVQL) -> Merged:
         """Return the meaning of a name. It is empty for a keyword, for metadata, and for a whole row."""
         first = parts[0]
+        if (exactly := self._as_in_postgres(parts, dialect)) is not None:
+            return exactly
         if len(parts) == 1 and first.lower() in CLOCKS and not any(one.declares(first) for one in self.levels()):
             return ()
         source = None if len(parts) == 1 or first.lower() in RESERVED else self.source(first)
@@ -137,12 +145,28 @@ class Sources:
             owners = owners or [one for one in level.members if one.has_pairs and first.lower() in RESERVED]
             if not owners and source is None and (len(parts) > 1 or not self._is_row(first)):
                 owners = [one for one in level.members if one.is_open]
+            if source is not None and owners and not owners[0].has_members(first):
+                break
             if owners:
                 return _alone(owners[0].reference(parts)) if len(owners) == 1 else ()
         if source is not None:
             return _alone(source.reference(parts[1:], is_qualified=True))
         items = [one for level in self.levels() for one in level.members if one.item]
         return _alone(items[0].reference(parts)) if items and not self._is_row(first) else ()
+
+    def _as_in_postgres(self, parts: Sequence[str], dialect: Dialect) -> Merged | None:
+        name = exact(parts[0])
+        for level in self.levels():
+            if len(parts) > 1 and dialect.prefers_sources:
+                for source in [one for one in level.members if one.name == name]:
+                    is_column = not source.is_open and source.declared(parts[1]) is not None
+                    return _alone(source.reference(parts[1:], is_qualified=True)) if is_column else None
+            elif len(parts) == 1 and dialect.prefers_exact_case:
+                if any(one.is_open for one in level.members):
+                    return None
+                if found := [column for own, column in level.columns if own == name]:
+                    return found[0]
+        return None
 
     def _is_row(self, name: str) -> bool:
         source = self.source(name)

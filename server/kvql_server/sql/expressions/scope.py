@@ -12,15 +12,16 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
-from typing import Final, NamedTuple, TypeAlias, TypeVar
+from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
 from kvql import errors, names
+from kvql.dialects import KVQL, Dialect
 from kvql.errors import Error
 from kvql.full_names import own_name
 from kvql.names import CLOCKS, RESERVED, listed, nearest, short
 from kvql.values import Type
 from kvql.values.sql_types import named
-from kvql_server.catalog.records import Field
+from kvql_server.catalog.records import Field, Namespace
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, VALUE_TYPE, OperandType, Origin, of_type
 
 T = TypeVar("T")
@@ -147,7 +148,15 @@ class Scope:
     """Whether names such as ``current_date`` can mean the current time."""
     elsewhere: dict[str, str] = field(default_factory=dict)
     """For a name that was read as a field of a pair, but may have been meant for another source: how to write that."""
+    dialect: Dialect = KVQL
+    retired: frozenset[str] = frozenset()
+    """Which of the bare names ``key`` and ``value`` do not mean the pair's, because a column has had them."""
     _fields: dict[str, Field] = field(init=False)
+
+    @classmethod
+    def of(cls, name: str, record: Namespace, dialect: Dialect, **more: Any) -> Scope:
+        """Return the scope for a new statement on a namespace, which it calls ``name``."""
+        return cls(name, record.fields, dialect=dialect, retired=retired_names(record, dialect), **more)
 
     def __post_init__(self) -> None:
         # If a name fits several declared fields, prefer the field that is spelt exactly like it. Otherwise, ignore
@@ -175,7 +184,9 @@ class Scope:
             parts = parts[2:]
         elif len(parts) > 1:
             qualifier = self.qualifiers.get(parts[0].lower())
-            if qualifier is not None:
+            if self.dialect.prefers_sources and self.is_called(parts[0]) and self.has_column(parts[1]):
+                parts = parts[1:]
+            elif qualifier is not None:
                 (entry, nullable), parts = qualifier, parts[1:]
             elif parts[0].lower() in RESERVED:
                 pass  # ``key`` and ``value`` always mean the columns, even if the namespace has one of these names
@@ -192,6 +203,8 @@ class Scope:
                 )
         first, rest = names.exact(parts[0]), tuple([names.exact(part) for part in parts[1:]])
         is_of_pair = first.lower() == "key" and bool(rest) and f"key.{rest[0].lower()}" in (*self.columns, *_OWN)
+        if first.lower() in self.retired and not is_of_pair:
+            raise retired(first)
         match parts[0].lower() if is_of_pair or not self._field(first) else "":
             case "key" if rest and rest[0].lower() == "value":
                 return Found("value", entry, nullable, rest[1:])
@@ -203,6 +216,8 @@ class Scope:
             declared = self._field(first)
             if declared is None:
                 raise self.unknown(first)
+            if rest and self.dialect.prefers_sources and Type.JSON not in type_of_field(declared).stored:
+                raise missing_source(first)
             return Found("value", entry, nullable, (declared.name, *rest), None if rest else declared)
         return Found("value", entry, nullable, (first, *rest))
 
@@ -245,6 +260,10 @@ class Scope:
         """Return whether the namespace has a declared field of this name."""
         return self._field(name) is not None
 
+    def has_column(self, part: str) -> bool:
+        """Return whether this is a table, and a name means one of its columns or a part of its pairs."""
+        return bool(self.fields) and (part.lower() in RESERVED or self.declares(names.exact(part)))
+
     def star(self, qualifier: str = "") -> list[tuple[str, list[str]]]:
         """Return the columns that ``*`` stands for, or ``orders.*`` if ``qualifier`` is ``orders``. Each has its name
         in a result, and the parts of its name in a statement. Raise 42P01 if this namespace is not read."""
@@ -274,6 +293,20 @@ class Scope:
             f"column {short(name)} does not exist",
             hint=f"did you mean {near}?" if near else f"the columns are {listed(known)}",
         )
+
+
+def retired_names(record: Namespace, dialect: Dialect) -> frozenset[str]:
+    return record.retired_names if dialect.retires_pair_names else frozenset()
+
+
+def retired(name: str) -> Error:
+    """Return the error 42703 for ``key`` or ``value`` in a table that has lost its column of this name."""
+    hint = f"it was renamed or dropped; for the {name.lower()} of the pair, write key.{name.lower()}"
+    return errors.error(errors.UNKNOWN_COLUMN, f'column "{name}" does not exist', hint=hint)
+
+
+def missing_source(name: str) -> Error:
+    return errors.error(errors.UNKNOWN_TABLE, f'missing FROM-clause entry for table "{short(name)}"')
 
 
 def source_of(columns: Columns, found: Found) -> tuple[str, Type | None]:

@@ -146,10 +146,19 @@ def mark_negated(nodes: Sequence[Node]) -> bool:
     return reads_constants
 
 
+class WholeRow(NamedTuple):
+    """The columns of a source whose name stands for its row. ``exists`` is FALSE where an outer join has found none."""
+
+    columns: Sequence[Node]
+    exists: Node | None
+
+
 class Nodes:
     """Makes the nodes of one statement."""
 
     def __init__(self) -> None:
+        self.rows: dict[int, WholeRow] = {}
+        """The whole rows among the nodes, by their identities."""
         self._identities: dict[Hashable, int] = {}
 
     def _identity(self, what: Hashable) -> int:
@@ -188,6 +197,11 @@ class Nodes:
 
     def constant(self, value: Any) -> Node:
         return self.made(Node(pb.Step(op=pb.OP_CONSTANT), value=value))
+
+    def apart(self, constant: Node) -> Node:
+        """Return an expression with the value of a constant, which equal constants elsewhere do not stand for."""
+        call = Node(pb.Step(op=pb.OP_CALL, arity=1), [constant], constant.at, "coalesce")
+        return self.made(call, ("apart", constant.at))
 
     def joined(self, op: Any, terms: Sequence[Node]) -> Node:
         """Return conditions that are joined by ``op``, which is AND or OR."""

@@ -31,6 +31,7 @@ from kvql_server.sql.expressions.trees import (
 )
 from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.subqueries import Subquery
+from kvql_server.sql.planning import whole_rows
 from kvql_server.sql.planning.names import Names
 
 _SIGNS: Final[dict[int, Any]] = {pb.OP_ADD: pb.OP_PLUS, pb.OP_SUBTRACT: pb.OP_NEGATE}
@@ -124,11 +125,16 @@ class Binder:
                     tree = aliases.find(parts, in_aggregate=node in inside) if aliases is not None else None
                     self.has_used_alias |= tree is not None
                     if tree is None and node in rows and len(parts) == 1 and names.is_source(parts[0]):
-                        tree = names.row(parts[0])
+                        tree = names.row(parts[0], is_json=True)
                     if tree is None:
                         tree = bound.names[at] = _column(parts, node.at, names, not groups or node in inside)
+                elif node.op == pb.OP_STAR_OF:
+                    names.star(node.parts[0])  # it has the error for an unknown name
+                    tree = names.row(node.parts[0], is_star=True, is_json=node in rows) or node
                 else:
-                    node.children = [trees[child] for child in node.children]
+                    written, node.children = node.children, [trees[child] for child in node.children]
+                    if self._nodes.rows and self._builder.rules.dialect.has_records:
+                        whole_rows.take_apart(self._nodes, node, written)
                     if node.parts and node.op == pb.OP_JSON_ARRAY:
                         self._array_or_item(node, names, aliases)
                     tree = self._node(node, names)
@@ -168,10 +174,6 @@ class Binder:
         if step.op == pb.OP_CONSTANT:
             if self.parameter is not None and (parameter := self.parameter(node)) is not None:
                 return parameter
-        elif step.op == pb.OP_STAR_OF:
-            name = node.parts[0]
-            names.star(name)  # it has the error for an unknown name
-            return names.row(name, is_star=True) or node
         elif step.op in QUERIES:
             return self.subquery(step, node.at, names)
         elif step.op == pb.OP_CALL:

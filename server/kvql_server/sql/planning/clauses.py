@@ -25,6 +25,7 @@ from kvql_server.sql.expressions.library.functions import Aggregate, RowFunction
 from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, STARS, VOLATILE, WINDOW, Node, Reference, blamed, walk
 from kvql_server.sql.operators.rows import Limit
 from kvql_server.sql.operators.sources import Scan
+from kvql_server.sql.planning import whole_rows
 from kvql_server.sql.planning.binding import Aliases, refuse
 from kvql_server.sql.planning.joining import Group, Joiner
 from kvql_server.sql.planning.names import Named, Names, Nest, Pairs
@@ -400,7 +401,15 @@ class ClauseBinder:
                     raise
                 keys.append(node)
         refuse(keys, AGGREGATE | WINDOW, "GROUP BY")
-        return keys
+        return self._with_constants_apart(keys) if command.grouping_sets else keys
+
+    def _with_constants_apart(self, keys: Sequence[Node]) -> list[Node]:
+        """Return the keys of grouping sets. A constant result column among them is NULL in a total, unlike equal
+        constants elsewhere."""
+        constants = {node for _, node in self._items if node.op == pb.OP_CONSTANT}.intersection(keys)
+        apart = {node: self._context.nodes.apart(node) for node in constants}
+        self._items = [(name, apart.get(node, node)) for name, node in self._items]
+        return [apart.get(key, key) for key in keys]
 
     def _listed(self, expression: pb.Expression, base: int, clause: str) -> list[Node]:
         """Bind an expression of ORDER BY or DISTINCT ON. Return the expressions that it stands for."""
@@ -428,7 +437,7 @@ class ClauseBinder:
             raise errors.error(
                 errors.INVALID_REFERENCE, message, item=base + count_steps(expression), part=pb.PART_STEP
             )
-        return [node]
+        return [whole_rows.as_record(nodes, node) if self._context.dialect.has_records else node]
 
 
 def _check(command: pb.SelectCommand) -> None:

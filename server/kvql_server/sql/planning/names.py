@@ -6,15 +6,19 @@ The rules are in ``docs/reference``, "Names in queries with several sources".
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Hashable, Sequence
+from collections import Counter
+from collections.abc import Callable, Collection, Hashable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 from kvql import errors, names
+from kvql.dialects import Dialect
 from kvql.errors import Error
 from kvql.full_names import own_name
 from kvql.names import CLOCKS, RESERVED, exact, listed, nearest, short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
+from kvql_server.sql.expressions.comparands import note
 from kvql_server.sql.expressions.items import HAS_ELSE, HAS_OPERAND, NEGATED, OF_ROW
 from kvql_server.sql.expressions.library.operand_types import (
     AS_JSON_TYPE,
@@ -24,8 +28,8 @@ from kvql_server.sql.expressions.library.operand_types import (
     exactly,
     united,
 )
-from kvql_server.sql.expressions.scope import COLUMNS, Found, Scope
-from kvql_server.sql.expressions.trees import Node, Reference, Slot
+from kvql_server.sql.expressions.scope import COLUMNS, Found, Scope, missing_source, retired, retired_names
+from kvql_server.sql.expressions.trees import Node, Reference, Slot, WholeRow
 from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.sources import Given
 from kvql_server.sql.operators.tables import Table
@@ -93,16 +97,22 @@ class Member(ABC):
         before = [] if is_alone else [self.name]
         return [(name, self.column([names.part(name)], [*before, names.part(name)])) for name in self.columns]
 
-    def whole(self) -> Node:
-        """Return the row as a JSON object."""
-        nodes, row = self.nodes, self._object()
-        if self.presence is None:
-            return row
-        exists = nodes.operator(pb.OP_IS_NULL, [nodes.of_slot(self.presence)], flags=NEGATED)
-        return nodes.operator(pb.OP_CASE, [exists, row], arity=1)
+    def whole(self, imported: Callable[[Node], Node], *, is_json: bool) -> Node:
+        """Return the row as a JSON object, for the query whose ``imported`` reads the columns. Of several columns with
+        one name, the last has it. The others get a number, unless the row ``is_json``, as for ``to_jsonb``."""
+        nodes = self.nodes
+        columns = [(name, imported(node)) for name, node in self.star()]
+        row = self._object(columns if is_json else _numbered(columns))
+        exists = None
+        if self.presence is not None:
+            exists = nodes.operator(pb.OP_IS_NULL, [imported(nodes.of_slot(self.presence))], flags=NEGATED)
+            row = nodes.operator(pb.OP_CASE, [exists, row], arity=1)
+        if not self.has_documents:
+            nodes.rows[row.identity] = WholeRow([node for _, node in columns], exists)
+        return row
 
-    def _object(self) -> Node:
-        nodes, columns = self.nodes, self.star()
+    def _object(self, columns: Sequence[Named]) -> Node:
+        nodes = self.nodes
 
         def built(members: Sequence[Named]) -> Node:
             operands = [one for name, node in members for one in (nodes.constant(name), node)]
@@ -121,6 +131,15 @@ class Member(ABC):
         """Return whether a name is a column, or a field of some document."""
 
 
+def _numbered(columns: Sequence[Named]) -> list[Named]:
+    left = Counter([name for name, _ in columns])
+    out = []
+    for position, (name, node) in enumerate(columns, 1):
+        left[name] -= 1
+        out.append((f"{name}:{position}" if left[name] else name, node))
+    return out
+
+
 class Pairs(Member):
     """A namespace, or its first ``width`` columns. With ``nullable``, an outer join can leave its pair out."""
 
@@ -129,6 +148,8 @@ class Pairs(Member):
         self.keys, self.entries = context.slot(exactly(Type.TEXT), name="key"), context.slot()
         super().__init__(context, name, [self.keys, self.entries], [one.name for one in fields] or ["key", "value"])
         self.scope = Scope("", fields, history=table.is_history, nullable=nullable)
+        if width is None:  # the names in a view keep the meaning that they had
+            self.scope.retired = retired_names(table.record, context.dialect)
         self.has_documents, self._context = not fields, context
         self.presence = self.keys if nullable else None
         self.origins = [(table, self.keys)] if table.is_current and table.lent is None else ()
@@ -142,6 +163,10 @@ class Pairs(Member):
 
     def declares(self, part: str) -> bool:
         return part.lower() in RESERVED or self.scope.declares(exact(part))
+
+    def has_retired(self, parts: Sequence[str]) -> bool:
+        """Return whether a name was that of a column, and does not mean the pair's key or value instead."""
+        return parts[0].lower() in self.scope.retired and (len(parts) == 1 or parts[0].lower() == names.VALUE)
 
     def column(self, parts: Sequence[str], written: Sequence[str]) -> Node:
         found = self.scope.find(parts)
@@ -202,7 +227,9 @@ class Rows(Member):
         self.namespaces: Sequence[Pairs] = ()
         """With ``has_documents``: the sources from which these may come."""
         self.synonym = ""
-        """PostgreSQL's name for the item of a function, if the alias has replaced it."""
+        """The other name for the item of a function: its alias, or the name that PostgreSQL gives it."""
+        self.is_scalar = False
+        """Whether the source is a function with one column, so that its name means this column and not a row."""
         self._exact: dict[str, list[Slot]] = {}
         self._folded: dict[str, list[Slot]] = {}
         for column, slot in zip(columns, slots, strict=True):
@@ -304,6 +331,10 @@ class Names:
     def has_sources(self) -> bool:
         return bool(self.members) or (self.outer is not None and self.outer.has_sources)
 
+    @property
+    def _dialect(self) -> Dialect:
+        return self.nest.outer.context.dialect
+
     def _levels(self) -> list[Names]:
         return [self, *(self.outer._levels() if self.outer is not None else ())]
 
@@ -312,6 +343,8 @@ class Names:
         sources can have it. ``has_rows`` is false where an expression refers to groups."""
         parts = self.with_source(parts) if len(parts) > 2 else parts
         levels, first = self._levels(), parts[0]
+        if (node := self._as_in_postgres(parts)) is not None:
+            return node
         if (
             len(parts) == 1
             and first.lower() in CLOCKS
@@ -323,28 +356,100 @@ class Names:
             clock = Found(first.lower(), "", False, clock=first.lower())
             return self.nest.outer.context.nodes.named(Reference(Slot(""), clock, COLUMNS, parts))
         for level in levels:
-            if (node := level._by_source(parts) or level._declared(parts)) is not None:
+            if (node := level._by_source(parts)) is not None:
+                return self.nest.imported(level.nest, node)
+            if len(parts) == 1 and level._means_row(first):
+                return level._whole(first, self.nest)
+            if len(parts) > 1 and (outside := self._beyond_column(parts, level)) is not None:
+                return outside
+            if (node := level._declared(parts)) is not None:
                 return self.nest.imported(level.nest, node)
             if any(member.has_documents for member in level.members):
                 # the name of an outer source counts, but not its columns
                 for outer in level._levels()[1:]:
                     if (node := outer._by_source(parts)) is not None:
                         return self.nest.imported(outer.nest, node)
+                    if len(parts) == 1 and outer._means_row(first):
+                        return outer._whole(first, self.nest)
                 self._check_source(parts)
                 self._note_others(parts, level)
                 return self.nest.imported(level.nest, level._of_documents(parts))
         self._check_source(parts)
+        if any(isinstance(one, Pairs) and one.has_retired(parts) for level in levels for one in level.members):
+            raise retired(first)
         if len(parts) == 1 and (row := self.row(first)) is not None:
             return row
         for level in levels:
             items = [one for one in level.members if isinstance(one, Rows) and one.item is not None]
             if len(items) == 1 and not any(isinstance(one, Pairs) for one in self.members):
                 return self.nest.imported(level.nest, items[0].column(parts, parts))
-        if len(parts) > 1 and self.nest.outer.context.dialect.types_documents:
-            raise errors.error(errors.UNKNOWN_TABLE, f'missing FROM-clause entry for table "{short(exact(first))}"')
+        if len(parts) > 1 and self._dialect.types_documents:
+            raise missing_source(exact(first))
         if len(self.members) == 1 and isinstance(self.members[0], Pairs):
             raise self.members[0].scope.unknown(exact(first))
         raise unknown(parts, [name for member in self.members for name in member.columns])
+
+    def _as_in_postgres(self, parts: Sequence[str]) -> Node | None:
+        """Return the meaning that PostgreSQL gives a name, if it has one and the dialect prefers it."""
+        if len(parts) > 1:
+            return self._of_exact_source(parts) if self._dialect.prefers_sources else None
+        if not self._dialect.prefers_exact_case:
+            return None
+        name, levels = exact(parts[0]), self._levels()
+        for level in levels:
+            if any(member.has_documents for member in level.members):
+                return None  # any name can be a field
+            if (node := level._exact_column(parts)) is not None:
+                return self.nest.imported(level.nest, node)
+        for level in levels:
+            for member in [one for one in level.members if own_name(one.name) == name]:
+                if isinstance(member, Rows) and member.is_scalar:
+                    return self.nest.imported(level.nest, member.nodes.of_slot(member.slots[0], parts=parts))
+                return level._whole(parts[0], self.nest)
+        return None
+
+    def _of_exact_source(self, parts: Sequence[str]) -> Node | None:
+        name = exact(parts[0])
+        for level in self._levels():
+            if any(name in (one.name, own_name(one.name)) for one in level.members):
+                member = level.member(parts[0])
+                assert member is not None
+                if name in RESERVED and (member.has_documents or not member.declares(parts[1])):
+                    return None  # as in ``key.ttl``
+                return self.nest.imported(level.nest, member.column(parts[1:], parts))
+        return None
+
+    def _exact_column(self, parts: Sequence[str]) -> Node | None:
+        name = exact(parts[0])
+        for own, node in reversed(self.merged):
+            if own == name:
+                return node
+        owners = [member for member in self.members if name in member.columns]
+        if len(owners) > 1:
+            raise _ambiguous(parts, owners)
+        return owners[0].column(parts, parts) if owners else None
+
+    def _beyond_column(self, parts: Sequence[str], level: Names) -> Node | None:
+        """Return the column of an outer source, if ``a.b`` begins with its name and with that of a column of
+        ``level``. Return None if it means a member of that column, which only JSON can have."""
+        first = parts[0]
+        owners = [one for one in level.members if one.declares(first)]
+        if not owners or (first.lower() in RESERVED and not all(one.lists(first) for one in owners)):
+            return None
+        has_members = any(Type.JSON in _type_of(one.column([first], [first])).stored for one in owners)
+        for outer in level._levels()[1:] if first.lower() not in RESERVED else ():
+            if (member := outer.member(first)) is None:
+                continue
+            if not has_members:
+                return self.nest.imported(outer.nest, member.column(parts[1:], parts))
+            if member.may_have(parts[1]):
+                message = f"{short('.'.join(parts))} means a field of the column {first}, not a column of the source"
+                note(self.nest.outer.context.builder, message, f"give the source another name: {first} AS other")
+            return None
+        if not has_members and self._dialect.prefers_sources and first.lower() != names.KEY:
+            self._check_source(parts)
+            raise missing_source(exact(first))
+        return None
 
     def with_source(self, parts: Sequence[str]) -> Sequence[str]:
         """Join the first two parts of a name, if they are the schema and the name of a source."""
@@ -357,17 +462,24 @@ class Names:
             own_name(one.name).lower() == exact(name).lower() for level in self._levels() for one in level.members
         )
 
-    def row(self, name: str, *, is_star: bool = False) -> Node | None:
-        """Return the row of the source with this name, unless a column has it too. ``is_star`` is for ``name.*``."""
+    def row(self, name: str, *, is_star: bool = False, is_json: bool = False) -> Node | None:
+        """Return the row of the source with this name, unless a column has it too. ``is_star`` is for ``name.*``, and
+        ``is_json`` that of ``Member.whole``."""
         levels = self._levels()
         for at, level in enumerate(levels, 1):
             if (member := level.member(name)) is not None:
                 if not is_star and isinstance(member, Rows) and member.item is not None and not member.has_documents:
                     return None  # the name can mean the item of a function
-                if not is_star and any(one.has(name) for one in levels[:at]):
+                searched = levels if self._dialect.prefers_exact_case and not member.has_documents else levels[:at]
+                if not is_star and any(one.has(name) for one in searched):
                     return None
-                return self.nest.imported(level.nest, member.whole())
+                return level._whole(name, self.nest, is_json=is_json)
         return None
+
+    def _whole(self, name: str, reader: Nest, *, is_json: bool = False) -> Node:
+        member = self.member(name)
+        assert member is not None
+        return member.whole(partial(reader.imported, self.nest), is_json=is_json)
 
     def has(self, name: str) -> bool:
         """Return whether a source of this query has a column, or some of its documents have a field."""
@@ -395,13 +507,13 @@ class Names:
             return None
         if len(parts) > 1:
             return member.column(parts[1:], parts)
-        if not isinstance(member, Rows):
-            return None
-        if member.columns[0] == member.name and member.item is not None:
-            return self._declared(parts)
-        if any(one.declares(parts[0]) or (one.has_documents and one is not member) for one in self.members):
-            return None
-        return None if member.has_documents else member.whole()
+        is_item = isinstance(member, Rows) and member.columns[0] == member.name and member.item is not None
+        return self._declared(parts) if is_item else None
+
+    def _means_row(self, name: str) -> bool:
+        """Return whether a name is that of a subquery, and no column or field of this query can have it."""
+        member = None if name.lower() in RESERVED else self.member(name)
+        return isinstance(member, Rows) and not any(one.declares(name) or one.has_documents for one in self.members)
 
     def _note_others(self, parts: Sequence[str], level: Names) -> None:
         """Prepare a hint for the case that no document of ``level`` has this field."""
@@ -421,6 +533,7 @@ class Names:
             if len(parts) == 1 and first.lower() == name.lower() and (name == first or not self._may_differ(first)):
                 return node
         owners = [member for member in self.members if member.declares(first)]
+        owners = [one for one in owners if not (isinstance(one, Pairs) and one.has_retired(parts))]
         if len(parts) == 1 and first.lower() in RESERVED and self._is_column(first):
             owners = [one for one in owners if one.lists(first)]
         if not owners and len(parts) == 1:
@@ -433,7 +546,7 @@ class Names:
         """Return whether ``key`` or ``value`` names a column of ``*``, and so not the pair of a table without one."""
         found = [one for level in self._levels() for one in level.members if one.lists(word)]
         return any(
-            self.nest.outer.context.dialect.columns_hide_pair
+            self._dialect.columns_hide_pair
             or (not one.has_documents and (isinstance(one, Pairs) or one in self.members))
             for one in found
         )
@@ -472,6 +585,12 @@ class Names:
                 return [(name, self.nest.imported(level.nest, node)) for name, node in member.star()]
         renamed = {one.table.namespace: one.name for one in self.members if isinstance(one, Pairs)}
         raise Scope(renamed=renamed).unread(qualifier, [member.name for member in self.members])
+
+
+def _type_of(column: Node) -> OperandType:
+    reference = column.reference
+    assert reference is not None
+    return reference.slot.type if reference.columns is None and not reference.found.path else reference.found.type
 
 
 def _ambiguous(parts: Sequence[str], owners: Sequence[Member]) -> Error:

@@ -22,6 +22,7 @@ from kvql_server.sql.expressions.scope import type_of_field
 from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, STARS, WINDOW, Node, Slot
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.joins import Expand, Join, Producer
+from kvql_server.sql.operators.rows import Compute
 from kvql_server.sql.operators.sources import Listed, OneRow, Scan
 from kvql_server.sql.operators.subqueries import LATERAL, Lateral, Subquery
 from kvql_server.sql.operators.tables import Table
@@ -206,6 +207,9 @@ class From:
 
     def _of_plan(self, plan: Plan, nest: Nest | None, source: pb.Source, hidden: Sequence[str] = ()) -> Side:
         """Make a source of a plan. ``*`` leaves out the ``hidden`` columns."""
+        if self._query.command.grouping_sets and len(set(plan.slots)) < len(plan.slots):
+            copies = Compute(plan.last, [*map(self._context.nodes.of_slot, plan.slots)])  # a set may have only one
+            plan = plan._replace(last=copies, slots=copies.added)
         slots = plan.slots
         self._context.quoted.difference_update(slots)
         if is_marked := self._is_nullable and self._context.dialect.nulls_missing_rows:
@@ -262,10 +266,15 @@ class From:
             return [Producer(lambda value: (value,), [slot], [context.like(slot)], call)]
 
         unit, slots = self._expanding(producers, [call], has_ordinality=source.option)
-        columns = [name if len(own) == 1 and source.alias else one for one in own] + ["ordinality"] * source.option
-        member = Rows(context, name, slots, renamed(columns, source.columns, name))
+        # in PostgreSQL, the alias renames only a column that has no name of its own, unlike ``value``
+        keeps_name = own != [call.name] and context.dialect.names_columns_internally
+        is_renamed = len(own) == 1 and bool(source.alias) and not keeps_name
+        columns = [name] if is_renamed else own
+        member = Rows(context, name, slots, renamed([*columns, *["ordinality"] * source.option], source.columns, name))
         if len(own) == 1:
-            member.item, member.synonym = slots[0], own[0] if source.alias and not source.columns else ""
+            member.item, member.is_scalar = slots[0], not source.option
+            if source.alias and not source.columns:
+                member.synonym = own[0] if is_renamed else name.lower()
         return _side(member, unit)
 
     def _values(self, source: pb.Source, nodes: Sequence[Node]) -> Side:
@@ -330,17 +339,19 @@ class From:
         refuse(conditions, AGGREGATE | WINDOW | ROWS, "JOIN conditions")
         shared: Sequence[str] = source.columns
         if source.option:
-            others = {name.lower() for name, _ in right.columns}
-            shared = list(dict.fromkeys([name for name, _ in left.columns if name.lower() in others]))
+            name_key = self._context.dialect.name_key
+            others = {name_key(name) for name, _ in right.columns}
+            shared = list(dict.fromkeys([name for name, _ in left.columns if name_key(name) in others]))
         self._binder.count(len(shared))
-        nodes, merged, replaced = self._context.nodes, list[Named](), set[int]()
+        nodes, merged, replaced = self._context.nodes, list[Named](), set[tuple[str, int]]()
         for name in shared:
             a, b = (replace(self._names(side), outer=None).find([names.part(name)]) for side in (left, right))
             conditions.append(nodes.operator(pb.OP_EQ, [a, b]))
             either = nodes.operator(pb.OP_CALL, [a, b], "coalesce") if source.kind == Source.FULL else a
             merged.append((name, b if source.kind == Source.RIGHT else either))
-            replaced |= {a.identity, b.identity}
-        columns = [one for one in (*left.columns, *right.columns) if one[1].identity not in replaced]
+            replaced |= {(name.lower(), a.identity), (name.lower(), b.identity)}
+        both = (*left.columns, *right.columns)
+        columns = [(name, node) for name, node in both if (name.lower(), node.identity) not in replaced]
         for side, kind in ((right, Source.LEFT), (left, Source.RIGHT)):
             if source.kind in (kind, Source.FULL):  # NULL can also mean that the row has no partner
                 for slot in [slot for member in side.members for slot in member.slots]:

@@ -45,7 +45,7 @@ async def create(transaction: Transaction, call: Call) -> Result:
         raise errors.error(errors.NOT_SUPPORTED, f"an index USING {short(command.method)} cannot be unique")
     paths = await _paths(schema, record)
     has_formula = any(map(formula_in, paths))
-    scope = Scope(namespace, record.fields)
+    scope = Scope.of(namespace, record, call.dialect)
     condition = ""
     if record.fields and not partial.only_compares(command.where):
         formats.require(call.engine, formats.INDEX_CLAUSES)
@@ -168,7 +168,7 @@ async def _paths(schema: Schema, record: Namespace) -> tuple[tuple[str, ...], ..
     command = schema.call.request.create_index
     if not 0 < len(command.columns) <= COLUMNS_MAX:
         raise errors.error(errors.INVALID, f"an index has 1 to {COLUMNS_MAX} fields")
-    scope = Scope(command.namespace, record.fields)
+    scope = Scope.of(command.namespace, record, schema.dialect)
     out: list[tuple[str, ...]] = []
     for item, column in enumerate(command.columns, 1):
         if column.HasField("expression"):

@@ -42,12 +42,18 @@ def column_names(table: Sides[Relation], report: Report) -> dict[int, str]:
         if number in before and number in after and number not in now:
             continue  # a later commit has dropped it, and that stays
         if name := report.merged(before.get(number), after.get(number), now.get(number), table.now.name, what):
-            if name.lower() in map(str.lower, names.values()):
+            alike = [other for other, taken in names.items() if taken.lower() == name.lower()]
+            # names that differ only in case may stay if the table has had both
+            if not all(_have_coexisted({number: name, other: names[other]}, (before, after, now)) for other in alike):
                 report.withdraw(table.now.id, Conflict(table.now.name, f"a later column has the name {name}"))
             names[number] = name
     if now and not names:
         report.withdraw(table.now.id, Conflict(table.now.name, "no column would be left"))
     return names
+
+
+def _have_coexisted(columns: dict[int, str], sides: Iterable[dict[int, str]]) -> bool:
+    return any(columns.items() <= side.items() for side in sides)
 
 
 class TableMerge:

@@ -146,7 +146,7 @@ class Condition:
 
 def condition(call: Call, namespace: str, record: Namespace, where: pb.Expression | None, now: int) -> Condition:
     """Compile the WHERE condition of a WATCH. Raise 0A000 if it depends on the current time."""
-    scope = Scope(namespace, record.fields, strangers=_STRANGERS)
+    scope = Scope.of(namespace, record, call.dialect, strangers=_STRANGERS)
     builder = Builder(scope, now, call.settings.expression_steps_max, call.places, user=call.principal.name)
     builder.shows_notices = False
     if where is None:

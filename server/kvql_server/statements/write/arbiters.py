@@ -19,7 +19,7 @@ def of(request: pb.Request, namespace: str, record: Namespace) -> tuple[bool, li
             raise errors.error(errors.NO_SUCH_OBJECT, message)
         found = [index for index in uniques if index.name == conflict.constraint]
     elif conflict.target:
-        scope = Scope(command.alias or namespace, record.fields)
+        scope = Scope.of(command.alias or namespace, record, dialect_of(request))
         columns = [scope.find(name.split(".")) for name in conflict.target]
         if [one.column for one in columns] == ["key"]:
             return True, []

@@ -80,8 +80,12 @@ class Conflicts:
             self.by_key, self.indexes = arbiters.of(call.request, namespace, record)
         if not conflict.assignments:
             return
-        scope = Scope(
-            command.alias or namespace, record.fields, {"excluded": ("o", False)}, strangers=frozenset(("old", "new"))
+        scope = Scope.of(
+            command.alias or namespace,
+            record,
+            call.dialect,
+            qualifiers={"excluded": ("o", False)},
+            strangers=frozenset(("old", "new")),
         )
         builder = Builder.of(call, scope, transaction.time)
         builder.clause = "ON CONFLICT"

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
 
 from kvql import errors
 from kvql.codec import decode_values
+from kvql.dialects import KVQL, Dialect
 from kvql.errors import Error
 from kvql.names import counted, exact, is_slip, listed, short
 from kvql.result import Notice, Result
@@ -31,7 +32,7 @@ from kvql_server.sql.expressions.execution import placed
 from kvql_server.sql.expressions.fields import plain
 from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.sql.expressions.library.ordering import json_python
-from kvql_server.sql.expressions.scope import nearest_column
+from kvql_server.sql.expressions.scope import nearest_column, retired, retired_names
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.reading.explain import Stage
 from kvql_server.sql.reading.row_keys import key_of, keys_of
@@ -95,7 +96,7 @@ async def source_of(transaction: Transaction, call: Call, namespace: str, record
 
 def constant_keys(command: pb.InsertCommand, record: Namespace) -> list[str] | None:
     """Return the keys that the rows of an INSERT contain as constants, or None if the server generates the keys."""
-    columns = _columns(command, record, command.width)
+    columns = _columns(command, record, command.width, KVQL)
     if KEY not in columns:
         return None
     values = decode_values(command.values, expressions=True, intervals=True)
@@ -113,7 +114,7 @@ class Converter:
         self.times = transaction.time, time_of(transaction, call)
         """The last arguments of ``row`` for this execution of the statement."""
         command = call.request.insert
-        self.named = _columns(command, record, width)
+        self.named = _columns(command, record, width, call.dialect)
         """The columns for which the statement has values."""
         by_name = {field.name: field for field in record.fields}
         self.fields = [by_name.get(name) for name in self.named]
@@ -487,7 +488,7 @@ def _text(key: Any) -> str:
     return key
 
 
-def _columns(command: pb.InsertCommand, record: Namespace, width: int) -> list[str]:
+def _columns(command: pb.InsertCommand, record: Namespace, width: int, dialect: Dialect) -> list[str]:
     """Return the names of the columns that an INSERT sets, with capital letters as declared. Its rows have ``width``
     values. Raise 42703, 42701 or 22023 if the list of columns is wrong, and 42601 if the rows have too many values."""
     fields = [f.name for f in record.fields]
@@ -499,6 +500,8 @@ def _columns(command: pb.InsertCommand, record: Namespace, width: int) -> list[s
     out: list[str] = []
     for item, given in enumerate(command.columns, 1):
         name = _column(given, fields, item, command)
+        if name in (KEY, VALUE) and given.lower() in retired_names(record, dialect):
+            raise retired(given)
         if name in out:
             raise errors.error(
                 errors.DUPLICATE_COLUMN,

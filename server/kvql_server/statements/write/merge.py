@@ -149,7 +149,7 @@ class _Merge:
         for one in given.assignments:
             if not self._is_default(one.expression):
                 one.expression.CopyFrom(encoding.constant(None))
-        scope = Scope(self._command.alias or self._namespace, self._record.fields)
+        scope = Scope.of(self._command.alias or self._namespace, self._record, call.dialect)
         admission = Admission(transaction, call, self._namespace, self._record)
         builder = Builder.of(call, scope, transaction.time, places=False)
         made = Assignments(builder, given.assignments, admission, 0, time_of(transaction, call))

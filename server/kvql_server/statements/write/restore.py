@@ -149,7 +149,7 @@ class _Restoring:
         self.namespace = namespace
         self.record = record
         self.admission = Admission(transaction, call, namespace, record)
-        scope = Scope(namespace, record.fields, history=True)
+        scope = Scope.of(namespace, record, call.dialect, history=True)
         self.builder = Builder.of(call, scope, transaction.time)
         self.builder.writes = True
         keys = padded(record, call.request.restore.keys)

@@ -61,9 +61,8 @@ class Returning:
             return
         self._memory = Memory(call.settings.query_bytes_max, call.work.held)
         self._row_max = call.settings.message_bytes_max - MESSAGE_SPARE_BYTES
-        scope = Scope(
-            alias or namespace, record.fields, {"old": old, "new": new}, renamed={namespace: alias} if alias else {}
-        )
+        renamed = {namespace: alias} if alias else {}
+        scope = Scope.of(alias or namespace, record, call.dialect, qualifiers={"old": old, "new": new}, renamed=renamed)
         self.builder = Builder.of(call, scope, transaction.time)
         self.builder.clause = "RETURNING"
         if give is not None:

@@ -50,7 +50,9 @@ class Search:
         self._names = {namespace: WrongNames(transaction, call, namespace, builder) for namespace in tables}
         name, elsewhere = plan.target.name, builder.scope.elsewhere
         renamed = {} if name == self.namespace else {self.namespace: name}
-        builder.scope = Scope(name, self.record.fields, strangers=STRANGERS, renamed=renamed, elsewhere=elsewhere)
+        builder.scope = Scope.of(
+            name, self.record, call.dialect, strangers=STRANGERS, renamed=renamed, elsewhere=elsewhere
+        )
         # SET has the pair in ``e``. A field that WHERE reads too must have one reader, which knows whether it exists.
         value = f"{plan.target.entries.code}.value"
         builder.paths |= {("e.value", steps): path for (code, steps), path in builder.paths.items() if code == value}

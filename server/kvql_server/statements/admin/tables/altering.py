@@ -54,7 +54,7 @@ async def alter(transaction: Transaction, call: Call) -> Result:
             await (enums.alter if command.kind == TYPE else statements.alter)(schema, name, action)
         return schema.result()
     kind = await schema.kind_of(name, command.kind, if_exists=command.if_exists, is_loose=True)
-    for actions in retyping.in_order(command.actions) if kind else ():
+    for actions in retyping.in_order(command.actions, schema.dialect) if kind else ():
         await call.work.turn()
         action = actions[0]
         if action.action in (_DO.RENAME, _DO.SET_SCHEMA):
@@ -97,10 +97,11 @@ async def _act(schema: Schema, table: str, action: pb.Alteration) -> bool:
     if action.action in _OF_CONSTRAINT:
         await _of_constraint(schema, table, action)
     elif action.action != _DO.ADD_CONSTRAINT:
+        may_lack = action.if_exists and action.action == _DO.DROP_COLUMN
         try:
-            field = field_of(table, record, action.name)
+            field = field_of(table, record, action.name, is_exact=may_lack and schema.dialect.prefers_exact_case)
         except errors.Error as e:
-            schema.skip(e, allowed=action.if_exists and action.action == _DO.DROP_COLUMN)
+            schema.skip(e, allowed=may_lack)
         else:
             await _of_column(schema, table, field, action)
     return action.action == _DO.ADD_CONSTRAINT

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from kvql.names import RESERVED
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import layouts
 from kvql_server.catalog.records import MAX_BYTES, PUBLIC, ColumnChange, Field
@@ -56,10 +57,12 @@ async def apply(schema: Schema, table: str, changes: Sequence[ColumnChange]) -> 
         await rows.rewrite(schema, table, lambda key, entry, _: rows.members_of(mapping.convert(entry.value).text))
     if schema.call.request.mode == pb.MODE_DRY_RUN:
         return  # its result shows the old rows with the old columns
+    lost = RESERVED.intersection([change.before.name.lower() for change in changes if change.before])
+    pair_names = tuple(sorted(lost | (await schema.get(table)).retired_names))
     await _forget_ended(schema, table)
     comment = transaction.writes.comment if keeps_rows else ""
     made = [replace(change, user=transaction.user, comment=comment, keeps_rows=keeps_rows) for change in changes]
-    await schema.change(table, changes=(*(await schema.get(table)).changes, *made))
+    await schema.change(table, changes=(*(await schema.get(table)).changes, *made), pair_names=pair_names)
     record = await schema.get(table)
     transaction.open(table, record.storage_of(table), transaction.reach(table), record.conversion)
 

@@ -183,7 +183,8 @@ async def _exclude(schema: Schema, table: str, column: str) -> None:
 async def rename(schema: Schema, table: str, old: str, new: str) -> None:
     record = await schema.get(table)
     fields.check_name(new)
-    if new == old or any(field.name.lower() == new.lower() for field in without(record.fields, old)):
+    name_key = schema.dialect.name_key
+    if new == old or any(name_key(field.name) == name_key(new) for field in without(record.fields, old)):
         raise errors.error(errors.DUPLICATE_COLUMN, f'column "{new}" of relation "{table}" already exists')
     views.check_none(await views.reading(schema, table, old), f"rename column {old}")
     scope = Scope(table, record.fields)

@@ -34,20 +34,21 @@ async def add(
     existing = (await schema.get(table)).fields
     if len(existing) + len(given) > FIELDS_MAX:
         raise errors.error(errors.TOO_COMPLEX, f"a namespace has at most {FIELDS_MAX:,} fields")
-    old, new = {field.name.lower() for field in existing}, dict[str, tuple[int, Field]]()
+    name_key = schema.dialect.name_key
+    old, new = {name_key(field.name) for field in existing}, dict[str, tuple[int, Field]]()
     for item, one in enumerate(given, 1):
         with about(item, pb.PART_COLUMN):
             check_name(name := one.name)
             if name.lower() in RESERVED and not hides:
                 hint = "every pair has this column; choose another name"
                 raise errors.error(errors.DUPLICATE_COLUMN, f"column {name} already exists", hint=hint)
-            if name.lower() in new:
+            if name_key(name) in new:
                 raise errors.error(errors.DUPLICATE_COLUMN, f"column {name} specified more than once")
-            if name.lower() in old:
+            if name_key(name) in old:
                 message, hint = f"column {name} already exists", "to keep it, write IF NOT EXISTS before the name"
                 schema.skip(errors.error(errors.DUPLICATE_COLUMN, message, hint=hint), allowed=if_not_exists)
             else:
-                new[name.lower()] = item, await _read(schema, one)
+                new[name_key(name)] = item, await _read(schema, one)
     if new:
         last = (await schema.get(table)).last_number
         numbered = [replace(field, number=number) for number, (_, field) in enumerate(new.values(), last + 1)]

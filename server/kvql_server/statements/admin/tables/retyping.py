@@ -31,21 +31,21 @@ _DO: Final = pb.Alteration
 _AFTER_TYPES: Final = (_DO.SET_DEFAULT, _DO.SET_NOT_NULL, _DO.ADD_IDENTITY, _DO.SET_IDENTITY, _DO.DROP_COLUMN)
 
 
-def in_order(actions: Sequence[pb.Alteration]) -> list[list[pb.Alteration]]:
+def in_order(actions: Sequence[pb.Alteration], dialect: Dialect) -> list[list[pb.Alteration]]:
     """Return the steps of an ALTER TABLE. One step has all changes of types, and each other step has one action.
 
     As in PostgreSQL, a rule is dropped before a type changes, and set afterwards. Actions that PostgreSQL does not
     combine, such as two types for one column, keep their order."""
     types = [one for one in actions if one.action == _DO.SET_TYPE]
-    retyped = {one.name.lower() for one in types}
-    dropped = {one.name.lower() for one in actions if one.action == _DO.DROP_COLUMN}
+    retyped = {dialect.name_key(one.name) for one in types}
+    dropped = {dialect.name_key(one.name) for one in actions if one.action == _DO.DROP_COLUMN}
     renames = any(one.action == _DO.RENAME_COLUMN for one in actions)
     if not types or len(retyped) < len(types) or retyped & dropped or renames:
         return [[one] for one in actions]
-    involved = retyped | {exact(name).lower() for one in types for name in one.using.names}
+    involved = retyped | {dialect.name_key(exact(name)) for one in types for name in one.using.names}
     before, after, delayed = list[pb.Alteration](), list[pb.Alteration](), set[str]()
     for one in actions:
-        name = (one.field.name if one.action == _DO.ADD_COLUMN else one.name).lower()
+        name = dialect.name_key(one.field.name if one.action == _DO.ADD_COLUMN else one.name)
         is_generated = one.field.HasField("generated") and name not in involved
         if one.action == _DO.SET_TYPE:
             continue
@@ -110,7 +110,7 @@ async def _computed(
         # under KVQL's rules, an expression would turn JSON's null into NULL
         return columns.Computed(new, lambda _, entry: json_python(entry.value).get(old.name), 1)
     using = _assignable(using, target, schema.dialect)
-    member = await formulas.transform(schema, Scope(table, record.fields), using, new)
+    member = await formulas.transform(schema, Scope.of(table, record, schema.dialect), using, new)
     return columns.Computed(new, member, costs([using]))
 
 

@@ -204,9 +204,11 @@ def without(parts: Iterable[_Part], name: str) -> tuple[_Part, ...]:
     return tuple([part for part in parts if part.name != name])
 
 
-def field_of(table: str, record: Namespace, name: str) -> Field:
-    """Return the column that a name means, in any case. Raise 42703 if there is none."""
-    for field in record.fields:
+def field_of(table: str, record: Namespace, name: str, *, is_exact: bool = False) -> Field:
+    """Return the column with this name, or else one in another case unless ``is_exact``. Raise 42703 for none."""
+    if (found := named(record.fields, name) or named(record.fields, exact(name))) is not None:
+        return found
+    for field in () if is_exact else record.fields:
         if field.name.lower() in (name.lower(), exact(name).lower()):
             return field
     known = [field.name for field in record.fields]

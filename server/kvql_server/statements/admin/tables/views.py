@@ -53,10 +53,10 @@ async def fields_of(schema: Schema, request: pb.Request, names: Sequence[str], u
     out: dict[str, Field] = {}
     for at, one in enumerate(columns):
         name = names[at] if at < len(names) else one.name
-        if name.lower() in out:
+        if (key := schema.dialect.name_key(name)) in out:
             message, hint = f'column "{name}" specified more than once', "give each column a name of its own with AS"
             raise errors.error(errors.DUPLICATE_COLUMN, message, hint=hint)
-        out[name.lower()] = Field(name, one.type.key, one.type.arguments) if one.is_known else Field(name, "any")
+        out[key] = Field(name, one.type.key, one.type.arguments) if one.is_known else Field(name, "any")
     return list(out.values())
 
 

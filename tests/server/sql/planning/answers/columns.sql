@@ -1,0 +1,17 @@
+CREATE TABLE s (id int PRIMARY KEY, key text, value int); INSERT INTO s VALUES (1, 'theme', 1), (2, 'stale', 2)
+ALTER TABLE s RENAME key TO name; ALTER TABLE s DROP value
+DELETE FROM s WHERE key <> 'theme' -- 42703
+SELECT s.value FROM s -- 42703
+UPDATE s SET name = key -- 42703
+UPDATE s SET name = name RETURNING value -- 42703
+INSERT INTO s (id, key) VALUES (3, 'x') -- 42703
+INSERT INTO s VALUES (1) ON CONFLICT (id) DO UPDATE SET name = excluded.key -- 42703
+CREATE INDEX ON s (value) -- 42703
+SELECT (SELECT key FROM s WHERE id = 1) FROM (SELECT 'outer' AS key) o -- outer
+ALTER TABLE s ADD key int DEFAULT 4; SELECT key FROM s -- 4;4
+
+CREATE TABLE p (id int, "madeAt" int); INSERT INTO p VALUES (1, 7)
+ALTER TABLE p DROP COLUMN IF EXISTS madeat; SELECT * FROM p -- 1|7
+ALTER TABLE p ADD COLUMN IF NOT EXISTS madeat int; UPDATE p SET madeat = 0 RETURNING * -- 1|7|0
+ALTER TABLE p ALTER madeat TYPE text, ALTER "madeAt" TYPE numeric(5, 1); SELECT madeat, "madeAt" FROM p -- 0|7.0
+ALTER TABLE p RENAME id TO "MADEAT"; ALTER TABLE p DROP madeat; CREATE VIEW both_cases AS SELECT * FROM p; SELECT * FROM both_cases -- 1|7.0

@@ -1,0 +1,28 @@
+CREATE TABLE team (id int PRIMARY KEY, name text); INSERT INTO team VALUES (1, 'a'), (2, 'b'), (3, NULL)
+CREATE TABLE player (id int PRIMARY KEY, team int, doc jsonb); INSERT INTO player VALUES (1, 1, '{"id": 7}'), (2, 1, NULL), (3, 2, '3')
+CREATE TABLE pair (id int PRIMARY KEY, key text, value int); INSERT INTO pair VALUES (1, 'k', 10)
+
+SELECT id FROM team WHERE EXISTS (SELECT 1 FROM player WHERE player.team = team.id) ORDER BY 1 -- 1;2
+SELECT (SELECT count(*) FROM player WHERE player.id = doc.id) FROM team doc -- 1;1;1
+SELECT team.id FROM player -- 42P01
+UPDATE player SET id = team.id -- 42P01
+CREATE VIEW busy AS SELECT id FROM team WHERE id IN (SELECT team FROM player WHERE team = team.id); SELECT * FROM busy ORDER BY 1 -- 1;2
+MERGE INTO player p USING team ON p.team = team.id WHEN NOT MATCHED THEN INSERT VALUES (team.id + 50); DELETE FROM player WHERE id > 50 RETURNING id -- 53
+UPDATE team SET name = name WHERE NOT EXISTS (SELECT 1 FROM player WHERE player.team = team.id) RETURNING id -- 3
+SELECT key.key, key.value, value.name FROM pair key JOIN team value ON value.id = key.id -- k|10|a
+UPDATE team key SET name = key.name WHERE key.id = 1 RETURNING key.name -- a
+UPDATE pair AS old SET value = old.value + 1 RETURNING old.value -- 11
+SELECT value FROM team, jsonb_array_elements_text('[5]') item WHERE id = 1 -- 5
+SELECT (SELECT team FROM (SELECT 1 AS x) team) FROM player WHERE id = 3 -- 2
+SELECT * FROM (SELECT id, id AS other FROM team) x JOIN pair USING (id) -- 1|1|k|11
+
+SELECT (SELECT id FROM (SELECT 5 AS "Id") x), (SELECT t.id FROM pair "T") FROM team t WHERE id = 2 -- 2|2
+SELECT * FROM (SELECT 5 AS "Id") x NATURAL JOIN pair -- 5|1|k|11
+WITH "Team" AS (SELECT 1), "X" AS (SELECT 2), x AS (SELECT 3) SELECT * FROM team, "X", x WHERE id = 1 -- 1|a|2|3
+
+SELECT count(DISTINCT s) FROM (SELECT id + 0, 7 + 0 FROM team) s -- 3
+SELECT ROW(t.*, 5)::text, t IS NULL, t IS NOT NULL FROM team t ORDER BY id -- (1,a,5)|f|t;(2,b,5)|f|t;(3,,5)|f|f
+SELECT count(*) FROM team a, (SELECT id AS x, name AS y FROM team) b WHERE a = b -- 3
+SELECT a FROM (SELECT -id AS z, id AS a FROM team) s ORDER BY s -- 3;2;1
+SELECT 7 AS k, 7, count(*) FROM team GROUP BY ROLLUP (k) ORDER BY 1 -- 7|7|3;|7|3
+SELECT a, b FROM (SELECT id AS a, id AS b FROM pair) x GROUP BY ROLLUP (a, b) ORDER BY 1, 2 -- 1|1;1|;|
