@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from kvql.errors import TransactionWarning as TransactionWarning
     from kvql.mapping import Store as Store
     from kvql.mapping import open as open
+    from kvql.migrations.api import migrate as migrate
     from kvql.parser import parse as parse
     from kvql.pool import ConnectionPool as ConnectionPool
     from kvql.syntax.lark_grammar import grammar as grammar
@@ -45,6 +46,7 @@ _HOME: Final = {
         "InternalError ProgrammingError NotSupportedError KeyNotFound MetadataWarning ResultWarning "
         "TransactionWarning",
         "kvql.mapping": "open Store",
+        "kvql.migrations.api": "migrate",
         "kvql.parser": "parse",
         "kvql.pool": "ConnectionPool",
         "kvql.syntax.printing": "unparse",
@@ -59,6 +61,7 @@ _HOME: Final = {
 
 __all__ = ["__version__", "aio", "apilevel", "paramstyle", "threadsafety", *_HOME]
 __all__.remove("open")  # ``from kvql import *`` must not replace Python's ``open``
+__all__.remove("migrate")  # nor a program's own function of this common name
 __all__.remove("grammar")  # nor import Lark
 
 

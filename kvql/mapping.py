@@ -82,8 +82,10 @@ class Store(MutableMapping[str, Any]):
         self, pool: ConnectionPool, namespace: str, *, encoder: Coder | None = None, decoder: Coder | None = None
     ) -> None:
         self._set_up(pool, namespace, encoder or _unchanged, decoder or _unchanged)
+        # a table without columns is a namespace, too, and its name may contain `_`
+        kind = "TABLE" if "_" in namespace else "NAMESPACE"
         try:
-            self._rows(f"CREATE NAMESPACE IF NOT EXISTS {self._name} WITH (keys = 'text')")
+            self._rows(f"CREATE {kind} IF NOT EXISTS {self._name} WITH (keys = 'text')")
         except errors.Error as e:
             if e.sqlstate not in _MAY_NOT_CREATE:
                 raise

@@ -22,6 +22,7 @@ SUBCOMMANDS: Final = {
     "check": "report the statements of files that can never run",
     "fmt": "print files in the standard format",
     "migrate": "apply each numbered script of a folder once",
+    "schema": "print the statements that create the tables of a store",
     "ping": "test the connection and the login",
     "copy": "copy a namespace or all of them, also from Redis",
     "ui": "open the console for a store or a file in the browser",
@@ -55,7 +56,14 @@ shows how many there were."""
 
 _CHECK: Final = """\
 Report the statements that can never run, and exit with 4 if there are any. No
-store is changed. A folder means all files below it that end in .kvql or .sql."""
+store is changed. A folder means all files below it that end in .kvql or .sql.
+
+A numbered script, such as 002_orders.kvql, is checked after the earlier ones of
+its folder. With --store, those that the store has had are left out."""
+
+_SCHEMA: Final = """\
+Print the statements that create the schemas, types, sequences, tables, indexes
+and views of TARGET, in an order in which they run. The store is only read."""
 
 _FMT: Final = """\
 Print the files in the standard format. Only white space and the letter case of
@@ -123,6 +131,10 @@ class Arguments:
     status: bool = False
     dry_run: bool = False
     table: str = "kvql_migrations"
+    sql: bool = False
+    baseline: int | None = None
+    accept: int | None = None
+    alone: bool = False
     port: int = 0
     no_browser: bool = False
     stdio: bool = False
@@ -155,7 +167,8 @@ def parse(words: Sequence[str]) -> Arguments:
 
 def _means_folder(name: str, words: Sequence[str]) -> bool:
     """Return whether ``name`` is the target of the shell, as it was before there was a subcommand of this name."""
-    if name not in ("ui", "migrate", "lsp") or not (os.path.isdir(name) or "--create" in words):
+    exists = os.path.isdir(name) or (name == "schema" and os.path.exists(name))
+    if name not in ("ui", "migrate", "lsp", "schema") or not (exists or "--create" in words):
         return False
     try:
         return {"-h", "--help"}.isdisjoint(words) and _shell().parse_args(list(words), Arguments()).target == name
@@ -291,6 +304,24 @@ def _check() -> _Parser:
     parser = _Parser("kvql check", _CHECK)
     parser.add_argument("files", nargs="+", metavar="FILE")
     parser.add_argument("--store", dest="target", metavar="TARGET", help="also check names against this store")
+    _numbered(parser)
+    _connection(parser)
+    return parser
+
+
+def _records(parser: _Parser) -> None:
+    parser.add_argument("--table", metavar="NAME", help="the table that records the migrations (kvql_migrations)")
+
+
+def _numbered(parser: _Parser) -> None:
+    _records(parser)
+    parser.add_argument("--alone", action="store_true", help="check a numbered script without the earlier ones")
+
+
+def _schema() -> _Parser:
+    parser = _Parser("kvql schema", _SCHEMA)
+    parser.add_argument("target", nargs="?", metavar="TARGET")
+    _records(parser)
     _connection(parser)
     return parser
 
@@ -312,7 +343,10 @@ def _migrate() -> _Parser:
     only = parser.add_mutually_exclusive_group().add_argument
     only("--status", action="store_true", help="list the scripts as applied, pending, changed or missing")
     only("--dry-run", action="store_true", help="run the pending scripts in one transaction, and roll it back")
-    parser.add_argument("--table", metavar="NAME", help="the table of the records (kvql_migrations)")
+    only("--baseline", type=int, metavar="NUMBER", help="record the scripts up to NUMBER without running them")
+    only("--accept", type=int, metavar="NUMBER", help="accept the changed text of an applied script; run nothing")
+    parser.add_argument("--sql", action="store_true", help="also take numbered scripts that end in .sql")
+    _records(parser)
     parser.add_argument(
         "--format", dest="form", choices=[str(f) for f in Format], metavar="NAME", help="the format of rows"
     )
@@ -362,6 +396,7 @@ def _lsp() -> _Parser:
     add = parser.add_argument
     add("--store", dest="target", metavar="TARGET", help="also check and complete the names of this store")
     add("--stdio", action="store_true", help="start the server even if there is a folder called lsp")
+    _numbered(parser)
     _connection(parser)
     return parser
 
@@ -371,6 +406,7 @@ _PARSERS: Final[dict[str, Callable[[], _Parser]]] = {
     "check": _check,
     "fmt": _fmt,
     "migrate": _migrate,
+    "schema": _schema,
     "ping": _ping,
     "copy": _copy,
     "ui": _ui,

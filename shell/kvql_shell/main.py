@@ -260,7 +260,18 @@ def _check(options: Arguments) -> int:
 
     output = Output.standard(None)
     files, access = tools.scripts_in(options.files), _named_store(options, output)
-    return tools.check(files, output, None if access is None else tools.schema_of(access))
+    schema = None if access is None else tools.schema_of(access, options.table)
+    return tools.check(files, output, schema, alone=options.alone)
+
+
+def _schema(options: Arguments) -> int:
+    from kvql_shell.subcommands import tools
+
+    output, settings = Output.standard(None), config.load(os.environ)
+    _check_named(options.target, "TARGET")
+    if not config.target(options.target, os.environ, settings).named:
+        raise Misuse("no target given; write: kvql schema TARGET")
+    return tools.print_schema(_for_reading(_access(options, settings, output)), output, options.table)
 
 
 def _named_store(options: Arguments, output: Output) -> Access | None:
@@ -270,7 +281,10 @@ def _named_store(options: Arguments, output: Output) -> Access | None:
             raise Misuse(f"a login needs --store ({', '.join(options.for_server)})")
         return None
     _check_named(options.target, "TARGET")
-    access = _access(options, config.load(os.environ), output)
+    return _for_reading(_access(options, config.load(os.environ), output))
+
+
+def _for_reading(access: Access) -> Access:
     access.target.check_exists()
     return replace(access, read_only=access.target.parsed.kind == "folder")
 
@@ -284,17 +298,19 @@ def _fmt(options: Arguments) -> int:
 
 
 def _migrate(options: Arguments) -> int:
-    from kvql_shell.subcommands import migrate, migration_files
+    from kvql_shell.subcommands import migrate
 
     settings = config.load(os.environ)
     output = _output(options, settings)
     output.messages = False
-    migrations = migration_files.find(options.files[0], output)
+    migrations = migrate.find(options, output)
     _check_named(options.target, "TARGET")
     if not options.dry_run and not config.target(options.target, os.environ, settings).named:
         raise Misuse("no target given; write: kvql migrate FOLDER TARGET")
     access = _access(options, settings, output)
     namespace = access.target.parsed.namespace
+    if options.baseline is not None or options.accept is not None:
+        access.target.check_exists()
     if access.target.is_new and (options.status or options.dry_run):  # these must not create a store
         output.info(f"NOTICE: {access.target.parsed.place} has no store yet")
         access = replace(access, target=config.Target(config.MEMORY))
@@ -302,10 +318,7 @@ def _migrate(options: Arguments) -> int:
         access = _for_person(access, output)
     with closing(Session(access)) as session:
         session.client.namespace = namespace or session.client.namespace
-        command = migrate.Command(session.client, migrations, options, output)
-        if options.status:
-            return command.status()
-        return command.dry_run() if options.dry_run else command.apply()
+        return migrate.Command(session.client, migrations, options, output).run()
 
 
 def _ping(options: Arguments) -> int:
@@ -364,8 +377,7 @@ def _lsp(options: Arguments) -> int:
         raise Misuse("the language server needs pygls; pip install 'kvql[lsp]'")
     from kvql_shell.lsp.server import Server
 
-    Server(_named_store(options, Output.standard(None))).serve()
-    return exits.FINE
+    return Server(_named_store(options, Output.standard(None)), options.table, alone=options.alone).serve()
 
 
 _COMMANDS: Final[dict[str, Callable[[Arguments], int]]] = {
@@ -374,6 +386,7 @@ _COMMANDS: Final[dict[str, Callable[[Arguments], int]]] = {
     "check": _check,
     "fmt": _fmt,
     "migrate": _migrate,
+    "schema": _schema,
     "ping": _ping,
     "copy": _copy,
     "ui": _ui,

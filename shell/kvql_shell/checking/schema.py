@@ -8,10 +8,12 @@ from kvql import ast, errors
 from kvql.errors import Error
 from kvql.files import schemas
 from kvql.full_names import full_name
+from kvql.migrations import records
 from kvql.parser import parse
 
 if TYPE_CHECKING:
     from kvql.client import Client
+    from kvql.migrations.records import Record
 
 
 class Schema(NamedTuple):
@@ -23,15 +25,24 @@ class Schema(NamedTuple):
     """The namespace that a script uses first."""
     schemas: list[str]
     enums: dict[str, list[str]]
+    records: dict[int, Record]
+    """The migrations that the store has had."""
 
 
-def read(client: Client) -> Schema:
+def read(client: Client, records_table: str = records.TABLE) -> Schema:
     names = [row[0] for row in client.run(ast.ShowTables()).rows]
     rows = client.run("SELECT sequence_schema, sequence_name FROM information_schema.sequences").rows
     sequences = [full_name(*row) for row in rows]
-    return Schema(
-        {name: _definition(client, name) for name in names}, sequences, client.namespace, *schemas.of_store(client)
-    )
+    tables = {name: _definition(client, name) for name in names}
+    applied = _records(client, records_table) if records_table in tables else {}
+    return Schema(tables, sequences, client.namespace, *schemas.of_store(client), applied)
+
+
+def _records(client: Client, table: str) -> dict[int, Record]:
+    try:
+        return records.read(client, table).by_version
+    except errors.ProgrammingError:  # the user may not read them, or the table has another purpose
+        return {}
 
 
 def _definition(client: Client, name: str) -> tuple[ast.Statement, ...]:

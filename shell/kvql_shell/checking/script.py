@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvql import ast, errors
@@ -24,6 +24,9 @@ ERRORS_MAX: Final = 1000
 """The number of errors after which the rest of a script is left unchecked."""
 
 
+Refusal = Callable[[ast.Statement], Error | None]
+
+
 class Mistake(NamedTuple):
     """An error with the place at which its statement begins in ``text``."""
 
@@ -41,6 +44,7 @@ class Checker:
         self._rehearsal = Rehearsal(schema)
         self._exported: set[str | None] = set()
         """The files that the script writes. None stands for one whose name is a parameter."""
+        self._refusal: Refusal | None = None
 
     def close(self) -> None:
         self._rehearsal.close()
@@ -49,12 +53,17 @@ class Checker:
         """Describe the tables that the last script has defined."""
         return self._rehearsal.descriptions()
 
-    def mistakes(self, text: Text) -> Iterator[Mistake]:
-        """Yield the errors of the statements that can never run, in order."""
-        if not self._rehearsal.is_unchanged:
-            self._rehearsal.close()
-            self._rehearsal = Rehearsal(self._schema)
-        self._exported.clear()
+    def mistakes(self, text: Text, *, follows: bool = False, refusal: Refusal | None = None) -> Iterator[Mistake]:
+        """Yield the errors of the statements that can never run, in order.
+
+        With ``follows``, the script runs after the last one. ``refusal`` returns an error for a forbidden statement.
+        """
+        if not follows:
+            self._exported.clear()
+            if not self._rehearsal.is_unchanged:
+                self._rehearsal.close()
+                self._rehearsal = Rehearsal(self._schema)
+        self._refusal = refusal
         return self._in_text(text, ())
 
     def _in_text(self, text: Text, readers: tuple[str, ...]) -> Iterator[Mistake]:
@@ -82,6 +91,8 @@ class Checker:
             return [item.error]
         if isinstance(statement, ast.UseRules | ast.Skipped):
             return []
+        if self._refusal is not None and (refused := self._refusal(statement)) is not None:
+            raise refused
         if isinstance(statement, ast.Export):
             self._exported.add(_path(statement.path, text))
         if isinstance(item.text, Rows) and isinstance(

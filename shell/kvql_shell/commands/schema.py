@@ -1,14 +1,15 @@
-"""The command ``\\schema``: the statements that create tables and views again, in an order in which they run."""
+"""``\\schema`` and ``kvql schema``: the statements that create tables and views, in an order in which they run."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from kvql import ast, parser
+from kvql import ast, errors, parser
 from kvql.client import Client
 from kvql.files import schemas
-from kvql.full_names import is_temporary
+from kvql.full_names import full_name, is_temporary
 from kvql.node import changed, found
 from kvql.printer import unparse
 from kvql.result import Notice
@@ -16,21 +17,49 @@ from kvql_shell.formatting.script import reformat
 
 _BUILT_IN: Final = "CREATE NAMESPACE main;"
 """Each store has this namespace from its start."""
+_SEQUENCES: Final = """
+SELECT nspname, relname, format_type(seqtypid, NULL), seqstart, seqincrement, seqmin, seqmax, seqcycle
+FROM pg_sequence JOIN pg_class c ON c.oid = seqrelid JOIN pg_namespace n ON n.oid = relnamespace
+WHERE c.oid NOT IN (SELECT objid FROM pg_depend WHERE deptype IN ('a', 'i')) ORDER BY 1, 2"""
+"""Selects the sequences that belong to no column."""
 
 
-def schema(client: Client, name: ast.Name | None) -> tuple[str, list[Notice]]:
+def schema(client: Client, name: ast.Name | None, *, without: str = "") -> tuple[str, list[Notice]]:
     """Return the statements for one table, or for each that the user may read, and the notices about them."""
     names = [ast.Name(row[0]) for row in client.run(ast.ShowTables()).rows] if name is None else [name]
-    names = [one for one in names if not is_temporary(one.text)]
+    names = [one for one in names if not is_temporary(one.text) and one.text != without]
     texts: dict[str, list[str]] = {}
     notices: list[Notice] = []
     for one in names:
         result = client.run(ast.ShowCreate(one))
-        texts[one.text] = [text for (text,) in result.rows if name is not None or text != _BUILT_IN]
+        texts[one.text] = [_runnable(text, one) for (text,) in result.rows if name is not None or text != _BUILT_IN]
         notices += result.notices
-    first = _schemas_and_enums(client) if name is None else []
+    first = [*_schemas_and_enums(client), *_lone_sequences(client, texts)] if name is None else []
     script = "\n\n".join(["\n".join(group) for group in (first, *_in_order(texts)) if group])
     return reformat(iter((script,)))[1], notices
+
+
+def _runnable(text: str, name: ast.Name) -> str:
+    """Let CREATE TABLE make a namespace whose name only a table may have."""
+    is_plain = name.text.isascii() and name.text.isalnum()
+    return text if is_plain else re.sub(r"^CREATE NAMESPACE ", "CREATE TABLE ", text)
+
+
+def _lone_sequences(client: Client, texts: Mapping[str, list[str]]) -> list[str]:
+    """Return the statements for the sequences that no table creates."""
+    try:
+        rows = list(client.run(_SEQUENCES).rows)
+    except (errors.ProgrammingError, errors.DataError, errors.NotSupportedError):  # a server without a catalog
+        return []
+    trees = tuple([_tree(text) for group in texts.values() for text in group]) if rows else ()
+    created = {one.name.text for one in found(trees, ast.CreateSequence)}
+    statements = []
+    for home, own, kind, start, step, least, most, cycles in rows:
+        name = full_name(home, own)
+        if name not in created and not is_temporary(name):
+            options = ast.SequenceOptions(kind, start, step, least, most, cycle=cycles or None)
+            statements.append(f"{unparse(ast.CreateSequence(ast.Name(name), options))};")
+    return statements
 
 
 def _schemas_and_enums(client: Client) -> list[str]:

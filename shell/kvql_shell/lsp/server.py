@@ -6,7 +6,7 @@ import asyncio
 import sys
 from collections.abc import Generator
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from lsprotocol import types
 from pygls.lsp.server import LanguageServer
@@ -29,23 +29,53 @@ _PAUSE_S: Final = 0.15
 
 
 class _Protocol(LanguageServerProtocol):
+    """Follows the lifecycle of the protocol (3.17, "Server lifecycle"), which pygls does only in part."""
+
+    is_initialized = False
+    has_exited = False
+
+    def handle_message(self, message: Any) -> None:
+        method = getattr(message, "method", None)
+        self.has_exited |= method == types.EXIT
+        refusal = None if method in (None, types.EXIT) else self._refusal(method)
+        if refusal is None:
+            super().handle_message(message)
+        elif getattr(message, "id", None) is not None:  # a notification is dropped
+            self._send_response(message.id, None, refusal)
+
+    def _refusal(self, method: object) -> types.ResponseError | None:
+        if self._shutdown:
+            return types.ResponseError(types.ErrorCodes.InvalidRequest, "the server has been shut down")
+        if method == types.INITIALIZE and self.is_initialized:
+            return types.ResponseError(types.ErrorCodes.InvalidRequest, "the server is initialized already")
+        if method != types.INITIALIZE and not self.is_initialized:
+            return types.ResponseError(types.ErrorCodes.ServerNotInitialized, "send initialize first")
+        return None
+
+    @property
+    def exit_code(self) -> int:
+        return 1 if self.has_exited and not self._shutdown else 0
+
     @lsp_method(types.INITIALIZE)  # type: ignore[untyped-decorator, unused-ignore]  # untyped in some releases
     def lsp_initialize(self, params: types.InitializeParams) -> Generator[Any, Any, types.InitializeResult]:
         """Count positions in UTF-16, which every client supports, even if it prefers another encoding."""
         if params.capabilities.general is not None:
             params.capabilities.general.position_encodings = None
+        self.is_initialized = True
         return (yield from super().lsp_initialize(params))
 
 
 class Server:
     """Serves one editor. With ``access``, names are also checked against that store, and completed from it."""
 
-    def __init__(self, access: Access | None) -> None:
+    def __init__(self, access: Access | None, records_table: str, *, alone: bool = False) -> None:
         self._access = access
+        self._records_table = records_table
+        self._alone = alone
         self._schema: Schema | None = None
         self._store: ServerNames | None = None
         if access is not None:
-            self._schema = schema = schema_of(access)
+            self._schema = schema = schema_of(access, records_table)
             self._store = ServerNames(access.connect, lambda: schema.namespace)
         self._documents: dict[str, Document] = {}
         self._tables: dict[str, Descriptions] = {}
@@ -53,8 +83,8 @@ class Server:
         self._lsp = LanguageServer("kvql", kvql.__version__, types.TextDocumentSyncKind.Full, protocol_cls=_Protocol)
         self._register()
 
-    def serve(self) -> None:
-        """Answer requests until the editor ends the session or closes standard input."""
+    def serve(self) -> int:
+        """Answer requests until the editor ends the session or closes standard input. Return the exit code."""
         try:
             with open(sys.stdout.fileno(), "wb", closefd=False) as output:  # pygls closes it
                 self._lsp.start_io(stdout=output)
@@ -63,6 +93,7 @@ class Server:
             self._worker.shutdown(cancel_futures=True)
             if self._store is not None:
                 self._store.close()
+        return cast(_Protocol, self._lsp.protocol).exit_code
 
     def _register(self) -> None:
         feature = self._lsp.feature
@@ -78,7 +109,7 @@ class Server:
         @feature(types.TEXT_DOCUMENT_DID_SAVE)
         async def saved(params: types.DidSaveTextDocumentParams) -> None:
             await self._read_store()
-            for uri in list(self._documents):  # others may read the saved file with SOURCE
+            for uri in list(self._documents):  # others may follow the saved file, or read it with SOURCE
                 await self._check(uri)
 
         @feature(types.TEXT_DOCUMENT_DID_CLOSE)
@@ -129,7 +160,7 @@ class Server:
         if is_outdated():
             return
         findings = await asyncio.wrap_future(
-            self._worker.submit(diagnostics.check, document, self._schema, is_outdated)
+            self._worker.submit(diagnostics.check, document, self._schema, is_outdated, alone=self._alone)
         )
         if not is_outdated():
             self._tables[uri] = findings.tables
@@ -143,7 +174,7 @@ class Server:
         if self._access is None:
             return
         try:
-            self._schema = await asyncio.wrap_future(self._worker.submit(schema_of, self._access))
+            self._schema = await asyncio.wrap_future(self._worker.submit(schema_of, self._access, self._records_table))
         except Error as e:
             message = f"kvql cannot read the store: {e.message}"
             self._lsp.window_show_message(types.ShowMessageParams(types.MessageType.Warning, message))

@@ -1,16 +1,17 @@
-"""The commands ``kvql check``, ``kvql fmt`` and ``kvql ping``."""
+"""The commands ``kvql check``, ``kvql fmt``, ``kvql schema`` and ``kvql ping``."""
 
 from __future__ import annotations
 
 import os
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from kvql.errors import Error
 from kvql.redaction import redact
+from kvql.result import Notice
 from kvql.visible import safe_data
 from kvql_shell import exits
 from kvql_shell.display.output import Output
@@ -19,7 +20,10 @@ from kvql_shell.scripts import sources
 from kvql_shell.session import Access
 
 if TYPE_CHECKING:
+    from kvql.scripts.reading import Text
+    from kvql_shell.checking.migrations import Series
     from kvql_shell.checking.schema import Schema
+    from kvql_shell.checking.script import Mistake
 
 _SUFFIXES: Final = (".kvql", ".sql")
 
@@ -48,30 +52,68 @@ def _below(folder: str) -> list[str]:
 # ── check ─────────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def schema_of(access: Access) -> Schema:
+def schema_of(access: Access, records_table: str) -> Schema:
     from kvql_shell.checking import schema
 
     with closing(access.connect()) as client:
-        return schema.read(client)
+        return schema.read(client, records_table)
 
 
-def check(names: Sequence[str], output: Output, schema: Schema | None) -> int:
-    """Report the statements of some files that can never run, and return the exit code."""
-    from kvql_shell.checking.script import ERRORS_MAX, Checker
+def check(names: Sequence[str], output: Output, schema: Schema | None, *, alone: bool = False) -> int:
+    """Report the statements of some files that can never run, and return the exit code.
 
-    reported: set[tuple[str, int, object, str]] = set()  # a file can also be reached through SOURCE
+    Unless they are checked ``alone``, numbered scripts follow the earlier ones of their folders.
+    """
+    from kvql_shell.checking import migrations
+    from kvql_shell.checking.script import Checker
+
+    report = _Report(output)
+    numbered: dict[str, list[str]] = {}
     with closing(Checker(schema)) as checker:
         for name in names:
+            if not alone and migrations.is_numbered(name):
+                numbered.setdefault(os.path.dirname(name), []).append(name)
+                continue
             with sources.opener(name) as text:
-                for count, (error, where, start, position) in enumerate(checker.mistakes(text)):
-                    if count >= ERRORS_MAX:
-                        output.info(f"NOTICE: after {count:,} errors, the rest of {text.name} is not checked")
-                        break
-                    mistake = (os.path.realpath(where.name or ""), start, error.span, error.message)
-                    if mistake not in reported:
-                        reported.add(mistake)
-                        output.error(error, where.name, position if error.source else None)
-    return exits.SYNTAX if reported else exits.FINE
+                report.add(checker.mistakes(text), text)
+    for folder, paths in numbered.items():
+        with closing(migrations.Series(folder, schema)) as series:
+            for path in sorted(paths, key=series.order):
+                _check_migration(series, path, report)
+    return exits.SYNTAX if report.reported else exits.FINE
+
+
+def _check_migration(series: Series, path: str, report: _Report) -> None:
+    status = series.status(path)
+    if status == "applied":
+        return
+    if status == "changed":
+        report.output.notice(Notice(f"{path} has changed since it was applied, so kvql migrate will refuse it"))
+    with sources.opener(path) as text:
+        report.add(series.mistakes(path, text), text)
+    if (error := series.down_section(path)) is not None:
+        report.reported.add((path, 0, error.span, error.message))
+        report.output.error(error, error.file, error.first)
+
+
+class _Report:
+    """Prints each mistake once, although a file can also be reached through SOURCE."""
+
+    def __init__(self, output: Output) -> None:
+        self.output = output
+        self.reported: set[tuple[str, int, object, str]] = set()
+
+    def add(self, mistakes: Iterator[Mistake], text: Text) -> None:
+        from kvql_shell.checking.script import ERRORS_MAX
+
+        for count, (error, where, start, position) in enumerate(mistakes):
+            if count >= ERRORS_MAX:
+                self.output.info(f"NOTICE: after {count:,} errors, the rest of {text.name} is not checked")
+                break
+            mistake = (os.path.realpath(where.name or ""), start, error.span, error.message)
+            if mistake not in self.reported:
+                self.reported.add(mistake)
+                self.output.error(error, where.name, position if error.source else None)
 
 
 # ── fmt ───────────────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -93,9 +135,33 @@ def fmt(name: str, output: Output, *, write: bool, only_check: bool) -> int:
             return exits.SYNTAX
     elif write and name != sources.STANDARD_INPUT:
         if formatted != text:
+            _note_checksum(name, text)
             Path(name).write_text(formatted, encoding="utf-8", newline="")
     else:
         output.out.write(safe_data(formatted) if output.out.isatty() else formatted)
+    return exits.FINE
+
+
+def _note_checksum(path: str, text: str) -> None:
+    from kvql.migrations import checksums, scripts
+
+    folder, name = os.path.split(path)
+    if scripts.version_of(name) is not None and os.access(folder or os.curdir, os.W_OK):
+        checksums.note(folder, text)
+
+
+# ── schema ────────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def print_schema(access: Access, output: Output, records_table: str) -> int:
+    """Print the script that creates the definitions of a store again, without the table of its migrations."""
+    from kvql_shell.commands.schema import schema
+
+    with closing(access.connect()) as client:
+        text, notices = schema(client, None, without=records_table)
+    output.out.write(safe_data(text) if output.out.isatty() else text)
+    for notice in notices:
+        output.notice(notice)
     return exits.FINE
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import subprocess
 import sys
 from collections.abc import Awaitable, Callable
@@ -147,3 +148,42 @@ def test_without_the_extra(tmp_path: Path) -> None:
         [sys.executable, "-c", program], cwd=tmp_path, env=environment(tmp_path), capture_output=True, text=True
     )
     assert (done.returncode, done.stderr) == (1, "kvql: the language server needs pygls; pip install 'kvql[lsp]'\n")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_applied", [False, True])
+def test_a_migration_knows_the_earlier_ones(kvql: Kvql, tmp_path: Path, is_applied: bool) -> None:
+    (tmp_path / "1.kvql").write_text("CREATE TABLE pay (id int);")
+    (tmp_path / "2.kvql").write_text(second := "ALTER TABLE pay ADD amount int;")
+    if is_applied:
+        assert kvql("migrate", ".", "./data/store").returncode == 0
+
+    async def work(editor: Editor) -> None:
+        editor.id = types.TextDocumentIdentifier((tmp_path / "2.kvql").as_uri())
+        editor.open(second)
+        assert await editor.diagnostics() == []
+        editor.id = types.TextDocumentIdentifier((tmp_path / "3.kvql").as_uri())
+        editor.open("SELECT am FROM pay;\n-- migrate:down\nGET a")
+        assert await editor.diagnostics() == [("42703", 0, 7, 9), ("0A000", 1, 0, 15)]
+        assert (await editor.completions(0, 9))[0].label == "amount"
+
+    _session(tmp_path, work, *(["--store", "./data/store"] if is_applied else []))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("methods", "errors", "code"),
+    [("hover initialize shutdown hover exit", [-32002, None, None, -32600], 0), ("initialize exit", [None], 1)],
+)
+def test_the_lifecycle(kvql: Kvql, methods: str, errors: list[int | None], code: int) -> None:
+    place = {"textDocument": {"uri": "file:///a.kvql"}, "position": {"line": 0, "character": 0}}
+    messages = {
+        "hover": {"method": "textDocument/hover", "params": place},
+        "initialize": {"method": "initialize", "params": {"capabilities": {}}},
+        "shutdown": {"method": "shutdown"},
+    }
+    bodies = [{"id": at, **messages[one]} for at, one in enumerate(methods.split()[:-1])] + [{"method": "exit"}]
+    texts = [json.dumps({"jsonrpc": "2.0", **body}) for body in bodies]
+    done = kvql("lsp", input="".join(f"Content-Length: {len(text)}\r\n\r\n{text}" for text in texts))
+    answers = [json.loads(one[one.index("{") :]) for one in done.stdout.split("Content-Length")[1:]]
+    assert ([one.get("error", {}).get("code") for one in answers], done.returncode) == (errors, code)

@@ -1,0 +1,91 @@
+"""The function ``kvql.migrate``."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from contextlib import closing
+from functools import partial
+from operator import call
+from typing import Any
+
+from kvql import ast, errors
+from kvql._sync import script
+from kvql.client import doubts
+from kvql.client.opening import folder_of
+from kvql.dbapi import Connection, connect
+from kvql.errors import Error
+from kvql.migrations import records, scripts
+from kvql.migrations.migrator import Migrator
+from kvql.migrations.scripts import Migration
+from kvql.result import Result
+from kvql.scripts import programs
+
+
+def migrate(
+    folder: str | os.PathLike[str],
+    target: str | os.PathLike[str] | Connection,
+    parameters: Mapping[str, Any] | None = None,
+    *,
+    table: str = records.TABLE,
+    sql: bool = False,
+    baseline: int | None = None,
+    dry_run: bool = False,
+    files: str | os.PathLike[str] | None = None,
+) -> list[str]:
+    """Apply the numbered scripts of ``folder`` that a store has not had yet, and return their names.
+
+    ``target`` is a target of ``connect``, or a connection without an open transaction. ``parameters`` are the variables
+    of the scripts. These may use the files in the folder ``files``, by default those in ``folder``. The other arguments
+    are the options of ``kvql migrate``: with ``baseline``, the scripts up to this number are only recorded.
+
+    Each script is committed by itself. The first error is raised, with the ``file`` and ``line`` of its statement.
+    """
+    variables = programs.variables_of(parameters)
+    if dry_run and baseline is not None:
+        raise errors.error(errors.INVALID, "dry_run and baseline cannot be used together")
+    found = scripts.find(os.fspath(folder), takes_sql=sql, sql_option="sql=True")
+    doubts.warn(found.notices, None)
+    with closing(_own_connection(target)) as connection:
+        client = connection._client
+        client.files = folder_of(folder if files is None else files)
+        migrator = Migrator(client, found.migrations, table, partial(_run, connection, variables, is_dry=dry_run))
+        if baseline is not None:
+            return [one.name for one in migrator.baseline(baseline)]
+        if (mistake := next(migrator.mistakes(), None)) is not None:
+            raise mistake
+        return [one.name for one in (migrator.dry_run() if dry_run else migrator.apply())]
+
+
+def _own_connection(target: str | os.PathLike[str] | Connection) -> Connection:
+    """Return a new session, so that the scripts and the program do not see each other's temporary tables."""
+    if isinstance(target, str | os.PathLike):
+        return connect(target, autocommit=True)
+    if not isinstance(target, Connection):
+        raise TypeError(f"target must be a folder, an address or a kvql.Connection, not {type(target).__name__}")
+    if target.transaction_state != "none":
+        message = "migrations cannot run inside a transaction"
+        raise errors.error(errors.ACTIVE_TRANSACTION, message, hint="call commit() first")
+    client = target._client.sibling()
+    client.reads_committed = False  # the count of the records must be guarded
+    return Connection(client, autocommit=True)
+
+
+class _Runner(script._Runner):
+    is_dry = False
+
+    def refusal(self, statement: ast.Statement) -> Error | None:
+        return scripts.refusal(statement)
+
+    def transfer(self, statement: ast.Statement, source: str) -> Result:
+        return Result() if self.is_dry and isinstance(statement, ast.Export) else super().transfer(statement, source)
+
+
+def _run(connection: Connection, variables: dict[str, Any], one: Migration, *, is_dry: bool) -> None:
+    checked = programs.Checked(one.content)
+    with checked.opener as text:
+        text.name = one.path
+    with connection.cursor() as cursor:
+        runner = _Runner(script._Session(connection, cursor, None, call), checked, dict(variables))
+        runner.is_dry = is_dry
+        runner.run()

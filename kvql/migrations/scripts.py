@@ -1,0 +1,162 @@
+"""Find the numbered scripts of a folder, and check them before any of them runs."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Final, NamedTuple
+
+from kvql import ast, errors
+from kvql.client.lane import ends_transaction
+from kvql.errors import Error
+from kvql.migrations import checksums
+from kvql.result import Notice, WarningNotice
+from kvql.scripts.programs import placed
+from kvql.scripts.reading import Text, open_file
+from kvql.span import Span
+
+_NUMBERED: Final = re.compile(r"([0-9]+)(?![0-9]|\.[0-9]).*\.(?:kvql|sql)", re.IGNORECASE | re.DOTALL)
+_DIGITS_MAX: Final = 18
+_DOWN_FILE: Final = re.compile(r"\.(?:down|undo|rollback)\.", re.IGNORECASE)
+"""Matches a part of the name of a file that undoes another, as golang-migrate, Postgrator and yoyo write it."""
+_DOWN_MARK: Final = re.compile(
+    r"""(?:--+|/\*+)\s*(?:
+        (?:migrate\s*:\s*down|\+\s*(?:goose|migrate|micrate)\s+down|//\s*@undo|!downs)\b.*  # dbmate, goose, MyBatis
+        | (?::?down(?:\s+migration)?:?|create\ above\ /\ drop\ below)[\s*/-]*  # node-pg-migrate, tern
+    )""",
+    re.IGNORECASE | re.VERBOSE | re.DOTALL,
+)
+"""Matches a comment after which another tool expects the statements that undo the script."""
+_MAY_HAVE_MARK: Final = re.compile(r"down|@undo|drop below", re.IGNORECASE)
+
+
+@dataclass(frozen=True)
+class Migration:
+    """A numbered script. It is read once, so the text that runs is the one whose checksum is recorded."""
+
+    version: int
+    path: str
+    content: str
+
+    @property
+    def name(self) -> str:
+        return os.path.basename(self.path)
+
+    @cached_property
+    def checksum(self) -> str:
+        return checksums.checksum(self.content)
+
+    @cached_property
+    def fingerprint(self) -> str:
+        return checksums.fingerprint(self.content)
+
+    def text(self) -> Text:
+        return Text(iter((self.content,)), self.path, pipelined=True)
+
+    def mistakes(self) -> Iterator[Error]:
+        """Yield the errors that can be found without a store, each with its file and position."""
+        text = self.text()
+        for item in text.statements():
+            error = item.error if item.statement is None else refusal(item.statement)
+            if error is not None:
+                yield placed(error.at(None, item.text or None), text, item.span.start)
+        if (error := self.down_section()) is not None:
+            yield error
+
+    def down_section(self) -> Error | None:
+        """Return an error if the script has statements that are meant to undo it. Its span counts from the start."""
+        if is_down_file(self.name):
+            message = f"{self.path} looks like a script that undoes another"
+            return errors.error(errors.NOT_SUPPORTED, message, hint="move it out of the folder, or rename it")
+        if not _MAY_HAVE_MARK.search(self.content):
+            return None
+        mark = None
+        for piece in checksums.pieces(self.content):
+            if mark is None and piece.is_comment and _DOWN_MARK.fullmatch(piece.text):
+                mark = piece
+            elif mark is not None and not piece.is_comment and piece.text != ";":
+                error = errors.error(
+                    errors.NOT_SUPPORTED,
+                    "a migration cannot have a down section: its statements would run, too",
+                    hint="remove the statements after this comment",
+                    span=Span(mark.start, mark.start + len(mark.text)),
+                    source=self.content,
+                )
+                return placed(error, self.text(), 0)
+        return None
+
+
+def refusal(statement: ast.Statement) -> Error | None:
+    """Return an error for a statement that would separate a script from its record, or never end."""
+    if isinstance(statement, ast.Begin) or ends_transaction(statement):
+        message = "a migration cannot begin or end a transaction"
+        hint = "remove BEGIN, COMMIT and ROLLBACK: each script runs in a transaction"
+        return errors.error(errors.ACTIVE_TRANSACTION, message, hint=hint, span=statement.span)
+    if isinstance(statement, ast.Watch):
+        return errors.error(errors.NOT_SUPPORTED, "a migration cannot contain WATCH", span=statement.span)
+    return None
+
+
+def version_of(name: str) -> int | None:
+    """Return the number in the name of a script, or None if it has none."""
+    numbered = _NUMBERED.fullmatch(name)
+    return None if numbered is None else int(numbered[1])
+
+
+def is_down_file(name: str) -> bool:
+    return _DOWN_FILE.search(name) is not None
+
+
+class Folder(NamedTuple):
+    """The scripts of a folder in the order of their numbers, and a notice for each file that is left out."""
+
+    migrations: list[Migration]
+    notices: list[Notice]
+
+
+def find(folder: str, *, takes_sql: bool, sql_option: str) -> Folder:
+    """Read the scripts of a folder. Raise an error if their order is not clear.
+
+    ``sql_option`` is what the user must write for ``takes_sql``.
+    """
+    if not os.path.isdir(folder):
+        raise errors.error(errors.NO_SUCH_FILE, f"{folder} is not a folder")
+    names = sorted(os.listdir(folder))
+    ups = {version_of(name) for name in names if not is_down_file(name)}
+    found: dict[int, Migration] = {}
+    notices: list[Notice] = []
+    for name in names:
+        path, version = os.path.join(folder, name), version_of(name)
+        is_sql = name.lower().endswith(".sql")
+        if version is None:
+            if (is_sql or name.lower().endswith(".kvql")) and not name.startswith("."):
+                notices.append(Notice(f"{path} is left out: its name is not like 001_users.kvql"))
+        elif is_down_file(name) and version in ups:
+            notices.append(Notice(f"{path} is left out: it undoes another script"))
+        elif is_sql and not takes_sql:
+            notices.append(
+                WarningNotice(f"{path} is left out: its name ends in .sql", f"to apply it, add {sql_option}")
+            )
+        elif version >= 10**_DIGITS_MAX:
+            raise errors.error(errors.INVALID, f"{path}: the number of a script has at most {_DIGITS_MAX} digits")
+        elif version in found:
+            message = f"{found[version].path} and {path} have the same number"
+            raise errors.error(errors.INVALID, message, hint="rename the one that has not run")
+        else:
+            found[version] = read(version, path)
+    if not found:
+        hint = next((one.hint for one in notices if one.hint), None)
+        message = f"{folder} has no script with a name like 001_users.kvql"
+        raise errors.error(errors.NO_SUCH_FILE, message, hint=hint and f"to apply its .sql files, add {sql_option}")
+    return Folder([found[version] for version in sorted(found)], notices)
+
+
+def read(version: int, path: str) -> Migration:
+    try:
+        with open_file(path) as text:
+            return Migration(version, path, "".join(text.chunks))
+    except Error as e:
+        raise errors.error(e.sqlstate, e.message if path in e.message else f"{path}: {e.message}") from None
