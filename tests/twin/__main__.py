@@ -27,6 +27,7 @@ def _arguments() -> argparse.Namespace:
     add("--checkout", type=Path, metavar="FOLDER", help="test the server of another checkout, which has a .venv")
     add("--alone", action="store_true", help="check the generator: compare PostgreSQL with itself")
     add("--shrink", nargs="+", default=[], choices=_ERRORS, help="also shrink and print these kinds of differences")
+    add("--brief", action="store_true", help="shrink and print only the statements that differ, without their tables")
     add("--messages", type=int, default=15, metavar="N", help="print the N most frequent errors of each kind")
     return parser.parse_args()
 
@@ -43,14 +44,16 @@ def main() -> int:
         else:
             ours, _ = stack.enter_context(sides.kvql(arguments.checkout))
             runner = Runner(theirs, ours, mirror, shrunk)
+        runner.shrinks_scripts = not arguments.brief
         with contextlib.suppress(KeyboardInterrupt):
             runner.run(words, arguments.seed, arguments.count, arguments.focus, arguments.first)
     results = runner.results
     for verdict in shrunk:
         for finding in results.of(verdict):
-            print(report.script(finding), end="\n\n")
+            print(report.script(finding, with_history=not arguments.brief), end="\n\n")
     for verdict in _ERRORS.values():
         print(*report.messages(results, verdict, arguments.messages), sep="\n")
+    print(*report.untried(results.coverage, words), sep="\n")
     print("", *report.summary(results), sep="\n")
     return int(bool(results.of(Verdict.SILENT, Verdict.INTERNAL)) or results.refused_share > _REFUSED_MAX)
 

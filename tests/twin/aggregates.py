@@ -138,7 +138,10 @@ class Aggregates:
         end = dice.random.randrange(max(start, 1), len(bounds))
         excluded = dice.pick(("CURRENT ROW", "GROUP", "TIES", "NO OTHERS"))
         exclude = dice.maybe(0.25, lambda: optional(f" EXCLUDE {excluded}", label="EXCLUDE"))
-        frame = optional(f" {unit} BETWEEN {bounds[start]} AND {bounds[end]}", exclude, label=unit)
+        extent = f"BETWEEN {bounds[start]} AND {bounds[end]}"
+        if bounds[end] == "CURRENT ROW" and dice.chance(0.5):
+            extent = bounds[start]
+        frame = optional(f" {unit} {extent}", exclude, label=unit)
         return sql(partition, order, frame)
 
 

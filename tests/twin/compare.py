@@ -61,10 +61,10 @@ def difference(case: Case, expected: Outcome, found: Outcome) -> Difference | No
 
 
 def _of_answers(expected: Answer, found: Answer, traits: Trait) -> Difference | None:
+    if expected.error == TIMEOUT or expected.error.startswith("XX"):
+        return Difference(Verdict.UNDECIDED, "PostgreSQL breaks off", expected, found)
     if found.error.startswith("XX"):
         return Difference(Verdict.INTERNAL, _shape(found), expected, found)
-    if expected.error == TIMEOUT:
-        return Difference(Verdict.UNDECIDED, "timeout", expected, found)
     if expected.error and found.error:
         if expected.error == found.error:
             return None
@@ -73,14 +73,24 @@ def _of_answers(expected: Answer, found: Answer, traits: Trait) -> Difference | 
         return Difference(Verdict.REFUSES, _shape(found), expected, found)
     if expected.error:
         return Difference(Verdict.ACCEPTS, _shape(expected), expected, found)
-    aspects = {
-        "types": expected.types == found.types,
-        "rows": expected.types != found.types or have_same_rows(expected, found, traits),
-        "count": expected.tag == found.tag,
-        "names": expected.names == found.names,
-    }
-    aspect = next((name for name, is_same in aspects.items() if not is_same), None)
+    aspect = _aspect(expected, found, traits)
     return Difference(Verdict.SILENT, aspect, expected, found) if aspect else None
+
+
+def _aspect(expected: Answer, found: Answer, traits: Trait) -> str:
+    if len(expected.types) != len(found.types):
+        return "columns"
+    for theirs, ours in zip(expected.types, found.types, strict=True):
+        if theirs != ours:
+            return f"type {ours} for {theirs}"
+    if not have_same_rows(expected, found, traits):
+        return "rows"
+    if expected.tag != found.tag:
+        return "count"
+    for theirs, ours in zip(expected.names, found.names, strict=True):
+        if theirs != ours:
+            return f"name {ours} for another"
+    return ""
 
 
 def _shape(answer: Answer) -> str:

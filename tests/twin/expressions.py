@@ -32,13 +32,15 @@ MODIFIERS: Final = {
 """Other spellings of types."""
 _SYNTAX: Final = {
     ("position", 2): ("position({1} IN {0})",),
-    ("substring", 2): ("substring({0} FROM {1})",),
-    ("substring", 3): ("substring({0} FROM {1} FOR {2})",),
+    ("substring", 2): ("substring({0} FROM {1})", "substring({0}, {1})"),
+    ("substring", 3): ("substring({0} FROM {1} FOR {2})", "substring({0}, {1}, {2})", "substring({0} FOR {2})"),
+    ("btrim", 1): ("trim({0})", "btrim({0})", "trim(BOTH FROM {0})"),
+    ("ltrim", 1): ("trim(LEADING {0})", "ltrim({0})"),
     ("overlay", 3): ("overlay({0} PLACING {1} FROM {2})",),
     ("overlay", 4): ("overlay({0} PLACING {1} FROM {2} FOR {3})",),
     ("overlaps", 4): ("(({0}, {1}) OVERLAPS ({2}, {3}))",),
     ("timezone", 2): ("({1} AT TIME ZONE {0})", "timezone({0}, {1})"),
-    ("btrim", 2): ("trim(BOTH {1} FROM {0})", "btrim({0}, {1})"),
+    ("btrim", 2): ("trim(BOTH {1} FROM {0})", "trim({1} FROM {0})", "btrim({0}, {1})"),
     ("ltrim", 2): ("trim(LEADING {1} FROM {0})", "ltrim({0}, {1})"),
     ("rtrim", 2): ("trim(TRAILING {1} FROM {0})", "rtrim({0}, {1})"),
     ("~~", 2): ("({0} LIKE {1})", "({0} ~~ {1})", "({0} LIKE {1} ESCAPE 'a')", "({0} SIMILAR TO {1})"),
@@ -72,6 +74,8 @@ class Expressions:
             spelling = Spelling.BARE
         elif is_placed and dice.chance(0.7):
             spelling = Spelling.QUOTED
+        elif not type.endswith("[]") and dice.chance(0.2):
+            spelling = Spelling.ESCAPED if type == "text" else Spelling.PREFIXED
         else:
             spelling = Spelling.CAST
         return Constant(type=type, values=(value,), spelling=spelling, theme=theme)
@@ -99,6 +103,10 @@ class Expressions:
         if scope.terms is not None:
             terms = [one for one in scope.terms if types is None or one.type in types]
             return self.dice.pick(terms) if terms else None
+        merged = [one for source in scope.sources for one in source.merged if types is None or one.type in types]
+        if merged and self.dice.chance(0.5):
+            column = self.dice.pick(merged)
+            return sql(column.name, type=column.type, label="column of USING")
         found = [(source, one) for source, one in self.columns(scope) if types is None or one.type in types]
         return self.reference(scope, *self.dice.pick(found)) if found else None
 
@@ -133,6 +141,12 @@ class Expressions:
             makers[self._subscript] = 0.7
         if type in NUMBERS or type == "text":
             makers[self._arithmetic] = 5
+        if type in ("int4", "bool"):
+            makers[self._chain] = 0.7
+        if type in ("text", "jsonb", "bool") and scope.terms is None and not scope.is_bare:
+            makers[self._whole_row] = 0.7
+        if type == "interval":
+            makers[self._interval_in_unit] = 1
         if scope.tables:
             makers[self._scalar_subquery] = 2
         return self.dice.weighted(makers)(type, scope, depth - 1)
@@ -198,6 +212,41 @@ class Expressions:
         operator = "||" if type == "text" else self.dice.pick("++--*")
         left, right = self.alike(type, scope, depth, 2)
         return sql("(", left, f" {operator} ", right, ")", type=type, label=f"{operator}({left.type}, {right.type})")
+
+    def _chain(self, type: str, scope: Scope, depth: int) -> Sql:
+        """Return operators without parentheses, so that their precedence decides."""
+        dice = self.dice
+        if type == "int4":
+            prefixes, operators = ("", "", "", "- ", "+ ", "~ "), ("+", "-", "*", "/", "%", "&", "|", "#")
+        else:
+            prefixes, operators = (
+                ("", "", "NOT "),
+                ("AND", "OR", "AND", "OR", "IS NULL AND", "= true OR", "IS NOT TRUE ="),
+            )
+        parts: list[str | Sql] = [dice.pick(prefixes), self.of(type, scope, 0)]
+        for _ in dice.times(2, 3):
+            parts.append(optional(f" {dice.pick(operators)} {dice.pick(prefixes)}", self.of(type, scope, 0)))
+        return sql("(", *parts, ")", type=type, label=f"precedence({type})")
+
+    def _whole_row(self, type: str, scope: Scope, depth: int) -> Sql:
+        """Use a row as a value: that of a source, unless a column has its name, or one that ROW makes."""
+        dice = self.dice
+        if scope.sources and dice.chance(0.6):
+            row = sql(dice.pick(scope.sources).alias + dice.pick(("", "", ".*")), label="row of a source")
+        else:
+            row = sql(
+                "ROW(", listed(self.of(self.near_type(scope), scope, 0) for _ in dice.times(1, 3)), ")", label="ROW"
+            )
+        if type == "bool":
+            return sql("(", row, dice.pick((" IS NULL)", " IS NOT NULL)")), type=type, label="IS NULL(row)")
+        if type == "text":
+            return sql("(", row, ")::text", type=type, label="row::text")
+        name = dice.pick(("to_jsonb", "row_to_json"))
+        return sql(name, "(", row, ")::jsonb", type=type, label=f"{name}(row)")
+
+    def _interval_in_unit(self, type: str, scope: Scope, depth: int) -> Sql:
+        unit = self.dice.pick(("YEAR", "MONTH", "DAY", "HOUR", "MINUTE", "SECOND"))
+        return sql(f"INTERVAL '{self.dice.pick(('1', '-2', '90', '1.5'))}' {unit}", type=type, label="INTERVAL unit()")
 
     def _array(self, type: str, scope: Scope, depth: int) -> Sql:
         dice = self.dice
@@ -273,6 +322,11 @@ class Expressions:
             parts = [arguments[int(piece)] if place % 2 else piece for place, piece in enumerate(pieces)]
         elif name == "extract":
             parts = [f"extract({values.draw(self.dice.random, 'text', 0.6, 'field')} FROM ", arguments[1], ")"]
+        elif name.isidentifier() and getattr(overload.record, "named_parameters", None) and self.dice.chance(0.5):
+            named = [
+                sql(f"{key} => ", one) for key, one in zip(overload.record.named_parameters, arguments, strict=False)
+            ]
+            parts = [name, "(", listed(self.dice.some(named, 1, 4)), ")"]
         elif name.isidentifier():
             parts = [name, "(", listed(arguments) if overload.repeats else joined(arguments), ")"]
         elif len(arguments) == 1:
@@ -346,7 +400,7 @@ class Expressions:
         array = self.of(f"{other}[]", scope, depth, is_placed=other == type)
         operator = self.dice.pick(COMPARISONS)
         if type == "text" and self.dice.chance(0.3):
-            operator = self.dice.pick(("LIKE", "NOT ILIKE"))
+            operator = self.dice.pick(("LIKE", "NOT LIKE", "ILIKE", "NOT ILIKE", "~"))
         word = self.dice.pick(("ANY", "ANY", "ALL", "SOME"))
         left = self.of(type, scope, depth)
         return sql("(", left, f" {operator} {word} (", array, "))", label=f"{word}({type}, {other}[])")

@@ -26,7 +26,9 @@ class Column(NamedTuple):
     is_computed: bool = False
     """Whether a write can only give it DEFAULT."""
     is_key: bool = False
-    """Whether it is unique or refers to another table, so that only small numbers or usual values make sense."""
+    """Whether its values are small numbers, because it is unique or refers to another table."""
+    refers: str = ""
+    """The table whose ``id`` it refers to."""
 
 
 @dataclass
@@ -52,6 +54,8 @@ class Source(NamedTuple):
     columns: Sequence[Column]
     key: Sequence[str] = ()
     former_names: Sequence[str] = ()
+    merged: Sequence[Column] = ()
+    """The columns that USING has merged with those of earlier sources."""
 
 
 class Scope(NamedTuple):
@@ -110,6 +114,8 @@ class Dice:
     vocabulary: Vocabulary
     types: list[str] = field(default_factory=list)
     """The types that this scene prefers. There are few, so that columns can often be compared."""
+    tables: list[Table] = field(default_factory=list)
+    """The tables and views of the scene."""
     special: float = 0.1
     """The probability that a value is a special one."""
     wild: float = 0.1

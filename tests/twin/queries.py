@@ -7,13 +7,22 @@ from typing import Final, NamedTuple
 
 from kvql.functions import Kind
 from tests.twin.aggregates import DIRECTIONS, Aggregates
-from tests.twin.expressions import COMPARISONS, Expressions
+from tests.twin.expressions import COMPARISONS, Expressions, label_of
 from tests.twin.model import ALIASES, COLUMN_NAMES, Column, Dice, Scope, Source, Table
-from tests.twin.tree import Sql, Trait, joined, listed, optional, sql
+from tests.twin.tree import Sql, Trait, joined, listed, optional, rewritten, sql
 from tests.twin.vocabulary import family, is_ordered, narrower
 
 _JOINS: Final = ("JOIN", "JOIN", "INNER JOIN", "LEFT JOIN", "LEFT JOIN", "LEFT OUTER JOIN", "RIGHT JOIN", "FULL JOIN")
-_SET_OPERATIONS: Final = ("UNION", "UNION ALL", "UNION ALL", "INTERSECT", "INTERSECT ALL", "EXCEPT", "EXCEPT ALL")
+_LOCKS: Final = (" FOR UPDATE", " FOR SHARE", " FOR NO KEY UPDATE SKIP LOCKED", " FOR KEY SHARE NOWAIT")
+_SET_OPERATIONS: Final = (
+    "UNION",
+    "UNION ALL",
+    "UNION ALL",
+    "INTERSECT",
+    "INTERSECT ALL",
+    "EXCEPT DISTINCT",
+    "EXCEPT ALL",
+)
 
 
 class Query(NamedTuple):
@@ -31,7 +40,43 @@ class Queries:
 
     def statement(self, tables: Sequence[Table]) -> Sql:
         self.budget = self.dice.pick((0, 1, 1, 2, 3))
-        return self.query(Scope(tables=tables), is_top=True).sql
+        make = self.dice.weighted({self._any_query: 14, self._top_rows: 2, self._star: 1, self._unnamed: 0.7})
+        return make(Scope(tables=tables))
+
+    def _any_query(self, outer: Scope) -> Sql:
+        return self.query(outer, is_top=True).sql
+
+    def _top_rows(self, outer: Scope) -> Sql:
+        """Sort by expressions that need not be selected. A bare name there means a result's column first."""
+        dice = self.dice
+        from_clause, sources = self.from_clause(outer)
+        scope = self.inside(sources, outer)
+        columns, select_list = self._named(self._items(scope._replace(tables=()), None, [], has_sets=False))
+        key = self.expressions.of(self.expressions.near_type(scope), scope, dice.pick((0, 0, 1)))
+        first = self.aggregates.sort_key(key) if key.parts else None
+        if dice.chance(0.3):
+            first = sql(dice.pick(columns).name, dice.pick(DIRECTIONS))
+        keys = sql(first and optional(first, ", "), self.aggregates.total_order(scope))
+        lock = dice.maybe(0.1, lambda: optional(dice.pick(_LOCKS), label="FOR UPDATE"))
+        limit = dice.maybe(
+            0.7, lambda: optional(dice.pick((" LIMIT 1", " LIMIT 3", " OFFSET 1 LIMIT 2", " FETCH NEXT ROW ONLY")))
+        )
+        order = optional(" ORDER BY ", keys, limit, label="ORDER BY expression", traits=Trait.ORDERED)
+        return sql("SELECT ", select_list, from_clause, self.where(scope), order, lock, type="query")
+
+    def _star(self, outer: Scope) -> Sql:
+        from_clause, sources = self.from_clause(outer)
+        stars = self.dice.some(["*", "*", *[f"{one.alias}.*" for one in sources]], 1, 2)
+        return sql("SELECT ", listed(stars), from_clause, self.where(self.inside(sources, outer)), label="star")
+
+    def _unnamed(self, outer: Scope) -> Sql:
+        """Read a subquery whose columns have no names of their own, or equal ones."""
+        from_clause, sources = self.from_clause(outer)
+        scope = self.inside(sources, outer)
+        items = [self.expressions.of(self.expressions.near_type(scope), scope, 1) for _ in self.dice.times(2, 3)]
+        result = self.dice.pick(("*", "DISTINCT *", "count(DISTINCT s)", "s", "count(s)"))
+        inner = sql("SELECT ", listed(items), from_clause)
+        return sql(f"SELECT {result} FROM (", inner, ") AS s", label=f"unnamed columns: {result}", traits=Trait.CHOOSES)
 
     def _spend(self) -> bool:
         self.budget -= 1
@@ -161,7 +206,10 @@ class Queries:
         dice = self.dice
         label = "view" if table.is_view else ""
         if table.name not in taken and dice.chance(0.5):
-            return sql(table.name, label=label), Source(table.name, table.columns, table.key, table.former_names)
+            prefix = dice.pick(("public.", "ONLY ")) if table in dice.tables and dice.chance(0.05) else ""
+            return sql(prefix, table.name, label=label), Source(
+                table.name, table.columns, table.key, table.former_names
+            )
         alias = dice.fresh(ALIASES, taken)
         if dice.chance(0.06):
             names, columns = self._renamed(table.columns, is_needed=True)
@@ -193,10 +241,27 @@ class Queries:
         if dice.chance(0.5 - dice.wild / 2):
             overload = dice.pick(dice.vocabulary.overloads[dice.pick(("unnest", "generate_series"))])
         call = self.expressions.call(overload, scope, 0)
+        if "populate" in overload.name:
+            # the first argument must be the row of a table
+            table = dice.pick(dice.tables)
+            members = [
+                sql(f"'{one.name.strip(chr(34))}', ", self.expressions.constant(one.type)) for one in table.columns
+            ]
+            document = sql("jsonb_build_object(", listed(dice.some(members, 1, 3)), ")")
+            if overload.name.endswith("set"):
+                document = sql("jsonb_build_array(", document, ")")
+            arguments = sql(f"NULL::{table.name}, ", document, f"::{overload.parameters[1]}")
+            return sql(f"{overload.name}(", arguments, f") AS {alias}", label=label_of(overload)), Source(
+                alias, table.columns
+            )
         if getattr(overload.record, "has_open_columns", False):
             columns = [Column(name, dice.pick(("int4", "text", "jsonb", "numeric"))) for name in ("a", "b")]
             definitions = ", ".join(f"{one.name} {one.type}" for one in columns)
             return sql(call, f" AS {alias} ({definitions})"), Source(alias, columns)
+        if overload.name == "unnest" and dice.chance(0.2):
+            arrays = [self.expressions.of(dice.type().removesuffix("[]") + "[]", scope, 0) for _ in range(2)]
+            names, columns = self._renamed([Column("", one.type[:-2]) for one in arrays], is_needed=True)
+            return sql("unnest(", joined(arrays), f") AS {alias}{names}", label="unnest(two)"), Source(alias, columns)
         if call.type == "record":
             columns = [Column(name, "text") for name in getattr(overload.record, "columns", ())][:1]
             return sql(call, f" AS {alias}"), Source(alias, columns)
@@ -227,6 +292,8 @@ class Queries:
         dice = self.dice
         first, source = self.source(outer, [])
         parts, sources = [first], [source]
+        if outer.tables and dice.chance(0.06):
+            parts.append(self._nested_join(outer, sources))
         for _ in range(dice.pick((0, 0, 0, 1, 1, 1, 2) if not outer.sources else (0, 0, 0, 1))):
             is_lateral = dice.chance(0.15)
             item, new = self.source(outer, sources, is_lateral=is_lateral)
@@ -237,7 +304,9 @@ class Queries:
             elif shared and dice.chance(0.08):
                 parts.append(optional(f" NATURAL {word} ", item, label=f"NATURAL {word}", traits=Trait.CHOOSES))
             elif shared and dice.chance(0.35):
-                using = sql(" USING (", listed(dice.some(shared, 1, 2)), ")")
+                names = dice.some(shared, 1, 2)
+                using = sql(" USING (", listed(names), ")")
+                new = new._replace(merged=_merged(names, [*sources, new]))
                 parts.append(optional(f" {word} ", item, using, label=f"{word} USING", traits=Trait.CHOOSES))
             else:
                 scope = self.inside([*sources, new], outer)
@@ -251,6 +320,18 @@ class Queries:
             parts.append(optional(", ", item, label="comma join"))
             sources.append(new)
         return sql(" FROM ", *parts), sources
+
+    def _nested_join(self, outer: Scope, sources: list[Source]) -> Sql:
+        """Join the sources with a join of two tables, and add these to them."""
+        items = []
+        for _ in range(2):
+            item, source = self.table(self.dice.pick(outer.tables), [one.alias for one in sources])
+            items.append(item)
+            sources.append(source)
+        inner = self.link(Scope(sources[-2:]), sources[-2:-1], sources[-1], "=")
+        link = self.link(Scope(sources), sources[:-2], self.dice.pick(sources[-2:]), "=")
+        join = sql("(", items[0], f" {self.dice.pick(_JOINS)} ", items[1], " ON ", inner, ")")
+        return optional(f" {self.dice.pick(_JOINS)} ", join, " ON ", link, label="nested join")
 
     def where(self, scope: Scope, probability: float = 0.5) -> Sql | None:
         conditions = []
@@ -288,13 +369,23 @@ class Queries:
                 # without an aggregate in the list, only this makes one row
                 group = sql(" GROUP BY ()")
         named: list[Sql] = []
-        if shape == "windows" or (shape == "groups" and dice.chance(0.1)):
+        # grouping sets make rows that no order can tell apart
+        if shape == "windows" or (group and group.label == "GROUP BY" and dice.chance(0.15)):
             preferred = [*preferred, *[self.aggregates.window(scope, named) for _ in range(dice.pick((1, 1, 2)))]]
         items = self._items(scope, types, preferred)
         window = optional(" WINDOW ", listed(named)) if named else None
         columns, select_list = self._named(items)
+        if shape == "groups" and group and types is None and dice.chance(0.3):
+            group = self._by_results(group, items, columns)
         clauses = sql(select_list, from_clause, where, group, having, window)
         return Query(self._distinct(clauses, items, can_choose=shape == "plain"), columns)
+
+    def _by_results(self, group: Sql, items: Sequence[Sql], columns: Sequence[Column]) -> Sql:
+        """Let GROUP BY name its keys by their numbers or names in the SELECT list."""
+        changes: dict[Sql, Sql | None] = {}
+        for number, (item, column) in enumerate(zip(items, columns, strict=True), 1):
+            changes[item] = sql(self.dice.pick((str(number), column.name)), label="GROUP BY result")
+        return rewritten(group, changes)
 
     def _distinct(self, clauses: Sql, items: list[Sql], *, can_choose: bool) -> Sql:
         dice = self.dice
@@ -306,7 +397,9 @@ class Queries:
             return sql("SELECT * FROM ", chosen, " AS chosen", type="query", label="DISTINCT ON", traits=Trait.CHOOSES)
         return sql("SELECT ", optional("DISTINCT ", label="DISTINCT", traits=Trait.CHOOSES), clauses, type="query")
 
-    def _items(self, scope: Scope, types: Sequence[str] | None, preferred: list[Sql]) -> list[Sql]:
+    def _items(
+        self, scope: Scope, types: Sequence[str] | None, preferred: list[Sql], *, has_sets: bool = True
+    ) -> list[Sql]:
         dice = self.dice
         expressions = self.expressions
         if types is not None:
@@ -318,7 +411,7 @@ class Queries:
         items = [*preferred]
         for _ in dice.times(0, 1) if scope.terms is not None else dice.times(1, 3):
             items.append(expressions.of(expressions.near_type(scope, ordered=False), scope, dice.pick((0, 0, 1, 2))))
-        if not preferred and dice.chance(0.05):
+        if has_sets and not preferred and dice.chance(0.05):
             overload = dice.pick(dice.vocabulary.overloads[dice.pick(("unnest", "generate_series"))])
             items.append(expressions.call(overload, scope._replace(tables=()), 0))
         return items
@@ -334,7 +427,8 @@ class Queries:
                 parts.append(sql(item))
             else:
                 name = self.dice.fresh(COLUMN_NAMES, taken)
-                parts.append(sql(item, f" AS {name}"))
+                is_label = len(name) == 1 and self.dice.chance(0.5)
+                parts.append(sql(item, f" {name}" if is_label else f" AS {name}"))
             columns.append(Column(name, item.type))
         return columns, listed(parts)
 
@@ -347,6 +441,14 @@ class Queries:
             # a bare constant would be the number of a column
             keys.append(key if key.parts else sql("(", key, f")::{key.type}", type=key.type))
         form = dice.weighted({"": 7, "ROLLUP": 1, "CUBE": 1, "GROUPING SETS": 1})
+        keyed = [one for one in scope.sources if one.key]
+        if not form and keyed and dice.chance(0.2):
+            # the primary key decides all other columns of its table
+            source = dice.pick(keyed)
+            keys = [sql(f"{source.alias}.{one.name}", type=one.type) for one in dice.some(source.columns, 1, 2)]
+            return keys, sql(
+                " GROUP BY ", ", ".join(f"{source.alias}.{name}" for name in source.key), label="GROUP BY key"
+            )
         if not form:
             return keys, sql(" GROUP BY ", listed(keys), label="GROUP BY", traits=Trait.CHOOSES)
         sets = keys
@@ -367,6 +469,14 @@ def _shared_names(earlier: Sequence[Source], new: Source) -> list[str]:
         if len(same) == 1 and column.type in family(same[0].type) and is_ordered(column.type):
             shared.append(column.name)
     return shared
+
+
+def _merged(names: Sequence[str], sources: Sequence[Source]) -> list[Column]:
+    merged = []
+    for name in names:
+        left, right = (one for source in sources for one in source.columns if one.name == name)
+        merged.append(_common(left, right.type))
+    return merged
 
 
 def _common(column: Column, other: str) -> Column:

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import textwrap
 from collections.abc import Iterator
 
 from tests.twin import tree
 from tests.twin.compare import Verdict
+from tests.twin.coverage import Coverage
 from tests.twin.model import Case
 from tests.twin.runner import Finding, Results
+from tests.twin.vocabulary import Vocabulary
 
 
 def _statements(case: Case) -> Iterator[str]:
@@ -52,3 +55,15 @@ def summary(results: Results) -> Iterator[str]:
         yield f"{line}, of {kinds} kinds" if kinds else line
         if verdict is Verdict.INTENDED:
             yield from (f"{count:>14}  rule {one.rule}: {one.text}" for one, count in results.intended.most_common())
+
+
+def untried(coverage: Coverage, vocabulary: Vocabulary) -> Iterator[str]:
+    lists = {
+        "functions and operators that never ran": coverage.unused_names(vocabulary),
+        **{f"functions left out ({reason})": names for reason, names in coverage.left_out(vocabulary).items()},
+        "types that never occurred": coverage.unused_types(vocabulary),
+        "rules for queries and writes that never occurred": coverage.unused_rules(),
+    }
+    for title, names in lists.items():
+        yield f"\n{title}: {len(names)}"
+        yield from textwrap.wrap(", ".join(names), 120, initial_indent="    ", subsequent_indent="    ")

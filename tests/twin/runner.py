@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 
 from tests.twin import compare, intended, scenes, shrink, tree
 from tests.twin.compare import Difference, Verdict
+from tests.twin.coverage import Coverage
 from tests.twin.model import Case
 from tests.twin.sides import Outcome, Side
 from tests.twin.vocabulary import Vocabulary
@@ -36,11 +37,7 @@ class Results:
     with_rows: int = 0
     findings: list[Finding] = field(default_factory=list)
     intended: Counter[intended.Entry] = field(default_factory=Counter)
-    labels: set[str] = field(default_factory=set)
-    """The constructs in statements that both sides answered."""
-    types: set[str] = field(default_factory=set)
-    texts: list[str] = field(default_factory=list)
-    """These statements, if the rules of the grammar are to be counted."""
+    coverage: Coverage = field(default_factory=Coverage)
 
     @property
     def statements(self) -> int:
@@ -62,7 +59,8 @@ class Runner:
     """A second PostgreSQL. If it disagrees with the first, a case has no single right answer."""
     shrunk: Collection[Verdict] = (Verdict.SILENT, Verdict.INTERNAL)
     """The kinds of differences that are worth the time to shrink them."""
-    keeps_texts: bool = False
+    shrinks_scripts: bool = True
+    """Whether the statements before a case are shrunk, too. This takes most of the time."""
     results: Results = field(default_factory=Results)
     _history: list[Case] = field(default_factory=list)
     _is_stale: bool = False
@@ -84,15 +82,15 @@ class Runner:
         for case in cases:
             self._refresh()
             found = self.ours.run(case)
-            is_refused = case.lasts and case.executions == 1 and found.has_failed
-            expected = self.theirs.run(case)
+            # if only PostgreSQL made a change, both sides would have to be filled again
+            is_refused = case.lasts and case.executions == 1 and found.answers[0].error.startswith(("42", "0A"))
+            expected = self.theirs.run(replace(case, is_undone=True) if is_refused else case)
             difference = compare.difference(case, expected, found)
             self._count(case, expected, found)
-            if difference is None or difference.verdict is Verdict.OTHER_ERROR:
-                if case.lasts and not is_refused:
+            if case.lasts and not is_refused:
+                self._is_stale = difference is not None and difference.verdict is not Verdict.OTHER_ERROR
+                if not self._is_stale and not (case.executions == 1 and found.has_failed):
                     self._history.append(case)
-            elif case.lasts:
-                self._is_stale = True
             verdict = self._judge(case, difference, number) if difference else Verdict.SAME
             self.results.verdicts[verdict] += 1
             self.results.verdicts[Verdict.SAME] += len(expected.answers) - 1
@@ -102,11 +100,7 @@ class Runner:
         results.answered += sum(not one.error for one in expected.answers)
         results.with_rows += sum(bool(one.rows) or bool(re.search(r" [1-9]\d*$", one.tag)) for one in expected.answers)
         if not expected.has_failed and not found.has_failed:
-            for node in tree.walk(case.sql):
-                results.labels.add(node.label)
-                results.types.add(node.type)
-            if self.keeps_texts:
-                results.texts.append(tree.render(case.sql))
+            results.coverage.add(case.sql, tree.render_bound(case.sql)[0] if case.is_bound else str(case.sql))
 
     def _refresh(self) -> None:
         if self._is_stale:
@@ -128,7 +122,7 @@ class Runner:
                 finding.difference = finding.difference._replace(verdict=Verdict.UNDECIDED)
             elif self._add_to_known(finding.case, finding.difference):
                 return difference.verdict
-            else:
+            elif self.shrinks_scripts:
                 self._shrink_script(finding)
         finding.labels = _cause(finding.case)
         self.results.findings.append(finding)
@@ -146,7 +140,8 @@ class Runner:
         for known in self.results.findings:
             if known.difference[:2] != difference[:2]:
                 continue
-            if difference.verdict is not Verdict.SILENT or known.labels == labels or _is_telling(known.labels, labels):
+            has_message = difference.verdict is not Verdict.SILENT or " for " in difference.aspect
+            if has_message or known.labels == labels or _is_telling(known.labels, labels):
                 known.count += 1
                 if difference.verdict not in self.shrunk and len(str(case.sql)) < len(str(known.case.sql)):
                     known.case = case
@@ -164,7 +159,8 @@ class Runner:
         difference = compare.difference(case, expected, self.ours.run(case))
         if difference is None or difference.verdict is not finding.difference.verdict:
             return False
-        if difference.verdict is not Verdict.SILENT and difference.aspect != finding.difference.aspect:
+        # wrong rows must not shrink to a wrong name of a column
+        if difference.aspect.removeprefix("tables: ") != finding.difference.aspect.removeprefix("tables: "):
             return False
         finding.difference = difference
         return True
@@ -180,22 +176,35 @@ class Runner:
         finding.case = shrink.statement(finding.case, still_differs, 15 if finding.case.lasts else 150)
 
     def _shrink_script(self, finding: Finding) -> None:
-        def still_differs(history: list[Case]) -> bool:
-            self._is_stale = True
-            # PostgreSQL is much faster, and rules out most candidates
-            if not _fill([self.theirs], history):
-                return False
-            if self.theirs.run(replace(finding.case, is_undone=True)).has_failed and is_answered:
-                return False
-            _fill([self.ours], history)
-            return self._differs(finding.case, finding)
-
-        is_answered = finding.case.executions == 1 and not finding.difference.expected.error
-        text = str(finding.case.sql)
-        if not re.search(r"\b(FROM|INTO|UPDATE|TABLE|ON|mood)\b", text) and not finding.case.before:
+        case = finding.case
+        if not re.search(r"\b(FROM|INTO|UPDATE|TABLE|ON|SEQUENCE|TRUNCATE|mood)\b", str(case.sql)) and not case.before:
             finding.history = finding.history[:1]  # only the zone can matter
             return
-        finding.history = shrink.script(finding.history, still_differs)
+        self._is_stale = True
+        _fill([self.theirs], finding.history)
+        bare = replace(case, probes=(), is_undone=case.changes)
+        original = self.theirs.run(bare)
+
+        def keeps_answer(history: list[Case]) -> bool:
+            if not _fill([self.theirs], history):
+                return False
+            outcome = self.theirs.run(case)
+            return outcome.answers == original.answers and not any(one.error for one in outcome.probes[:1])
+
+        def still_differs(history: list[Case]) -> bool:
+            if not _fill([self.theirs], history):
+                return False
+            if self.theirs.run(bare).has_failed and not original.has_failed:
+                return False
+            _fill([self.ours], history)
+            return self._differs(case, finding)
+
+        # PostgreSQL is filled much faster. What does not change its answer rarely matters for KVQL's
+        shorter = shrink.script(finding.history, keeps_answer, 60)
+        if still_differs(shorter):
+            finding.history = shrink.script(shorter, still_differs, 12)
+        else:
+            finding.history = shrink.script(finding.history, still_differs, 30)
 
     def _is_undecided(self, finding: Finding) -> bool:
         if self.mirror is None or not re.search(r"\b(FROM|UPDATE)\b", str(finding.case.sql)):

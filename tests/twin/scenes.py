@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from kvql.functions import Kind
 from tests.twin import tree, values
+from tests.twin.definitions import Definitions
 from tests.twin.expressions import can_be_bare
 from tests.twin.model import Case, Dice, Scope, Source, Table
 from tests.twin.queries import Queries
@@ -25,7 +26,7 @@ FOCUSES: Final = {
     "queries": 30,
     "writes": 17,
     "repeats": 3,
-    "definitions": 4,
+    "definitions": 5,
     "effects": 2,
     "names": 2,
 }
@@ -69,7 +70,7 @@ class _Maker:
             "queries": lambda: Case(self.queries.statement(self.schema.tables), kind),
             "writes": self.writes.write,
             "repeats": self._repeated,
-            "definitions": self.schema.change,
+            "definitions": Definitions(self.schema).change,
             "effects": self.writes.effect,
             "names": self._names,
         }

@@ -1,18 +1,20 @@
-"""Generate tables with their constraints and rows, views, indexes, and later changes of these definitions."""
+"""Generate tables with their constraints and rows, views and indexes."""
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
 from tests.twin import values
 from tests.twin.expressions import MODIFIERS
 from tests.twin.model import COLUMN_NAMES, SHARED_NAMES, Case, Column, Scope, Source, Table
 from tests.twin.queries import Queries
-from tests.twin.tree import Constant, Spelling, Sql, Trait, joined, listed, optional, sql
+from tests.twin.tree import Constant, Spelling, Sql, Trait, listed, optional, sql
 from tests.twin.vocabulary import family, is_ordered
 
 SEQUENCE: Final = "tickets"
-_ACTIONS: Final = ("CASCADE", "CASCADE", "SET NULL", "SET DEFAULT", "RESTRICT", "NO ACTION")
+_INDEXED: Final = {"text": "lower({})", "int4": "({} + 1)", "jsonb": "({} ->> 'a')", "numeric": "round({})"}
+ACTIONS: Final = ("CASCADE", "CASCADE", "SET NULL", "SET DEFAULT", "RESTRICT", "NO ACTION")
 
 
 class Schema:
@@ -22,7 +24,7 @@ class Schema:
         self.queries = queries
         self.expressions = queries.expressions
         self.dice = queries.dice
-        self.tables: list[Table] = []
+        self.tables = queries.dice.tables
         self._rows: dict[str, int] = {}
 
     @property
@@ -52,12 +54,12 @@ class Schema:
             if self._rows[name]:
                 cases.append(Case(self._insert(table), "setup", probes=self.probes(table), changes=True))
             if dice.chance(0.4):
-                cases.append(Case(self._index(table), "setup", changes=True))
+                cases.append(Case(self.index(table), "setup", changes=True))
         if dice.chance(0.5):
             cases.append(Case(self._view(), "setup", changes=True))
         return cases
 
-    def _spelt(self, type: str) -> str:
+    def spelt(self, type: str) -> str:
         item = type.removesuffix("[]")
         if item in MODIFIERS and (item == "bpchar" or self.dice.chance(0.4)):
             # the last spelling has room for all values
@@ -66,7 +68,7 @@ class Schema:
             ]
         return type
 
-    def _own_scope(self, table: Table) -> Scope:
+    def own_scope(self, table: Table) -> Scope:
         return Scope([Source(table.name, [one for one in table.columns if not one.is_computed])], is_bare=True)
 
     def _table(self, name: str) -> tuple[Table, Sql]:
@@ -74,25 +76,35 @@ class Schema:
         table = Table(name, [])
         self._rows[name] = dice.pick((0, 1, 3, 4, 4, 5, 5, 6, 6, 7))
         definitions = [self._key(table)]
-        if self.stored and dice.chance(0.5):
-            definitions += self._foreign_key(table)
+        parents = [one for one in self.stored if one.key == ["id"] and self._rows[one.name]]
+        if parents and dice.chance(0.6):
+            definitions.append(self._foreign_key(table, dice.pick(parents)))
+        elif table.key and dice.chance(0.2):
+            definitions.append(self._foreign_key(table, table))
         for _ in dice.times(2, 4):
-            definitions.append(self._column(table))
-        if table.key and dice.chance(0.15):
-            other = dice.pick(table.columns[1:])
-            if is_ordered(other.type):
+            definitions.append(self.column(table))
+        other = dice.pick(table.columns[1:])
+        if is_ordered(other.type) and not other.is_computed and not other.refers:
+            if table.key and dice.chance(0.15):
                 table.unique.append(f"({other.name}, id)")
-                definitions.append(sql(f"UNIQUE ({other.name}, id)", label="UNIQUE"))
+                definitions.append(optional(f"UNIQUE ({other.name}, id)", label="UNIQUE"))
+            elif not table.key and not other.is_key and f"({other.name})" not in table.unique and dice.chance(0.6):
+                table.key = dice.some(["id", other.name], 2, 2)
+                table.unique.append(f"({', '.join(table.key)})")
+                table.columns = [
+                    one._replace(is_required=True) if one.name in table.key else one for one in table.columns
+                ]
+                definitions.append(sql(f"PRIMARY KEY {table.unique[-1]}", label="PRIMARY KEY"))
         if dice.chance(0.2):
             # the first rows must pass, so the condition holds for the later ones
-            condition = self.expressions.condition(self._own_scope(table), 1)
+            condition = self.expressions.condition(self.own_scope(table), 1)
             first_rows = "id::text < '8'"
             definitions.append(sql(f"CHECK ({first_rows} OR ", condition, ")", label="CHECK"))
         return table, sql(f"CREATE TABLE {name} (", listed(definitions), ")", label="CREATE TABLE")
 
     def _key(self, table: Table) -> Sql:
         form = self.dice.weighted(
-            {"int4": 6, "int8": 1, "text": 1, "numeric": 0.5, "serial": 2, "identity": 1, "none": 2}
+            {"int4": 6, "int8": 1, "text": 1, "numeric": 0.5, "serial": 2, "identity": 1, "none": 3}
         )
         type = form if form in values.POOLS else "int4"
         table.columns.append(Column("id", type, is_required=form in values.POOLS, is_key=True))
@@ -107,35 +119,34 @@ class Schema:
             "id serial PRIMARY KEY" if form == "serial" else "id int4 GENERATED BY DEFAULT AS IDENTITY PRIMARY KEY"
         )
 
-    def _foreign_key(self, table: Table) -> list[Sql]:
+    def _foreign_key(self, table: Table, parent: Table) -> Sql:
         dice = self.dice
-        parents = [one for one in self.stored if one.key and self._rows[one.name]]
-        if not parents:
-            return []
-        parent = dice.pick(parents)
         type = parent.columns[0].type
+        if type in family("int4") and dice.chance(0.2):
+            type = dice.pick(("int2", "int4", "int8"))
         table.parents.append(parent.name)
-        table.columns.append(Column(parent.name, type, is_key=True))
-        actions = [optional(f" ON {event} {dice.pick(_ACTIONS)}") for event in dice.some(("DELETE", "UPDATE"), 1, 2)]
+        table.columns.append(Column(parent.name, type, is_key=True, refers=parent.name))
+        actions = [optional(f" ON {event} {dice.pick(ACTIONS)}") for event in dice.some(("DELETE", "UPDATE"), 1, 2)]
         default = dice.maybe(0.3, lambda: optional(" DEFAULT '1'"))
         deferred = dice.maybe(0.1, lambda: optional(" DEFERRABLE INITIALLY DEFERRED"))
         reference = optional(f" REFERENCES {parent.name}", *actions, deferred, label="REFERENCES")
-        return [sql(f"{parent.name} {type}", default, reference)]
+        return _of_column(sql(f"{parent.name} {type}", default, reference), table, parent.name)
 
-    def _column(self, table: Table) -> Sql:
+    def column(self, table: Table) -> Sql:
         """Add a column to the model, and return its definition."""
         dice = self.dice
         taken = [one.name for one in table.columns]
         column = Column(dice.fresh(COLUMN_NAMES, taken), dice.type())
         extra = None
-        form = dice.weighted({"": 12, "DEFAULT": 3, "NOT NULL": 1, "UNIQUE": 1, "GENERATED": 1})
+        form = dice.weighted({"": 12, "DEFAULT": 3, "NOT NULL": 1, "UNIQUE": 1.5, "GENERATED": 1})
         if form == "DEFAULT":
             extra = optional(" DEFAULT ", self.expressions.constant(column.type, is_placed=True), label=form)
         elif form == "NOT NULL":
             column = column._replace(is_required=True)
             extra = optional(" NOT NULL", label=form)
         elif form == "UNIQUE":
-            column = column._replace(type="int4", is_key=True)
+            if not is_ordered(column.type) or column.type.endswith("[]") or dice.chance(0.3):
+                column = column._replace(type="int4", is_key=True)
             table.unique.append(f"({column.name})")
             extra = optional(" UNIQUE", label=form)
         elif form == "GENERATED":
@@ -144,36 +155,42 @@ class Schema:
             fallback = self.expressions.constant(base.type, is_placed=True)
             extra = sql(f" GENERATED ALWAYS AS (coalesce({base.name}, ", fallback, ")) STORED", label=form)
         table.columns.append(column)
-        return sql(f"{column.name} {self._spelt(column.type)}", extra)
+        spelt = column.type if form == "UNIQUE" and column.type != "bpchar" else self.spelt(column.type)
+        return _of_column(sql(f"{column.name} {spelt}", extra), table, column.name)
 
     def _insert(self, table: Table) -> Sql:
-        dice = self.dice
         columns = [one for one in table.columns if not one.is_computed]
         rows = []
         for number in range(1, self._rows[table.name] + 1):
-            row = []
+            cells = []
             for column in columns:
-                value: str | None = values.draw(dice.random, column.type, dice.special)
-                if column.name in table.parents:
-                    value = str(dice.random.randint(1, self._rows[column.name]))
-                elif column.is_key:
-                    value = str(number)
-                if column.name != "id" and not column.is_required and dice.chance(0.2):
-                    value = None
-                row.append(Constant(type=column.type, values=(value,), spelling=Spelling.QUOTED))
-            rows.append(row)
-        texts = [sql("(", listed(row), ")") for row in rows]
-        names = listed(one.name for one in columns)
+                cell = Constant(type=column.type, values=(self._cell(table, column, number),), spelling=Spelling.QUOTED)
+                cells.append(_of_column(cell, table, column.name))
+            rows.append(sql("(", listed(cells), ")"))
+        names = listed(_of_column(sql(one.name), table, one.name) for one in columns)
         return sql(
-            f"INSERT INTO {table.name} (", names, ") VALUES ", listed(texts, traits=Trait.ANY_ORDER), label="rows"
+            f"INSERT INTO {table.name} (", names, ") VALUES ", listed(rows, traits=Trait.ANY_ORDER), label="rows"
         )
 
-    def _index(self, table: Table) -> Sql:
+    def _cell(self, table: Table, column: Column, number: int) -> str | None:
+        dice = self.dice
+        if column.name != "id" and not column.is_required and dice.chance(0.2):
+            return None
+        if column.refers:
+            return str(dice.random.randint(1, self._rows[column.refers]))
+        if column.is_key:
+            return str(number)
+        if f"({column.name})" in table.unique:
+            usual = values.POOLS[column.type].usual
+            return usual[number - 1] if number <= len(usual) else None
+        return values.draw(dice.random, column.type, dice.special)
+
+    def index(self, table: Table) -> Sql:
         dice = self.dice
         columns = dice.some([one for one in table.columns if is_ordered(one.type)], 1, 2)
         keys = [one.name + dice.pick(("", "", " DESC")) for one in columns]
-        if columns[0].type == "text" and dice.chance(0.4):
-            keys[0] = f"lower({columns[0].name})"
+        if columns[0].type in _INDEXED and dice.chance(0.4):
+            keys[0] = _INDEXED[columns[0].type].format(columns[0].name)
         scope = Scope([Source(table.name, columns)], is_bare=True)
         where = dice.maybe(
             0.2, lambda: optional(" WHERE ", self.expressions.condition(scope, 0), label="partial index")
@@ -187,102 +204,6 @@ class Schema:
         self.tables.append(Table(name, [Column(one.name, one.type) for one in query.columns], is_view=True))
         return sql(f"CREATE VIEW {name} AS ", query.sql, label="CREATE VIEW")
 
-    # ── changes ───────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def change(self) -> Case:
-        """Return a change of a definition. Those that can fail for some rows are undone."""
-        dice = self.dice
-        table = dice.pick(self.stored)
-        lasting = {self._add_column: 3.0, self._drop_column: 2, self._rename_column: 3}
-        undone = {self._retype: 3.0, self._constrain: 3, self._set_default: 1, self._copy: 2, self._if_exists: 2}
-        make = dice.weighted(lasting | undone)
-        statement = make(table)
-        probes = ("SELECT * FROM copied",) if make == self._copy else self.probes(table)
-        return Case(statement, "definitions", probes=probes, changes=True, is_undone=make in undone)
-
-    def _plain_column(self, table: Table) -> Column | None:
-        columns = [one for one in table.columns if not one.is_key]
-        return self.dice.pick(columns) if len(columns) > 1 else None
-
-    def _add_column(self, table: Table) -> Sql:
-        definition = self._column(table)
-        if table.columns[-1].is_required:
-            definition = sql(definition, " DEFAULT ", self.expressions.constant(table.columns[-1].type, null=0))
-        return sql(f"ALTER TABLE {table.name} ADD COLUMN ", definition, label="ADD COLUMN")
-
-    def _drop_column(self, table: Table) -> Sql:
-        column = self._plain_column(table)
-        if column is None or any(one.is_view or one.columns[-1].is_computed for one in self.tables):
-            return self._rename_column(table)
-        table.columns.remove(column)
-        table.former_names.append(column.name)
-        table.unique = [one for one in table.unique if not one.startswith(f"({column.name},")]
-        return sql(f"ALTER TABLE {table.name} DROP COLUMN {column.name}", label="DROP COLUMN")
-
-    def _rename_column(self, table: Table) -> Sql:
-        column = self._plain_column(table)
-        if column is None:
-            return self._add_column(table)
-        name = self.dice.fresh(COLUMN_NAMES, [one.name for one in table.columns])
-        table.columns[table.columns.index(column)] = column._replace(name=name)
-        table.former_names.append(column.name)
-        table.unique = [one.replace(f"({column.name},", f"({name},") for one in table.unique]
-        return sql(f"ALTER TABLE {table.name} RENAME {column.name} TO {name}", label="RENAME COLUMN")
-
-    def _if_exists(self, table: Table) -> Sql:
-        """Name a column that may exist, perhaps in another case."""
-        name = self.dice.pick([*COLUMN_NAMES, *[one.name for one in table.columns] * 3])
-        name = self.dice.pick((name, name.strip('"'), '"' + name.strip('"').upper() + '"'))
-        if self.dice.chance(0.5):
-            return sql(f"ALTER TABLE {table.name} DROP COLUMN IF EXISTS {name}", label="DROP COLUMN IF EXISTS")
-        return sql(
-            f"ALTER TABLE {table.name} ADD COLUMN IF NOT EXISTS {name} int4 DEFAULT 7", label="ADD IF NOT EXISTS"
-        )
-
-    def _retype(self, table: Table) -> Sql:
-        dice = self.dice
-        column = dice.pick(table.columns)
-        type = dice.pick((*family(column.type), "text"))
-        using = None
-        if dice.chance(0.3):
-            type = dice.type()
-            using = sql(" USING ", self.expressions.of(type, self._own_scope(table), 1))
-        head = f"ALTER TABLE {table.name} ALTER COLUMN {column.name} TYPE {self._spelt(type)}"
-        return sql(head, using, label=f"ALTER TYPE {column.type} to {type}")
-
-    def _constrain(self, table: Table) -> Sql:
-        dice = self.dice
-        columns = dice.some([one for one in table.columns if is_ordered(one.type)], 1, 2)
-        names = listed(one.name for one in columns)
-        head = f"ALTER TABLE {table.name} "
-        condition = self.expressions.condition(self._own_scope(table), 1)
-        forms = (
-            sql(head, "ADD CHECK (", condition, ")", label="ADD CHECK"),
-            sql(head, "ADD UNIQUE ", dice.pick(("", "NULLS NOT DISTINCT ")), "(", names, ")", label="ADD UNIQUE"),
-            sql(head, f"ALTER {columns[0].name} SET NOT NULL", label="SET NOT NULL"),
-            sql(
-                head,
-                f"ADD FOREIGN KEY ({columns[0].name}) REFERENCES {dice.pick(self.stored).name}",
-                label="ADD FOREIGN",
-            ),
-            sql(
-                f"CREATE UNIQUE INDEX ON {table.name} (",
-                names,
-                ")",
-                optional(" WHERE ", condition),
-                label="UNIQUE INDEX",
-            ),
-        )
-        return dice.pick(forms)
-
-    def _set_default(self, table: Table) -> Sql:
-        column = self.dice.pick(table.columns)
-        default = self.expressions.of(self.dice.pick(family(column.type)), Scope(), 1, is_placed=True)
-        change = sql(f"ALTER TABLE {table.name} ALTER {column.name} SET DEFAULT ", default, label="SET DEFAULT")
-        return joined([change, f"UPDATE {table.name} SET {column.name} = DEFAULT"], "; ")
-
-    def _copy(self, table: Table) -> Sql:
-        self.queries.budget = 1
-        query = self.queries.query(Scope(tables=self.tables))
-        kind = self.dice.pick(("TABLE", "VIEW"))
-        return sql(f"CREATE {kind} copied AS ", query.sql, label=f"CREATE {kind} AS")
+def _of_column(part: Sql, table: Table, name: str) -> Sql:
+    return replace(part, column=f"{table.name}.{name}")

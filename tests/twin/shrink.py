@@ -86,7 +86,7 @@ def _can_replace(inner: Sql, node: Sql, root: Sql) -> bool:
 
 
 def script(history: list[Case], still_differs: Callable[[list[Case]], bool], attempts: int = 40) -> list[Case]:
-    """Remove statements that ran before the case, and then rows of those that fill the tables."""
+    """Remove statements that ran before the case, and then rows and columns of the tables."""
 
     def accepts(candidate: list[Case]) -> bool:
         nonlocal attempts, history
@@ -96,22 +96,26 @@ def script(history: list[Case], still_differs: Callable[[list[Case]], bool], att
         history = candidate
         return True
 
-    if accepts([]) or accepts(history[:1]):
-        return history
     if any(one.kind != "setup" for one in history):
         accepts([one for one in history if one.kind == "setup"])
-    size = max(len(history) // 4, 1)
+    size = max(len(history) // 8, 1)
     while size:
         for end in range(len(history), 0, -size):
             accepts(history[: max(end - size, 0)] + history[end:])
         size //= 2
     for place in range(len(history)):
         for row in _rows(history[place].sql):
-            case = history[place]
-            if len(_rows(case.sql)) > 1:
-                smaller = replace(case, sql=tree.rewritten(case.sql, {row: None}))
-                accepts([*history[:place], smaller, *history[place + 1 :]])
+            if len(_rows(history[place].sql)) > 1:
+                accepts(_changed(history, {row: None}))
+    for column in dict.fromkeys(node.column for case in history for node in tree.walk(case.sql) if node.column):
+        accepts(
+            _changed(history, {node: None for case in history for node in tree.walk(case.sql) if node.column == column})
+        )
     return history
+
+
+def _changed(history: list[Case], changes: dict[Sql, Sql | None]) -> list[Case]:
+    return [replace(case, sql=tree.rewritten(case.sql, changes)) for case in history]
 
 
 def _rows(statement: Sql) -> list[Sql]:

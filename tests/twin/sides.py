@@ -140,10 +140,12 @@ def postgres(programs: Path) -> Iterator[tuple[Side, Side]]:
         sides = []
         for name in ("twin", "mirror"):
             started.run(f"CREATE DATABASE {name} TEMPLATE template0 LC_CTYPE 'C.UTF-8'")
+            started.run(f"ALTER DATABASE {name} SET search_path = public, extensions")
             options = {"host": str(started._folder), "port": 5432, "user": "postgres", "dbname": name}
             side = Side(options, backwards=name == "mirror")
+            side.ask("CREATE SCHEMA extensions")
             for extension in ("pgcrypto", "uuid-ossp"):
-                side.ask(f'CREATE EXTENSION "{extension}" SCHEMA pg_catalog')
+                side.ask(f'CREATE EXTENSION "{extension}" SCHEMA extensions')
             sides.append(side)
         with sides[0].connection, sides[1].connection:
             yield sides[0], sides[1]

@@ -28,6 +28,10 @@ class Spelling(Enum):
     """``'1'::int4``"""
     BARE = auto()
     """``1``, for numbers and truth values."""
+    PREFIXED = auto()
+    """``date '2024-02-29'``"""
+    ESCAPED = auto()
+    """``E'a\\nb'::text``"""
     QUOTED = auto()
     """``'1'``, which takes the type of its place."""
 
@@ -45,6 +49,8 @@ class Sql:
     """The text between the parts, if they are a list that can lose all but one of them."""
     is_optional: bool = False
     traits: Trait = Trait.NONE
+    column: str = ""
+    """The table and the column, if this is its definition, its name or one of its cells in the setup."""
 
     def __str__(self) -> str:
         return render(self)
@@ -65,6 +71,11 @@ class Constant(Sql):
         value = self.value(execution)
         if self.spelling is Spelling.BARE and value is not None:
             return f"({value})" if value.startswith("-") else value
+        if self.spelling is Spelling.PREFIXED and value is not None:
+            return f"{self.type} {quoted(value)}"
+        if self.spelling is Spelling.ESCAPED and value is not None:
+            escaped = quoted(value.replace("\\", "\\\\").replace("\n", "\\n"))
+            return f"E{escaped}::{self.type}"
         return quoted(value) if self.spelling is Spelling.QUOTED else f"{quoted(value)}::{self.type}"
 
 
@@ -159,7 +170,7 @@ def render_bound(tree: Sql, execution: int = 0) -> tuple[str, list[tuple[str | N
 
     def bind(constant: Constant) -> str:
         number = numbers.setdefault(constant, len(numbers) + 1)
-        return f"${number}::{constant.type}" if constant.spelling is Spelling.CAST else f"${number}"
+        return f"${number}" if constant.spelling in (Spelling.BARE, Spelling.QUOTED) else f"${number}::{constant.type}"
 
     text = render(tree, execution, bind=bind)
     return text, [(one.value(execution), one.type if one.spelling is Spelling.BARE else "") for one in numbers]

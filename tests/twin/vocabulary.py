@@ -56,7 +56,8 @@ _OVERLOADS: Final = """
     SELECT proname, proargtypes::oid[], prorettype, pronargdefaults, provariadic,
         coalesce(array_length(proallargtypes, 1) > pronargs, false)
     FROM pg_proc
-    WHERE provolatile <> 'v' AND NOT EXISTS (SELECT FROM pg_aggregate WHERE aggfnoid = pg_proc.oid AND aggkind = 'h')
+    WHERE pronamespace <> 'information_schema'::regnamespace AND provolatile <> 'v'
+        AND NOT EXISTS (SELECT FROM pg_aggregate WHERE aggfnoid = pg_proc.oid AND aggkind = 'h')
     UNION ALL
     SELECT oprname, array_remove(ARRAY[oprleft, oprright], 0), oprresult, 0, 0, false FROM pg_operator
     ORDER BY 1, 2"""
@@ -221,7 +222,7 @@ def _of_postgres(postgres: Any) -> dict[str, list[Overload]]:
 def _exists(postgres: Any, overload: Overload) -> bool:
     """Return whether PostgreSQL takes a call that its catalog does not list, such as ``coalesce``."""
     arguments = ", ".join("NULL" for _ in overload.parameters)
-    return postgres.pgconn.exec_(f"SELECT {overload.name}({arguments})".encode()).ntuples > 0
+    return postgres.pgconn.exec_(f"SELECT {overload.name}({arguments})".encode()).nfields > 0
 
 
 def _casts(postgres: Any, types: list[str]) -> dict[str, list[str]]:

@@ -17,6 +17,8 @@ class Writes:
         self.expressions = schema.expressions
         self.dice = schema.dice
         self._next_number = 100
+        self._tables: Sequence[Table] = schema.tables
+        """The tables that the current write can read."""
 
     def _restart(self, sequence: str) -> str:
         """Return a statement after which the sequence does not depend on how far a failed statement got."""
@@ -31,9 +33,11 @@ class Writes:
         if is_short:
             make = dice.weighted({self._update_by_key: 6, self._insert_row: 3, self._delete_by_key: 0.5})
         else:
-            make = dice.weighted({self._insert: 4, self._update: 4, self._delete: 2, self._merge: 2, self._chain: 1})
+            forms = {self._insert: 4, self._update: 4, self._delete: 2, self._merge: 2}
+            make = dice.weighted(forms | {self._chain: 1, self._after_with: 0.7, self._steps: 1.5, self._truncate: 0.2})
         statement = make(table)
         counts = table.sequence and make not in (self._delete, self._delete_by_key)
+        undone = 0.2 if is_short else 0.85 if make in (self._delete, self._chain, self._truncate) else 0.5
         return Case(
             statement,
             "writes",
@@ -41,11 +45,11 @@ class Writes:
             probes=self.schema.probes(table),
             effects=(f"SELECT nextval('{table.sequence}')",) if counts else (),
             changes=True,
-            is_undone=dice.chance(0.2 if is_short else 0.85 if make in (self._delete, self._chain) else 0.5),
+            is_undone=dice.chance(undone) or make == self._steps,
         )
 
     def _scope(self, sources: Sequence[Source]) -> Scope:
-        return self.queries.inside(sources, Scope(tables=self.schema.tables))
+        return self.queries.inside(sources, Scope(tables=self._tables))
 
     def _target(self, table: Table) -> tuple[str, Source]:
         alias = self.dice.pick(ALIASES) if self.dice.chance(0.3) else table.name
@@ -63,7 +67,7 @@ class Writes:
         if column.is_computed or dice.chance(0.05):
             return sql("DEFAULT", label="DEFAULT value")
         if column.is_key and dice.chance(0.85):
-            return self._number(column, 12 if column.name not in [one.name for one in self.schema.tables] else 3)
+            return self._number(column, 3 if column.refers else 12)
         type = column.type
         if dice.chance(0.25):
             type = dice.type() if type == "text" else dice.pick(family(type))
@@ -83,11 +87,32 @@ class Writes:
         dice = self.dice
         candidates = [one for one in table.columns if one.name != "id" or dice.chance(0.2)]
         columns = dice.some(candidates, 1, 2)
+        if columns[0].type.endswith(("[]", "jsonb")) and dice.chance(0.25):
+            return self._item_assignment(columns[0], scope)
+        if self.queries.budget > 0 and all(is_ordered(one.type) for one in columns) and dice.chance(0.08):
+            query = self.queries.select(scope, [one.type for one in columns]).sql
+            order = ", ".join(str(at) for at in range(1, len(columns) + 1))
+            head = f"({', '.join(one.name for one in columns)}) = ("
+            return sql(head, query, f" ORDER BY {order} LIMIT 1)", label="SET query", traits=Trait.CHOOSES)
         values = [self._value(one, scope, dice.random.randint(0, depth)) for one in columns]
         if len(columns) > 1 and dice.chance(0.2):
             names = ", ".join(one.name for one in columns)
             return sql(f"({names}) = ", dice.pick(("(", "ROW(")), joined(values), ")", label="SET row")
         return listed(sql(f"{one.name} = ", value) for one, value in zip(columns, values, strict=True))
+
+    def _item_assignment(self, column: Column, scope: Scope) -> Sql:
+        if column.type == "jsonb":
+            steps = [self.expressions.constant("text", "member", is_placed=True) for _ in self.dice.times(1, 2)]
+        else:
+            steps = [sql(self.dice.pick("1123"))]
+        value = self.expressions.of(column.type.removesuffix("[]"), scope, 0, is_placed=True)
+        return sql(
+            column.name,
+            listed([sql("[", one, "]") for one in steps], ""),
+            " = ",
+            value,
+            label=f"SET {column.type}[item]",
+        )
 
     def _filled(self, table: Table, *, needs_key: bool = False) -> list[Column]:
         """Choose the columns of an INSERT."""
@@ -121,14 +146,17 @@ class Writes:
                 sql("(", joined(self._value(one, scope, dice.pick((0, 0, 1))) for one in columns), ")")
                 for _ in dice.times(1, 1 if is_short else 3)
             ]
-            rows = sql(names, "VALUES ", listed(lists))
+            if columns == table.columns[: len(columns)] and dice.chance(0.5):
+                names = " "
+            overriding = dice.maybe(0.05, lambda: f"OVERRIDING {dice.pick(('SYSTEM', 'USER'))} VALUE ")
+            rows = sql(names, overriding, "VALUES ", listed(lists), label=overriding or "")
         conflict = self._on_conflict(table, source) if dice.chance(0.6) else None
         return sql(f"INSERT INTO {target}", rows, conflict, self._returning(Scope([source])), label="INSERT")
 
     def _rows_of_query(self, columns: Sequence[Column]) -> Sql:
         """Return a sorted query, because the first of two rows with one key wins. Keys are usually made new."""
         types = [one.type if is_ordered(one.type) else "text" for one in columns]
-        query = self.queries.query(Scope(tables=self.schema.tables), types)
+        query = self.queries.query(Scope(tables=self._tables), types)
         names = [f"c{at}" for at in range(len(columns))]
         keys = ", ".join(names)
         items = []
@@ -166,7 +194,7 @@ class Writes:
     def _partner(self, target: Source) -> tuple[Sql, Source, Sql]:
         """Return another source, and a condition that finds at most one of its rows for a row of the target."""
         dice = self.dice
-        keyed = [one for one in self.schema.stored if one.key]
+        keyed = [one for one in self.schema.stored if one.key == ["id"]]
         if keyed and dice.chance(0.7):
             item, source = self.queries.table(dice.pick(keyed), [target.alias])
             key = source.columns[0]
@@ -198,7 +226,7 @@ class Writes:
         target, source = self._target(table)
         scope = self._scope([source])
         if self.dice.chance(0.25):
-            item, other = self.queries.source(Scope(tables=self.schema.tables), [source])
+            item, other = self.queries.source(Scope(tables=self._tables), [source])
             link = self.queries.link(self._scope([source, other]), [source], other)
             returning = self.dice.maybe(0.4, lambda: optional(f" RETURNING {source.alias}.*", label="RETURNING"))
             return sql(f"DELETE FROM {target} USING ", item, " WHERE ", link, returning, label="DELETE USING")
@@ -210,7 +238,8 @@ class Writes:
         item, other, link = self._partner(source)
         both, new = self._scope([source, other]), self._scope([other])
         branches = []
-        for is_matched in dice.some((True, True, False), 1, 3):
+        kinds = dice.some((True, True, False), 1, 3)
+        for place, is_matched in enumerate(kinds, 1):
             scope = both if is_matched else new
             if dice.chance(0.1):
                 action = sql("DO NOTHING")
@@ -221,7 +250,8 @@ class Writes:
                 action = sql(f"INSERT ({', '.join(one.name for one in columns)}) VALUES (", joined(cells), ")")
             else:
                 action = sql("DELETE") if dice.chance(0.25) else sql("UPDATE SET ", self._assignments(table, scope, 1))
-            condition = optional(" AND ", self.expressions.condition(scope, 1)) if dice.chance(0.6) else None
+            has_condition = is_matched in kinds[place:] or dice.chance(0.4)
+            condition = optional(" AND ", self.expressions.condition(scope, 1)) if has_condition else None
             branches.append(sql(" WHEN MATCHED" if is_matched else " WHEN NOT MATCHED", condition, " THEN ", action))
         return sql(f"MERGE INTO {target} USING ", item, " ON ", link, listed(branches, ""), label="MERGE")
 
@@ -229,13 +259,44 @@ class Writes:
         """Return a write inside WITH, with a query that reads its rows and the tables as they were before."""
         dice = self.dice
         scope = self._scope([Source(table.name, table.columns)])
-        if dice.chance(0.5):
+        if dice.chance(0.3):
+            columns = self._filled(table)
+            row = joined(self._value(one, Scope(), 0) for one in columns)
+            write = sql(f"INSERT INTO {table.name} ({', '.join(one.name for one in columns)}) VALUES (", row, ")")
+        elif dice.chance(0.5):
             write = sql(f"UPDATE {table.name} SET ", self._assignments(table, scope, 1), self.queries.where(scope))
         else:
             write = sql(f"DELETE FROM {table.name}", self.queries.where(scope, 0.9))
         tables = [*self.schema.tables, *[Table("changed", table.columns)] * 4]
         query = self.queries.select(Scope(tables=tables))
         return sql("WITH changed AS (", write, " RETURNING *) ", query.sql, label="write in WITH")
+
+    def _after_with(self, table: Table) -> Sql:
+        self.queries.budget += 1
+        clause, scope = self.queries.with_clause(Scope(tables=self.schema.tables))
+        self._tables = scope.tables
+        write = self.dice.pick((self._insert, self._update, self._delete))(table)
+        self._tables = self.schema.tables
+        return sql(clause, write)
+
+    def _steps(self, table: Table) -> Sql:
+        """Return several writes of one transaction. Each sees those before it, unless they were rolled back."""
+        dice = self.dice
+        makers = (self._insert_row, self._insert_row, self._update_by_key, self._delete_by_key, self._update)
+        steps = [dice.pick(makers)(table) for _ in dice.times(2, 4)]
+        if dice.chance(0.5):
+            steps[-2] = sql(
+                "SAVEPOINT s; ", steps[-2], dice.pick(("; ROLLBACK TO s", "; RELEASE s")), label="SAVEPOINT"
+            )
+        if dice.chance(0.3):
+            steps.append(sql("SET CONSTRAINTS ALL IMMEDIATE"))
+        if dice.chance(0.5):
+            steps.append(self.queries.select(Scope(tables=[table])).sql)
+        return sql(listed(steps, "; "))
+
+    def _truncate(self, table: Table) -> Sql:
+        options = self.dice.pick(("", " RESTART IDENTITY", " CONTINUE IDENTITY")) + self.dice.pick(("", " CASCADE"))
+        return sql(f"TRUNCATE {table.name}{options}", label="TRUNCATE")
 
     # ── functions with effects ────────────────────────────────────────────────────────────────────────────────────
 
