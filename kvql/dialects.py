@@ -88,6 +88,8 @@ class Dialect:
     """A query without FROM can read the namespace of the session."""
     nulls_missing_rows: bool = False
     """The whole row of a subquery is NULL where an outer join finds no partner for it."""
+    expands_after_sort: bool = False
+    """A function in the SELECT list that returns rows does so after ORDER BY and DISTINCT ON, unless these use it."""
     has_records: bool = False
     """The whole row of a table is compared and sorted by its columns in their order, and not as a JSON object."""
     numbers_integer_keys: bool = True
@@ -159,6 +161,7 @@ class _Postgres(Dialect):
 
     has_implicit_from = False
     nulls_missing_rows = True
+    expands_after_sort = True
     has_records = True
     numbers_integer_keys = False
     replaces_view_types = False

@@ -8,7 +8,7 @@ from typing import Any, Final
 from kvql import ast, errors, names
 from kvql.compiler.expressions import compile_expression, constant_array
 from kvql.compiler.parameters import Parameters, encodable, text_of
-from kvql.dialects import KVQL, Dialect
+from kvql.dialects import KVQL, POSTGRES, Dialect
 from kvql.full_names import parts_in
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, from_python, type_of
@@ -79,6 +79,13 @@ def projections(items: Iterable[ast.Item], bound: Parameters, into: Any) -> None
             bound.nested.is_newest = True
 
 
+def _has_own_name(node: ast.Expression | None) -> bool:
+    """Return whether PostgreSQL prefers the name of an expression to that of a cast or a CASE around it."""
+    while isinstance(node, ast.Index | ast.Cast | ast.Case):
+        node = node.otherwise if isinstance(node, ast.Case) else node.operand
+    return isinstance(node, ast.Subquery) or (node is not None and column_name(ast.Item(node), POSTGRES) != "?column?")
+
+
 def column_name(item: ast.Item, dialect: Dialect = KVQL) -> str:
     """Return the name of a result column: the name after AS, or else the name that PostgreSQL would choose."""
     if item.alias is not None:
@@ -96,14 +103,18 @@ def column_name(item: ast.Item, dialect: Dialect = KVQL) -> str:
         case ast.Call(name="->" | "~"):
             pass
         case ast.Call(name="array_slice", arguments=(whole, _, _)):
-            return column_name(ast.Item(whole))
+            return column_name(ast.Item(whole), dialect)
         case ast.Row():
             return "row"
         case ast.Field(name=name) | ast.Call(name=name):
             return name
         case ast.Star():
             return "*"
-        case ast.Case():
+        case ast.Case() if not dialect.names_columns_internally:
+            return "case"
+        case ast.Case(otherwise=otherwise) if otherwise is not None and _has_own_name(otherwise):
+            return column_name(ast.Item(otherwise), dialect)
+        case ast.Case() if node is item.expression:
             return "case"
         case ast.Exists():
             return "exists"
@@ -112,7 +123,11 @@ def column_name(item: ast.Item, dialect: Dialect = KVQL) -> str:
         case ast.ArraySubquery():
             return "array"
         case ast.Subquery(select=select):
-            return "?column?" if isinstance(select.items[0].expression, ast.Star) else column_name(select.items[0])
+            return (
+                "?column?"
+                if isinstance(select.items[0].expression, ast.Star)
+                else column_name(select.items[0], dialect)
+            )
     if dialect.names_columns_internally and isinstance(item.expression, ast.Cast):
         from kvql.values.sql_types import SQL_TYPES
 

@@ -18,7 +18,7 @@ from kvql.values.json_text import JSON_NULL
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.fields import shown
 from kvql_server.sql.expressions.items import Item, types_of
-from kvql_server.sql.expressions.library import arrays, casts, json_scalars, operators, readings
+from kvql_server.sql.expressions.library import arrays, casts, implicit, json_scalars, operators, readings
 from kvql_server.sql.expressions.library.operand_types import (
     FIELD_TYPE,
     JSON_NULL_TYPE,
@@ -27,6 +27,7 @@ from kvql_server.sql.expressions.library.operand_types import (
     OperandType,
     Origin,
     exactly,
+    of_type,
     united,
 )
 from kvql_server.sql.expressions.library.readings import NUMBERS, Quoted, Types
@@ -48,11 +49,43 @@ def meet(builder: Builder, operands: Sequence[Item], *, is_ordered: bool = False
     if is_ordered and _have_other_spellings(operands):
         builder.needs_rows = True
         operands = [_as_timestamp(builder, item) if item.type.times else item for item in operands]
-    met = _converted_for(builder, operands, is_ordered=is_ordered)
+    met = _converted_for(builder, _beside_floats(builder, operands), is_ordered=is_ordered)
     if builder.rules.dialect.has_json_scalars or not _asks_for_null(builder, met, is_ordered=is_ordered):
         return met
     builder.needs_rows = True
     return [with_json_null(builder, item) for item in met]
+
+
+def _beside_floats(builder: Builder, operands: Sequence[Item]) -> Sequence[Item]:
+    """Under KVQL's rules, cast the operands that need it beside others. Constants have their own rules."""
+    floats = [item for item in operands if item.type.only is Type.FLOAT and not item.is_constant]
+    if not floats or builder.rules.dialect.resolves_overloads:
+        return operands
+
+    def beside(item: Item) -> Item:
+        sql = None if item.is_constant else implicit.to_compare(item.type, floats[0].type, builder.rules)
+        if sql is None:
+            return item
+        builder.needs_rows = True
+        return Item(f"{builder.bind(casts.caster(sql.key))}({item.code})", item.depth + 1, of_type(sql))
+
+    return [*map(beside, operands)]
+
+
+def rows_beside(builder: Builder, subquery: Item, values: Sequence[Item]) -> Item:
+    """Return the rows of a subquery after IN, ANY or ALL as they are compared with a value for each column."""
+    conversions = []
+    columns = []
+    for column, value in zip(subquery.rows, values, strict=True):
+        sql = implicit.to_compare(column.type, value.type, builder.rules)
+        if value.is_constant and not builder.rules.dialect.resolves_overloads:
+            sql = None
+        conversions.append(sql and casts.between(column.type.sql, sql, builder.rules))
+        columns.append(column if sql is None else replace(column, type=of_type(sql)))
+    if not any(conversions):
+        return subquery
+    builder.needs_rows = True
+    return replace(subquery, code=f"{subquery.code}.converted({builder.bind(tuple(conversions))})", rows=columns)
 
 
 def _converted_for(builder: Builder, operands: Sequence[Item], *, is_ordered: bool) -> list[Item]:

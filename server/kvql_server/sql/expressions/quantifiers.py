@@ -48,7 +48,7 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
             more = "many" if len(among.rows) > len(values) else "few"
             raise errors.error(errors.SYNTAX, f"subquery has too {more} columns")
         if is_membership:
-            return _membership(builder, values, among, every)
+            return _membership(builder, values, comparands.rows_beside(builder, among, values), every)
         # the smallest and the largest value of each type decide about all others
         has_extremes = op in _ORDERED and not any(
             own_order.sortable(one.type, builder.rules) for one in (*values, *among.rows)

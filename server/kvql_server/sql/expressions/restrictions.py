@@ -14,16 +14,16 @@ from decimal import Decimal
 from typing import Any, Final, NamedTuple
 
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Json, Type
+from kvql.values import Json, Type, type_of
 from kvql.values.json_text import JSON_NULL
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import formula_in
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.items import EVERY, HAS_ESCAPE, INSENSITIVE, NEGATED, Item
-from kvql_server.sql.expressions.library import arrays, casts, readings, twins
+from kvql_server.sql.expressions.library import arrays, casts, implicit, readings, twins
 from kvql_server.sql.expressions.library.environment import OWN, Rules
-from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, OperandType
+from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, OperandType, exactly, of_type
 from kvql_server.sql.expressions.library.operators import compare
 from kvql_server.sql.expressions.library.readings import Quoted
 from kvql_server.sql.expressions.library.types import class_of
@@ -44,6 +44,8 @@ _COMPARABLE: Final = frozenset({int, float, Decimal, str, bool, bytes, datetime,
 _ITEMS_MAX: Final = 1024
 _NOT_SHORT_SCALAR: Final = re.compile(r"[\[{]|[-.\d]{30,}$|[-.\d]+[eE][-+]?\d+$")
 """Matches the texts of JSON values that ``twins`` may not find."""
+_CONVERTING: Final = ("float4", "float8", "bpchar")
+"""The types of columns beside which a constant of another type can change."""
 _EXACT: Final = frozenset({Type.INTEGER, Type.DECIMAL})
 
 
@@ -214,7 +216,7 @@ def _needs_no_conversion(item: Item, field: OperandType, rules: Rules) -> bool:
     """Return whether a computed constant finds the same pairs as a literal of its value, in a field of this type."""
     sql = item.type.sql
     types = field.stored
-    if sql is None or sql.name in ("json", "jsonb"):
+    if sql is None or sql.name in ("json", "jsonb") or implicit.to_compare(field, item.type, rules):
         return False
     if item.kind is datetime:
         return bool(types & {Type.TIMESTAMP, Type.TEXT}) and (not rules.zone or sql.name == "timestamptz")
@@ -244,6 +246,12 @@ def _typed(
 ) -> Written | None:
     """Return a comparison with the conversions that its constants need, or None if an index cannot follow them."""
     own = field.type.sql
+    if own is not None and own.category == "S":
+        given = [of_type(sql.element or sql) for sql in cast if sql]
+        if any(implicit.to_compare(field.type, one, rules) for one in given):
+            return None
+        if op == pb.OP_ANY and any(implicit.to_compare(one, field.type, rules) for one in given):
+            return None
     if op == pb.OP_ANY:
         if (
             step.argument != pb.OP_EQ
@@ -303,7 +311,27 @@ def values_of(written: Written, constants: Sequence[Any]) -> list[Any]:
             return []
         if cast or (type(value) is str and rules.dialect.infers_literal_types and written.operator in _COMPARISONS):
             values[at] = casts.caster((cast or own).key, (), rules)(value)
+    column = written.field.type.declared
+    if written.casts and column is not None and column.name in _CONVERTING and rules.dialect.resolves_overloads:
+        return _as_compared(written, [constants[at] for at in written.places], values)
     return values
+
+
+def _as_compared(written: Written, given: Sequence[Any], values: Sequence[Any]) -> list[Any]:
+    """Return constants after the casts that their comparison adds. ``given`` are those before any cast."""
+    field, rules, out = written.field.type, written.rules, []
+    for before, value, cast in zip(given, values, written.casts, strict=True):
+        source = of_type(cast) if cast else field if type(before) is str else exactly(type_of(value))
+        sql = implicit.to_compare(source, field, rules)
+        if field.sql == implicit.REAL and source.sql != field.sql and type(value) in (int, Decimal, float):
+            bound = implicit.beside_real(value, rules)
+            if bound != value and written.operator == pb.OP_IN:
+                return []  # a list rounds it to a real, but the branches of an OR do not
+            value = bound
+        elif sql is not None:
+            value = casts.between(source.sql, sql, rules)(value)
+        out.append(value)
+    return out
 
 
 def restricted(written: Written, constants: Sequence[Any]) -> list[Restriction]:

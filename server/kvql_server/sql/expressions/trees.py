@@ -24,9 +24,9 @@ if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
 
 T = TypeVar("T")
-AGGREGATE, WINDOW, ROWS, SUBQUERY, VOLATILE = (1 << bit for bit in range(5))
+AGGREGATE, WINDOW, ROWS, SUBQUERY, VOLATILE, EFFECT = (1 << bit for bit in range(6))
 """Kinds of nodes that a planner treats specially. ROWS is a function that returns rows, and a VOLATILE function has
-another result each time."""
+another result each time. With EFFECT, a user can tell how often it is called, as for ``nextval``."""
 STARS: Final = frozenset({pb.OP_STAR, pb.OP_STAR_OF})
 QUERIES: Final = frozenset({pb.OP_SUBQUERY, pb.OP_EXISTS, pb.OP_ARRAY_OF, pb.OP_ROWS})
 NAMED: Final = frozenset({pb.OP_COLUMN, pb.OP_CALL, pb.OP_CAST, pb.OP_FIELD})
@@ -176,6 +176,10 @@ class Nodes:
             own = node.at if node.kind & VOLATILE else node.name if step.op == pb.OP_FIELD else node.name.lower()
         node.identity = self._identity((step.op, step.flags, step.arity, own, *[one.identity for one in children]))
         return _summed(node)
+
+    def of_both(self, first: Node, second: Node) -> int:
+        """Return an identity for two expressions together, which no expression has."""
+        return self._identity((first.identity, second.identity))
 
     def named(self, reference: Reference, at: int = 0) -> Node:
         found = reference.found

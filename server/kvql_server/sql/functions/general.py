@@ -55,9 +55,24 @@ def _alternatives_in_turn(builder: Builder, function: Scalar, operands: list[Ite
 
 def _alternatives(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     items, sql = conversions.alike(builder, operands, name.upper())
-    if name == "nullif" and sql.stored is sql_of(items[0]).stored:
-        sql = sql_of(items[0])
     return marked(plain(items), sql)
+
+
+def _unless_equal(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    """Translate ``nullif``. Its result has the type that ``=`` takes for the first argument."""
+    items, sql = conversions.alike(builder, operands, name.upper())
+    own, other = map(sql_of, operands)
+    if own.category != other.category or own.category not in "NSD":
+        return marked(plain(items), own if sql.stored is own.stored else sql)
+    value, other_value = [conversions.compared_with(builder, *both) for both in (operands, operands[::-1])]
+    if own.category == "S":
+        is_text = sql_of(value).name == "varchar" or (own.name == "bpchar" and other.name in ("text", "name"))
+        return marked(plain([value, other_value]), conversions.TEXT if is_text else sql_of(value))
+    if own.stored is not sql.stored:  # there is no operator for an exact number and a wider kind
+        sql = conversions.FLOAT8 if sql.stored is Type.FLOAT else sql
+        return marked(plain([conversions.cast(builder, value, sql), other_value]), sql)
+    result = marked(plain([value, other_value]), sql_of(value))
+    return result if value is operands[0] else conversions.cast(builder, result, own)
 
 
 define(
@@ -95,7 +110,7 @@ define(
     ),
     translate=_nullif,
     kernel="NULLIF",
-    postgres=_alternatives,
+    postgres=_unless_equal,
 )
 
 

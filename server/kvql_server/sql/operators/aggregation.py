@@ -138,6 +138,7 @@ class Aggregate(Operator):
         self.name = "aggregate" if is_whole else "group"
         self.keys, self.calls, self.carried = keys, calls, list(dict.fromkeys([*keys, *carried]))
         self.is_whole, self._outer = is_whole, outer
+        self.paces = frozenset()
         self.size = (outer.size if outer else 1) if is_whole else max(1, self.size / 10)
         self.summed: Sequence[str] = ()
         """If the engine sums up pairs: for each call the field that it adds, or "" for ``count(*)``."""

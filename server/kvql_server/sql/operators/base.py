@@ -155,6 +155,15 @@ class Context:
         return between.join([sql.text(node) for node in nodes]) if self.explains else ""
 
 
+class Pace:
+    """Belongs to an operator that calls functions with effects, and says whether it must take one row at a time.
+
+    Then it computes a row only when a later operator asks for it, as in PostgreSQL. This is slow, so it is set only if
+    that operator may stop early, or has effects too."""
+
+    is_single = False
+
+
 class Operator(ABC):
     """A step of a plan. It reads the batches of its ``inputs``; the first one is the stream that it continues."""
 
@@ -191,6 +200,9 @@ class Operator(ABC):
         if self.depth > DEPTH_MAX:
             hint = "use fewer joins and subqueries, or store a part of the result with INSERT … SELECT"
             raise errors.error(errors.TOO_COMPLEX, "the query is too complex", hint=hint)
+        self.pace: Pace | None = None
+        self.paces: frozenset[Pace] = frozenset[Pace]().union(*[one.paces for one in inputs])
+        """The paces of this operator and those before it, as far as they still run when it has its first row."""
         self.slow = Counter[str]()
         """For columnar batches: how often code for single rows has run, by the reason."""
         self._returned = 0
@@ -201,6 +213,28 @@ class Operator(ABC):
         self.wanted = wanted
         for one in self.inputs:
             one.need(wanted | self.reads)
+
+    def note_effects(self) -> None:
+        """Say that this operator calls functions with effects. It must then read its rows from ``paced``."""
+        self.inputs[0].slow_down()
+        self.pace = Pace()
+        self.paces |= {self.pace}
+
+    def slow_down(self) -> None:
+        """Let no effect happen for a row before a later operator asks for it."""
+        for pace in self.paces:
+            pace.is_single = True
+
+    def paced(self) -> Batches:
+        """Return the batches of the first input."""
+        stream = self.inputs[0].batches()
+        return self._singly(stream) if self.pace is not None and self.pace.is_single else stream
+
+    async def _singly(self, stream: Batches) -> Batches:
+        async for batch in stream:
+            for at in range(batch.size):
+                await self.work.turn()
+                yield batch.part(at, at + 1)
 
     @abstractmethod
     def run(self) -> Batches:

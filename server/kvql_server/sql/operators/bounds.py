@@ -31,6 +31,7 @@ class Bounded(Operator):
     def __init__(self, source: Operator, bounds: Sequence[Slot], each: Sequence[Slot], ties: Sequence[Slot]) -> None:
         super().__init__(source.context, [source], [*bounds, *each, *ties])
         self._bounds, self._each, self._ties = bounds, each, ties
+        source.slow_down()
 
     async def run(self) -> Batches:
         counts, last = Counter[Hashable](), dict[Hashable, Hashable]()
@@ -53,6 +54,7 @@ class Bounded(Operator):
                     ):
                         rows.append(at)
                         last[outer] = key
+                        has_ended = counts[outer] - offset == limit and not (self._each or self._ties)
                     else:
                         has_ended = not self._each
                 if rows:

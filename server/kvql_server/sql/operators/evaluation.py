@@ -15,7 +15,7 @@ from kvql_server.request.context import PIECE_ROWS
 from kvql_server.request.memory import weight
 from kvql_server.sql.expressions import Item
 from kvql_server.sql.expressions.generated import cells
-from kvql_server.sql.expressions.trees import Node, Slot
+from kvql_server.sql.expressions.trees import EFFECT, Node, Slot
 from kvql_server.sql.operators import batches
 from kvql_server.sql.operators.base import Context, columnar
 from kvql_server.sql.operators.batches import BATCH_ROWS, Batch
@@ -58,6 +58,7 @@ class Evaluator:
         self.items: list[Item] = [builder.translate(node, items=self.parts) for node in nodes]
         self.heavy, self.steps, self.extra = builder.heavy, builder.steps - steps, builder.extra - extra
         self.slots = frozenset[Slot]().union(*[node.slots for node in nodes])
+        self.has_effects = any(node.contains & EFFECT for node in nodes)
         self.slow = Counter[str]()
         """How often code for single rows has run for columnar batches, by the reason."""
         self.codes: Sequence[str] = ()

@@ -100,7 +100,7 @@ class Join(Operator):
         """Take note of partners that have passed the test."""
 
     async def run(self) -> Batches:
-        async for batch in self.inputs[0].batches():
+        async for batch in self.paced():
             async for joined in self.joined(batch, self.partners(batch)):
                 yield joined
 

@@ -29,10 +29,12 @@ class Filter(Operator):
         super().__init__(source.context, [source], condition.slots)
         self.condition, self.slow = condition, condition.slow
         condition.prepare_test()
+        if condition.has_effects:
+            self.note_effects()
 
     async def run(self) -> Batches:
         left = self.most
-        async for batch in self.inputs[0].batches():
+        async for batch in self.paced():
             rows, error = await self.condition.passing(batch, left, only_count=self.wanted.isdisjoint(batch.columns))
             if len(rows):
                 yield batch if len(rows) == batch.size else batch.take(rows, self.wanted)
@@ -52,6 +54,8 @@ class Compute(Operator):
         self.added = [self.context.slot(item.type, name_of(item)) for item in self.evaluator.items]
         self.computed: list[Slot] = []
         self.slow = self.evaluator.slow
+        if self.evaluator.has_effects:
+            self.note_effects()
 
     def need(self, wanted: frozenset[Slot]) -> None:
         used = [at for at, slot in enumerate(self.added) if slot in wanted]
@@ -66,7 +70,7 @@ class Compute(Operator):
 
     async def _run(self) -> Batches:
         left = self.most
-        async for whole in self.inputs[0].batches():
+        async for whole in self.paced():
             if left is not None:
                 whole = whole.part(0, left)
                 left -= whole.size
@@ -75,12 +79,13 @@ class Compute(Operator):
 
 
 class Pass(Operator):
-    """Passes its rows on. It shows in EXPLAIN the work of the operators before it that have no name."""
+    """Passes its rows on. It shows in EXPLAIN the work of the operators before it that have no name. The slots
+    ``kept`` are computed even if no later operator reads them."""
 
     keeps_order = True
 
-    def __init__(self, source: Operator, name: str, detail: str) -> None:
-        super().__init__(source.context, [source])
+    def __init__(self, source: Operator, name: str, detail: str, kept: Sequence[Slot] = ()) -> None:
+        super().__init__(source.context, [source], kept)
         self.name, self.detail = name, detail
 
     def run(self) -> Batches:
@@ -104,6 +109,7 @@ class Limit(Operator):
             while isinstance(source, Compute | Pass):
                 source.most, source = offset + limit, source.inputs[0]
             source.most = offset + limit
+            (source.inputs[0] if isinstance(source, Filter) else source).slow_down()  # these stop by ``most``
 
     async def run(self) -> Batches:
         start, end, seen, counts = self._start, self._end, 0, Counter[int]()

@@ -46,6 +46,7 @@ class Sort(Operator):
     ) -> None:
         super().__init__(source.context, [source], [key.slot for key in keys])
         self.keys, self.count, self.reverses_ties = keys, count, reverses_ties
+        self.paces = frozenset()
         self.command: pb.SelectCommand | None = None
         """The query whose LIMIT and OFFSET give ``count``."""
         self.received = Rows(count or 0)

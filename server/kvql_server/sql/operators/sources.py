@@ -310,6 +310,8 @@ class Given(Operator):
         self.rows: Sequence[Batch] = ()
         self.is_volatile = False
         """Whether the query that reads these rows calls a function such as ``random``, so that equal rows differ."""
+        self.has_effects = False
+        """Whether it calls one such as ``nextval``."""
         self.depends = frozenset({id(self)})
         self.size = 100
 
@@ -335,7 +337,19 @@ class Shared:
         self._memory = source.context.memory.part(spills=True)
         self._file: Spill | None = None
         self.stream: Batches | None = None
+        self.error: errors.Error | None = None
+        """The error that has ended ``stream``. A subquery with a guard may have ignored it."""
         source.need(frozenset(slots))
+
+    async def next_batch(self) -> Batch | None:
+        if self.error is not None:
+            raise self.error
+        self.stream = self.stream or self.source.batches()
+        try:
+            return await anext(self.stream, None)
+        except errors.Error as e:
+            self.error = e
+            raise
 
     async def keep(self, batch: Batch, reader: Operator) -> None:
         """Keep the next rows: in memory, or from some point on in a temporary file, which ends with the statement."""
@@ -372,11 +386,10 @@ class Named(Operator):
             async for batch in shared.source.batches():
                 yield batch.renamed(shared.slots, self.added)
             return
-        shared.stream = shared.stream or shared.source.batches()
         while True:
             await self.work.turn()
             if at == len(shared.kept):
-                more = await anext(shared.stream, None)
+                more = await shared.next_batch()
                 if more is None:
                     return
                 await shared.keep(more.renamed(shared.slots, shared.slots), self)

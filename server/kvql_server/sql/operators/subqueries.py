@@ -11,15 +11,17 @@ from collections.abc import Hashable, Sequence
 from decimal import Decimal
 from typing import Any, Final, cast
 
+from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.request.context import Work
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.operand_types import TRUTH_TYPE
 from kvql_server.sql.expressions.subquery_results import Failure, Members
-from kvql_server.sql.expressions.trees import Slot
+from kvql_server.sql.expressions.trees import Node, Slot
 from kvql_server.sql.operators.base import Batches, Operator, columnar, peeked
 from kvql_server.sql.operators.batches import ONE_ROW, Batch
+from kvql_server.sql.operators.evaluation import Evaluator
 from kvql_server.sql.operators.joins import Join, Partners
 from kvql_server.sql.operators.rows import KEY_BYTES
 from kvql_server.sql.operators.sources import Given
@@ -28,6 +30,8 @@ from kvql_server.sql.vectors.base import Constant
 LATERAL: Final = pb.OP_UNSPECIFIED
 """The use of a subquery after FROM, beside the operators for those in expressions."""
 _ROWS_NEEDED: Final[dict[int, int]] = {pb.OP_EXISTS: 1, pb.OP_SUBQUERY: 2}
+_OF_ROWS: Final = ("21", "22")
+"""The classes of the errors that depend on the values in rows."""
 _KEPT_BYTES_MAX: Final = 32 * 1024 * 1024
 """The memory for the results of one subquery after which they are forgotten, and computed again if necessary."""
 
@@ -50,6 +54,8 @@ class Subquery:
         """Takes the place of ``_results`` for columnar batches."""
         self._kept_bytes = 0
         last.stream()[0].may_stop |= use == pb.OP_EXISTS
+        if use in _ROWS_NEEDED:
+            last.slow_down()
         last.need(frozenset([*self.columns, *([number] if number else [])]))
 
     def slot(self) -> Slot:
@@ -71,6 +77,9 @@ class Subquery:
     async def only(self) -> Any:
         """Return the result of a subquery that reads no outer values."""
         return (await self.results(ONE_ROW, ()))[0]
+
+    async def without_rows(self) -> Any:
+        return await self._result([])
 
     async def results(self, batch: Batch, slots: Sequence[Slot]) -> Sequence[Any]:
         """Return the result for each row of a batch. ``slots`` are the outer values that the subquery reads."""
@@ -164,15 +173,38 @@ def _exact(value: Any) -> Hashable:
 
 
 class Apply(Operator):
-    """Adds a column with the result of a subquery for each row."""
+    """Adds a column with the result of a subquery for each row.
+
+    If there is a ``guard``, the results count only where it is TRUE. It is ignored as long as other rows cause neither
+    effects nor errors, because vectors are faster for whole batches."""
 
     name, keeps_order = "subquery", True
 
-    def __init__(self, source: Operator, subquery: Subquery, outer: Sequence[Slot]) -> None:
+    def __init__(self, source: Operator, subquery: Subquery, outer: Sequence[Slot], guard: Node | None) -> None:
         super().__init__(source.context, [source, subquery.last], outer)
         self.inputs, self.depends = [source], source.depends | subquery.depends
         self.subquery, self.outer = subquery, outer
         self.added = subquery.slot()
+        self.paces = source.paces
+        if outer and subquery.outer.has_effects:
+            self.note_effects()
+        self._guard = guard
+        self._rules = self.context.builder.rules
+        self._test: Evaluator | None = None
+        """The code of the guard, as soon as it is no longer ignored."""
+        if subquery.outer.has_effects:
+            self._heed_guard()
+
+    def _heed_guard(self) -> None:
+        if self._guard is not None:
+            with self.context.under(self._rules):
+                self._test = Evaluator(self.context, [self._guard])
+            self._test.prepare_test()
+
+    def need(self, wanted: frozenset[Slot]) -> None:
+        if self._guard is not None and self.added in wanted:
+            self.reads |= self._guard.slots
+        super().need(wanted)
 
     def shown_inputs(self) -> Sequence[Operator]:
         return [*self.inputs, self.subquery.last]
@@ -184,11 +216,29 @@ class Apply(Operator):
     async def run(self) -> Batches:
         if self.subquery.depends:
             self.subquery.forget()
-        async for batch in self.inputs[0].batches():
-            if self.added in self.wanted:
-                yield batch.beside({self.added: await self.subquery.results(batch, self.outer)})
-            else:
-                yield batch
+        async for batch in self.paced():
+            yield batch.beside({self.added: await self._results(batch)}) if self.added in self.wanted else batch
+
+    async def _results(self, batch: Batch) -> Sequence[Any]:
+        if self._test is None:
+            try:
+                return await self.subquery.results(batch, self.outer)
+            except Error as e:
+                if self._guard is None or not e.sqlstate.startswith(_OF_ROWS):
+                    raise
+            self.subquery.forget()
+            self.subquery.last.forget()
+            self._heed_guard()
+        assert self._test is not None
+        rows, error = await self._test.passing(batch, None)
+        if error is not None:
+            raise error
+        results = [await self.subquery.without_rows()] * batch.size
+        if len(rows):
+            found = await self.subquery.results(batch.take(rows, self.outer), self.outer)
+            for at, result in zip(rows, found, strict=True):
+                results[at] = result
+        return results
 
 
 class Lateral(Join):
@@ -200,6 +250,9 @@ class Lateral(Join):
         super().__init__([left, subquery.last], added, outer)
         self.inputs, self.depends = [left], left.depends | subquery.depends
         self.subquery, self.outer = subquery, outer
+        self.paces = left.paces
+        if subquery.outer.has_effects:
+            self.note_effects()
 
     def shown_inputs(self) -> Sequence[Operator]:
         return [*super().shown_inputs(), self.subquery.last]

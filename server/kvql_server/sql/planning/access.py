@@ -20,6 +20,7 @@ from kvql_server.sql.expressions.access_path import EMPTY, FULL, Path, compared,
 from kvql_server.sql.expressions.constants import EVERYWHERE, Known
 from kvql_server.sql.expressions.index_terms import sortable_terms
 from kvql_server.sql.expressions.items import EVERY, NEGATED
+from kvql_server.sql.expressions.library import implicit
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.restrictions import Condition
 from kvql_server.sql.expressions.scope import Found, type_of_field
@@ -96,7 +97,7 @@ def read(scan: Scan, conditions: Sequence[Node]) -> Flow:
     scan.conditions = plain
     decided = choose_keys(scan, context.builder, plain)
     conditions = [one for one in conditions if one not in decided]
-    compared_with = [found for one in conditions for found in _with_subquery(one)]
+    compared_with = [found for one in conditions for found in _with_subquery(one) if _needs_no_cast(scan, *found)]
     subquery = next((one for column, one in compared_with if column.plain is scan.keys), None)
     if subquery is not None:
         scan.chosen, scan.size = subquery, min(scan.size, subquery.last.size)
@@ -283,6 +284,14 @@ def single_key(path: Known[Path]) -> Known[str] | None:
     made_by = path.made_by
     is_equality = isinstance(made_by, partial) and (made_by.func, made_by.args) == (compared, ("=",))
     return path.operands[0] if is_equality and path.operands[0].kind is str else None
+
+
+def _needs_no_cast(scan: Scan, column: Node, subquery: Subquery) -> bool:
+    """Return whether a column is compared with the values of a subquery as both are stored."""
+    field = scan.field_of(column)
+    if field is None or len(subquery.columns) != 1:
+        return True
+    return not implicit.differ(field.type, subquery.columns[0].type, scan.context.builder.rules)
 
 
 def _with_subquery(condition: Node) -> list[tuple[Node, Subquery]]:

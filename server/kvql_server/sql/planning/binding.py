@@ -19,6 +19,7 @@ from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.scope import ARRAY
 from kvql_server.sql.expressions.trees import (
     AGGREGATE,
+    EFFECT,
     QUERIES,
     ROWS,
     SUBQUERY,
@@ -80,6 +81,8 @@ class Binder:
         """Whether the query that is being bound stands under a negation in a write."""
         self.volatile = 0
         """The number of calls so far of functions such as ``random``."""
+        self.effects = 0
+        """The same for those with effects, such as ``nextval``."""
         self.bound: list[Bound] = []
         self.has_used_alias = False
         self.roots: list[Node] = []
@@ -163,7 +166,10 @@ class Binder:
 
     def subquery(self, step: pb.Step, at: int, names: Names) -> Node:
         subquery, imports, own = self._plan(step, at, names)
-        return self._nodes.made(Node(step, imports, at, value=subquery, kind=SUBQUERY), own)
+        kind = SUBQUERY
+        if subquery.outer.has_effects:
+            kind |= (EFFECT | VOLATILE) if imports else EFFECT  # without outer values, it runs only once
+        return self._nodes.made(Node(step, imports, at, value=subquery, kind=kind), own)
 
     def _node(self, node: Node, names: Names) -> Node:
         step, children = node.step, node.children
@@ -178,7 +184,8 @@ class Binder:
             return self.subquery(step, node.at, names)
         elif step.op == pb.OP_CALL:
             node.kind = _kind(node)
-            self.volatile += node.kind == VOLATILE
+            self.volatile += bool(node.kind & VOLATILE)
+            self.effects += bool(node.kind & EFFECT)
         return self._nodes.made(node)
 
 
@@ -218,7 +225,10 @@ def _kind(call: Node) -> int:
         return AGGREGATE
     if isinstance(function, functions.RowFunction):
         return ROWS
-    return VOLATILE if function is not None and function.volatility is Volatility.VOLATILE else 0
+    if function is None or function.volatility is not Volatility.VOLATILE:
+        return 0
+    # only through the request can a function change the session or the store
+    return VOLATILE | EFFECT if isinstance(function, functions.Scalar) and function.takes_call else VOLATILE
 
 
 def refuse(nodes: Sequence[Node], kinds: int, clause: str) -> None:

@@ -30,7 +30,7 @@ from kvql_server.sql.expressions.items import (
 from kvql_server.sql.expressions.library import casts, functions
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, of_type
 from kvql_server.sql.expressions.library.types import of as record_of
-from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, WINDOW, Node, Slot, blamed, walk
+from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, VOLATILE, WINDOW, Node, Slot, blamed, walk
 from kvql_server.sql.operators import windows
 from kvql_server.sql.operators.aggregation import Aggregate, Call
 from kvql_server.sql.operators.base import Operator
@@ -310,6 +310,8 @@ def _parts(flow: Flow, node: Node) -> tuple[list[Node], Node | None, list[Node]]
         # this gives times their spelling in JSON
         arguments[-1] = nodes.operator(pb.OP_CALL, arguments[-1:], "to_jsonb")
     if condition is not None:  # an argument must not be computed, and fail, in a row that the condition leaves out
+        if condition.contains & VOLATILE:
+            flow.slots([condition])  # it is read several times
         arguments = [
             one if not one.children else nodes.operator(pb.OP_CASE, [condition, one], arity=1) for one in arguments
         ]
@@ -322,12 +324,12 @@ def _of_one_type(flow: Flow, value: Node, default: Node) -> tuple[Node, Node]:
     context = flow.context
 
     def either(*, is_value: bool) -> Node:
-        branch = [context.nodes.constant(is_value), value, default]
+        branch = [context.nodes.constant(not is_value), default, value]  # ELSE counts first for the type
         return context.nodes.operator(pb.OP_CASE, branch, flags=HAS_ELSE, arity=1)
 
     if type(default.value) is str:
         return value, either(is_value=False)
-    if context.builder.rules.zone:  # a local time may meet a ``timestamptz``
+    if context.dialect.unifies_columns:
         return either(is_value=True), either(is_value=False)
     return value, default
 

@@ -125,6 +125,8 @@ class ClauseBinder:
             queries.on_sources(index, self._names)
         self._is_grouped = _has_groups(command) or _has_aggregate([*_listed(command), command.qualify])
         self._items: list[Named] = []
+        self._volatile: list[tuple[pb.Expression, Node]] = []
+        """The items of the SELECT list with functions such as ``random``, as they are written and bound."""
         self._has_documents = False
         self._stars: Stars | None = None
         """Expands the stars, unless all are plain."""
@@ -352,6 +354,8 @@ class ClauseBinder:
             if star is None:
                 node = self._binder.bind(expression, base, names, groups=self._is_grouped)
                 self._items.append((projection.name, node))
+                if node.contains & VOLATILE:
+                    self._volatile.append((expression, node))
                 if projection.aliased:
                     aliases.add(projection.name, expression, node)
                 continue
@@ -365,7 +369,11 @@ class ClauseBinder:
         return aliases
 
     def _position(self, expression: pb.Expression, base: int, clause: str) -> Node | None:
-        """Return the item of the SELECT list for a position such as the 2 in ``ORDER BY 2``."""
+        """Return the item of the SELECT list for a position such as the 2 in ``ORDER BY 2``. An expression with
+        ``random`` also means the item with its text, and is not computed again."""
+        for written, node in self._volatile:
+            if written == expression:
+                return node
         place = lone(expression, (pb.OP_CONSTANT,), base)
         if place is None or not place.step.flags & PLACE or type(place.value) is not int:
             return None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -13,11 +13,11 @@ from kvql.values import Json, Type
 from kvql.values.sql_types import SqlType, named
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.items import DISTINCT, FILTER
-from kvql_server.sql.expressions.library import functions, json_scalars
+from kvql_server.sql.expressions.library import functions, implicit, json_scalars
 from kvql_server.sql.expressions.library.arrays import object_of, piece_of
 from kvql_server.sql.expressions.library.functions import RowFunction, Rows
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, of_type
-from kvql_server.sql.expressions.trees import ROWS, SUBQUERY, Node, Slot, blamed, rebuilt, walk
+from kvql_server.sql.expressions.trees import ROWS, SUBQUERY, VOLATILE, Node, Slot, blamed, rebuilt, walk
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.evaluation import Evaluator
 from kvql_server.sql.operators.joins import Expand, Producer
@@ -25,6 +25,8 @@ from kvql_server.sql.operators.rows import Compute, Filter
 from kvql_server.sql.operators.sorting import SortKey
 from kvql_server.sql.operators.subqueries import Apply
 from kvql_server.sql.planning.binding import refuse
+from kvql_server.sql.planning.guards import guards_in
+from kvql_server.sql.planning.literals import casts_in_rows
 
 
 class Flow:
@@ -41,23 +43,37 @@ class Flow:
     def lowered(self, root: Node) -> Node:
         """Return an expression that reads slots in place of the parts that are computed already. Add an operator for
         each of its subqueries."""
+        if not self.known and self.group_slots is None and not root.contains & SUBQUERY:
+            return root
+        return self._lowered(root, guards_in(self.context.nodes, root, self.known))
+
+    def _lowered(self, root: Node, guards: Mapping[Node, Node | None]) -> Node:
         known, nodes = self.known, self.context.nodes
 
         def change(node: Node) -> Node:
-            if node.kind & SUBQUERY and node.identity not in known:
-                outer = self.slots(node.children)
-                self.last = apply = Apply(self.last, node.value, outer)
-                apply.detail = f"{node.step.argument + 1}" + (", as a join" if outer else ", once")
-                known[node.identity] = apply.added
             if node.identity in known and node.op != pb.OP_CONSTANT:
                 return nodes.of_slot(known[node.identity], node.at)
+            if node.kind & SUBQUERY:
+                return nodes.of_slot(self._applied(node, guards), node.at)
             if node.is_array_field and self.group_slots is not None and not node.slots <= self.group_slots:
                 return nodes.constant(None)
             return node
 
-        if not known and self.group_slots is None and not root.contains & SUBQUERY:
-            return root
         return rebuilt(root, lambda node: node.identity not in known and not node.kind & SUBQUERY, change)
+
+    def _applied(self, subquery: Node, guards: Mapping[Node, Node | None]) -> Slot:
+        """Return the slot with the results of a subquery. With a guard, it serves only places with the same one."""
+        guard = guards.get(subquery)
+        identity = subquery.identity if guard is None else self.context.nodes.of_both(subquery, guard)
+        if identity not in self.known:
+            guard = guard and self._lowered(guard, guards)
+            if guard is not None and guard.contains & VOLATILE:
+                guard = None  # the expression would get another value
+            outer = self.slots(subquery.children)
+            self.last = apply = Apply(self.last, subquery.value, outer, guard)
+            apply.detail = f"{subquery.step.argument + 1}" + (", as a join" if outer else ", once")
+            self.known[identity] = apply.added
+        return self.known[identity]
 
     def slots(self, nodes: Sequence[Node]) -> list[Slot]:
         """Return a slot for each expression, and compute those that have none yet."""
@@ -76,6 +92,12 @@ class Flow:
         nodes = self.context.nodes
         both = zip(map(nodes.of_slot, slots), types, strict=True)
         return self.slots([node if sql is None else nodes.operator(pb.OP_CAST, [node], sql.key) for node, sql in both])
+
+    def comparable(self, slots: Sequence[Slot], others: Sequence[Slot]) -> list[Slot]:
+        """Return the values of each slot as ``=`` compares them with those of another, so that they can be hashed."""
+        rules = self.context.builder.rules
+        both = zip(slots, others, strict=True)
+        return self.cast(slots, [implicit.to_compare(slot.type, other.type, rules) for slot, other in both])
 
     def filter(self, conditions: Sequence[Node], name: str = "filter") -> None:
         """Keep the rows for which all conditions are TRUE. Those with subqueries are checked last, one by one."""
@@ -141,8 +163,6 @@ class Flow:
         arguments = self.slots(call.children)
         is_typed = self.context.dialect.resolves_overloads
         if is_typed and call.name == "generate_series" and any(Type.INTEGER in slot.type.stored for slot in arguments):
-            from kvql_server.sql.planning.literals import casts_in_rows
-
             arguments = self.cast(arguments, casts_in_rows(self.context, arguments, 1))
         if (
             is_typed

@@ -183,8 +183,7 @@ class Joiner:
             first, *others = map(terms_of, terms_of(either, pb.OP_OR))
             shared = set.intersection(*[{term.identity for term in branch} for branch in (first, *others)])
             out += [term for term in first if term.identity in shared]
-        out = list(map(self._in_one_spelling, out))
-        return list(map(self._in_one_zone, out)) if self._context.builder.rules.zone else out
+        return list(map(self._in_one_spelling, out))
 
     def _in_one_spelling(self, condition: Node) -> Node:
         """Convert a file's times that must equal other times, because a join hashes the values."""
@@ -196,18 +195,6 @@ class Joiner:
         nodes = self._context.nodes
         sides = [own_order.in_utc(nodes, slot) if slot.type.times else nodes.of_slot(slot) for slot in slots]
         return nodes.operator(pb.OP_EQ, sides)
-
-    def _in_one_zone(self, condition: Node) -> Node:
-        """Convert a date or local time that must equal a time with a zone, because a join hashes the values."""
-        context, sides = self._context, condition.children
-        if condition.op != pb.OP_EQ or condition.contains & SUBQUERY or not all(one.slots for one in sides):
-            return condition
-        left, right = [context.builder.translate(one).type.sql for one in sides]
-        rules = context.builder.rules
-        if not (left and right and (casts.needs_zone(left, right, rules) or casts.needs_zone(right, left, rules))):
-            return condition
-        moments = "timestamptz[]" if left.element else "timestamptz"
-        return context.nodes.operator(pb.OP_EQ, [context.nodes.operator(pb.OP_CAST, [one], moments) for one in sides])
 
     def _pushed_down(self, units: Sequence[Unit], conditions: Sequence[Node]) -> list[Node]:
         """Give each source the conditions on it alone, and return the others."""
@@ -227,6 +214,7 @@ class Joiner:
             return flow
         if unit.source is not None:
             flow = Flow(unit.source)
+            unit.filters = narrowing.before_effects(unit.source, unit.filters)
         elif len(unit.sides) == 1:
             return self._side(Group(unit.sides[0].units, [*unit.sides[0].conditions, *unit.filters]))
         else:
@@ -278,7 +266,9 @@ class Joiner:
                 narrowing.join_listed(join, unit.listed)
             if (start := unit.start) is not None and start.scan.path.keys is None and start.scan.chosen is None:
                 found = [(unit.index_for(link.own), one) for link, one in zip(links, join.on, strict=True)]
-                probes = probes or [Probe(index, one.left) for index, one in found if index and not one.reads_times][:1]
+                stored = right.slots([link.own for link in links])  # an index has the values before any cast
+                usable = [(index, one) for index, one in found if one.right in stored and not one.reads_times]
+                probes = probes or [Probe(index, one.left) for index, one in usable if index][:1]
                 # if the rows turn out to be many, the join reads the whole namespace after all
                 may_be_few = unit.read == unit.size and (flow.last.depends or self._context.is_prepared)
                 if probes and (may_be_few or before * _INDEX_COST <= max(unit.read, _COST_FREE)):
@@ -296,7 +286,8 @@ class Joiner:
     ) -> tuple[HashJoin, list[Node]]:
         """Return a join by a hash table, and the conditions that it does not check."""
         links = _links(conditions, slots)
-        both = zip(left.slots([one.known for one in links]), right.slots([one.own for one in links]), strict=True)
+        known, own = left.slots([one.known for one in links]), right.slots([one.own for one in links])
+        both = zip(left.comparable(known, own), right.comparable(own, known), strict=True)
         on = [Equality(a, b, _mixes_times(a, b) or _mixes_times(b, a)) for a, b in both]
         checked = [link.condition for link, one in zip(links, on, strict=True) if not one.reads_times]
         for condition in checked:

@@ -1,4 +1,4 @@
-"""Give quoted constants and local times the type of the other values in their column.
+"""Give the values in a column of VALUES or of a set operation one type.
 
 KVQL's own rules do this only for enums.
 """
@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from kvql import errors
 from kvql.values import Type
 from kvql.values.sql_types import SqlType
-from kvql_server.sql.expressions.library import casts
+from kvql_server.sql.expressions.library import implicit
 from kvql_server.sql.expressions.library.operand_types import common
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Context
@@ -21,13 +21,15 @@ def _wanted(context: Context, column: Sequence[Slot]) -> list[SqlType | None]:
     """Return for each slot of a column the type to which it must be cast, if any."""
     rules = context.builder.rules
     typed = [slot for slot in column if slot not in context.quoted]
-    sql = common([slot.type for slot in typed]) if rules.zone or len(typed) < len(column) else None
-    if sql is None or sql.category == "S" or not (sql.has_labels or context.dialect.unifies_columns):
+    sql = implicit.common_type(dict.fromkeys([slot.type for slot in typed]))
+    if sql is None or sql.name == "text" or not (sql.has_labels or context.dialect.unifies_columns):
         return [None] * len(column)
 
     def needs_cast(slot: Slot) -> bool:
         own = slot.type.sql
-        return slot in context.quoted or (own is not None and casts.needs_zone(own, sql, rules))
+        if slot in context.quoted or own is None:
+            return slot in context.quoted
+        return implicit.needs_cast(own, sql, rules) or (sql.category == "S" and own.name != sql.name)
 
     return [sql if needs_cast(slot) else None for slot in column]
 
@@ -57,3 +59,12 @@ def casts_in_sides(context: Context, sides: Sequence[Side], *, is_recursive: boo
                 raise errors.error(errors.TYPE_MISMATCH, message, hint="cast the column of the first query")
             columns[-1] = [None, sql]
     return list(zip(*columns, strict=True))
+
+
+def casts_to_subtract(context: Context, first: Sequence[Slot], second: Sequence[Slot]) -> list[SqlType | None]:
+    """Return the casts for the second query of INTERSECT or EXCEPT, if the values of the first keep their types."""
+    rules = context.builder.rules
+    return [
+        own.type.sql.sized(()) if own.type.sql and implicit.differ(own.type, other.type, rules) else None
+        for own, other in zip(first, second, strict=True)
+    ]

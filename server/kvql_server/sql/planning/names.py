@@ -290,6 +290,8 @@ class Nest:
         self.outer = Given(context, [], "outer rows")
         self.number: Slot | None = context.slot(exactly(Type.INTEGER))
         """The slot that tells the outer rows apart. None if the query takes only one at a time."""
+        self.has_unread_list = False
+        """Whether the SELECT list does not count, not even for its effects, as after EXISTS."""
         self._context = context
         self._slots: dict[int, Slot] = {}
 

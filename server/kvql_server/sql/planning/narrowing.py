@@ -130,6 +130,25 @@ def narrow(last: Operator, conditions: Sequence[Node]) -> None:
         access.choose_branches(start.scan, own)
 
 
+def before_effects(last: Operator, conditions: Sequence[Node]) -> list[Node]:
+    """Check conditions on the result of a query before its SELECT list has effects, as PostgreSQL does. Return those
+    that need a value from there."""
+    first, later, added = None, set[Slot](), set[Slot]()
+    while isinstance(last, Compute | Pass | Apply):
+        added.update(last.added if isinstance(last, Compute) else [last.added] if isinstance(last, Apply) else ())
+        if last.pace is not None:
+            first, later = last, {*added}
+        last = last.inputs[0]
+    early = [one for one in conditions if not one.contains and later.isdisjoint(one.slots)]
+    if first is None or not early:
+        return [*conditions]
+    flow = Flow(first.inputs[0])
+    flow.filter(early)
+    narrow(first.inputs[0], early)
+    first.inputs = [flow.last]
+    return [one for one in conditions if one not in early]
+
+
 def by_exists(scan: Scan, conditions: Sequence[Node]) -> None:
     """Let a scan read only the partners of the few rows that keys or an index find inside an EXISTS."""
     for exists in [one for one in conditions if one.op == pb.OP_EXISTS and not one.step.flags]:

@@ -23,8 +23,9 @@ from kvql_server.sql.operators.sources import Given, Named, Recursion, Shared
 from kvql_server.sql.operators.subqueries import Subquery
 from kvql_server.sql.planning import selects
 from kvql_server.sql.planning.binding import Binder, Planned
-from kvql_server.sql.planning.clauses import ClauseBinder
+from kvql_server.sql.planning.clauses import ClauseBinder, Clauses
 from kvql_server.sql.planning.flow import Flow
+from kvql_server.sql.planning.literals import casts_in_sides, casts_to_subtract
 from kvql_server.sql.planning.names import Names, Nest, Pairs
 from kvql_server.sql.planning.opening import STATEMENT, Query
 from kvql_server.sql.planning.sources import SET_OPERATIONS, Plan, renamed
@@ -86,16 +87,19 @@ class Planner:
 
     def statement(self) -> Plan:
         select, self._bound = self._bound or self._bind(STATEMENT, self.top, None), None
-        return self._finish(select, STATEMENT, self.top)
+        return self._finish(select.clauses(), STATEMENT, self.top)
 
     def nest_in(self, parent: Nest) -> Nest:
         return Nest(self.context, parent)
 
     def plan(self, index: int, nest: Nest, outer: Names | None) -> Plan:
-        volatile = self.binder.volatile
-        plan = self._finish(self._bind(index, nest, outer), index, nest)
+        volatile, effects = self.binder.volatile, self.binder.effects
+        clauses = self._bind(index, nest, outer).clauses()
         nest.outer.is_volatile |= volatile != self.binder.volatile
-        return plan
+        if effects != self.binder.effects:
+            nest.outer.has_effects = True
+            nest.number = None  # the effects for one outer row come before those for the next
+        return self._finish(clauses, index, nest)
 
     def _bind(self, index: int, nest: Nest, outer: Names | None) -> ClauseBinder:
         query = self.queries.get(index)
@@ -112,14 +116,15 @@ class Planner:
             self._definitions[named] = _Definition(outer)
         return ClauseBinder(self, index, query, nest, outer)
 
-    def _finish(self, select: ClauseBinder, index: int, nest: Nest) -> Plan:
-        plan = selects.plan(select.clauses(), is_ordered=not nest.imports)
+    def _finish(self, clauses: Clauses, index: int, nest: Nest) -> Plan:
+        plan = selects.plan(clauses, is_ordered=not nest.imports)
         self._depth -= 1
         self._planned.add(index)
         return plan
 
     def _subquery(self, step: pb.Step, at: int, names: Names) -> Planned:
         nest, volatile = self.nest_in(names.nest), self.binder.volatile
+        nest.has_unread_list = step.op == pb.OP_EXISTS
         self._repeats += 1
         plan = self.plan(step.argument, nest, names)
         self._repeats -= 1
@@ -219,10 +224,10 @@ class Planner:
             raise errors.error(errors.SYNTAX, f"each {word} query must have the same number of columns")
         sides: list[Side] = [(first.last, first.slots), (second.last, second.slots)]
         if self.context.dialect.unifies_columns or any(slot.type.has_labels for slot in (*first.slots, *second.slots)):
-            from kvql_server.sql.planning.literals import casts_in_sides
-
             casts = casts_in_sides(self.context, sides, is_recursive=last is not None)
             sides = [_with_casts(side, types) for side, types in zip(sides, casts, strict=True)]
+        elif source.kind != pb.Source.UNION:
+            sides[1] = _with_casts(sides[1], casts_to_subtract(self.context, first.slots, second.slots))
         if last is not None:
             recursion = Recursion(sides, last, is_distinct=not source.option)
             return first._replace(last=recursion, slots=recursion.added)

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.expressions.constants import EVERYWHERE
 from kvql_server.sql.expressions.library.types import class_of
-from kvql_server.sql.expressions.trees import VOLATILE, WINDOW, Node, Slot, terms_of
+from kvql_server.sql.expressions.trees import EFFECT, ROWS, SUBQUERY, VOLATILE, WINDOW, Node, Slot, terms_of, walk
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.joins import HashJoin, Join
 from kvql_server.sql.operators.rows import Compute, Distinct, Filter, Limit, Pass
@@ -28,7 +28,7 @@ _SHORT_ROWS: Final = 4096
 
 
 class _Projected(NamedTuple):
-    """The slots of the result columns, and those of the expressions in ORDER BY and DISTINCT ON."""
+    """The slots of the result columns that are not late, and those of the expressions in ORDER BY and DISTINCT ON."""
 
     columns: list[Slot]
     orders: list[Slot]
@@ -50,18 +50,25 @@ def plan(clauses: Clauses, *, is_ordered: bool) -> Plan:
     ties = _group(flow, clauses, is_ordered=is_ordered) if clauses.is_grouped else []
     calls.add_windows(flow, [*clauses.computed, *clauses.qualify], each)
     flow.filter(clauses.qualify, "qualify")
-    projected = _project(flow, clauses)
+    late = _late(flow, clauses)
+    projected = _project(flow, clauses, late)
     if clauses.command.distinct:
         flow.last = Distinct(flow.last, [*each, *projected.columns])
     if clauses.orders:
-        _sort(flow, clauses, projected.orders, ties, has_limit=not (each or clauses.distinct_on or clauses.bounds))
+        counts_later = each or clauses.distinct_on or clauses.bounds or any(node.contains & ROWS for node in late)
+        _sort(flow, clauses, projected.orders, ties, has_limit=not counts_later)
     if clauses.distinct_on:
         flow.last = Distinct(flow.last, [*each, *projected.distinct_on])
         flow.last.detail = "on " + flow.context.text(clauses.distinct_on)
+    if any(node.contains & (EFFECT | ROWS) for node in late):
+        _compute(flow, clauses, late)  # as in PostgreSQL, the rows that OFFSET skips have their effects
     _limit(flow, clauses, projected.orders, each)
     if lock is not None:
         flow.last = lock(flow.last)
-    columns = projected.columns
+    columns = flow.slots(clauses.values) if late else projected.columns
+    for field in clauses.optional:
+        if (path := flow.context.builder.paths.get(field.location)) is not None:
+            path.found = True
     if clauses.is_statement and not flow.context.describes:
         columns = [_by_name(flow, slot) for slot in columns]
         if flow.context.call.statement.exact_values:
@@ -98,18 +105,47 @@ def _order_groups(flow: Flow, clauses: Clauses) -> list[SortKey]:
     return []
 
 
-def _project(flow: Flow, clauses: Clauses) -> _Projected:
-    values = clauses.values
-    computed = clauses.computed
-    flow.expand(computed)
-    flow.slots([node for node in values if node.contains & VOLATILE])  # ORDER BY must not call them again
-    slots = flow.slots(computed)
-    for field in clauses.optional:
-        if (path := flow.context.builder.paths.get(field.location)) is not None:
-            path.found = True
-    flow.last = Pass(flow.last, "project", flow.context.text(values))
+def _late(flow: Flow, clauses: Clauses) -> list[Node]:
+    """Return the result columns that are computed after ORDER BY and DISTINCT ON, and if possible after LIMIT. These
+    are the ones for which it matters: they have effects, multiply the rows, or run a subquery."""
+    command = clauses.command
+    values = [node for node in clauses.values if node.contains]
+    if command.distinct or not values:
+        return []
+    keys = [*[order.node for order in clauses.orders], *clauses.distinct_on]
+    has_rows = any(node.contains & ROWS for node in values)
+    kinds = EFFECT | (VOLATILE if keys else 0)
+    if command.HasField("limit") or clauses.bounds:
+        kinds |= SUBQUERY
+    if has_rows and keys and flow.context.dialect.expands_after_sort and not any(one.contains & ROWS for one in keys):
+        kinds |= ROWS
+    in_keys = {node.identity for node in walk(keys, lambda node: node.contains)}
+    return [node for node in values if node.contains & kinds and node.identity not in in_keys]
+
+
+def _project(flow: Flow, clauses: Clauses, late: Sequence[Node]) -> _Projected:
+    postponed = set(late)
+    values = [node for node in clauses.values if node not in postponed]
+    keys = [*[order.node for order in clauses.orders], *clauses.distinct_on]
+    is_expanded_late = flow.context.dialect.expands_after_sort and keys and not any(one.contains & ROWS for one in keys)
+    flow.expand([*values, *keys] if is_expanded_late else clauses.computed)
+    _compute(flow, clauses, [node for node in values if node.contains & (VOLATILE | EFFECT)])  # once, also for keys
+    slots = flow.slots([*values, *keys])
+    flow.last = Pass(flow.last, "project", flow.context.text(clauses.values))
     end = len(values) + len(clauses.orders)
     return _Projected(slots[: len(values)], slots[len(values) : end], slots[end:])
+
+
+def _compute(flow: Flow, clauses: Clauses, values: Sequence[Node]) -> None:
+    """Compute result columns from left to right. Their effects happen even if the outer query does not read them."""
+    flow.expand(values)
+    effects = [node for node in values if node.contains & EFFECT]
+    if any(node.contains & SUBQUERY for node in effects):
+        for node in effects:  # otherwise all subqueries would come first
+            flow.slots([node])
+    flow.slots(values)
+    if effects and not clauses.names.nest.has_unread_list:
+        flow.last = Pass(flow.last, "", "", flow.slots(effects))
 
 
 def _sort(flow: Flow, clauses: Clauses, slots: Sequence[Slot], ties: Sequence[SortKey], *, has_limit: bool) -> None:

@@ -14,7 +14,7 @@ from kvql_server.request.context import SOURCES_MAX
 from kvql_server.sql.costing import starts
 from kvql_server.sql.expressions.decoding import lone
 from kvql_server.sql.expressions.items import malformed
-from kvql_server.sql.expressions.library import functions
+from kvql_server.sql.expressions.library import functions, implicit
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.functions import RowFunction
 from kvql_server.sql.expressions.library.operand_types import exactly, united
@@ -30,6 +30,7 @@ from kvql_server.sql.planning import joining
 from kvql_server.sql.planning.binding import refuse
 from kvql_server.sql.planning.flow import Flow
 from kvql_server.sql.planning.joining import Group, Unit
+from kvql_server.sql.planning.literals import casts_in_rows
 from kvql_server.sql.planning.names import Member, Named, Names, Nest, Pairs, Rows
 from kvql_server.sql.planning.opening import READ, Computed, Query, View, too_many
 
@@ -289,8 +290,6 @@ class From:
         def producers(flow: Flow) -> list[Producer]:
             cells = flow.slots(nodes)
             if self._context.dialect.unifies_columns or any(cell.type.has_labels for cell in cells):
-                from kvql_server.sql.planning.literals import casts_in_rows
-
                 cells = flow.cast(cells, casts_in_rows(self._context, cells, width))
             return [Producer(rows, cells, [self._context.like(*cells[at::width]) for at in range(width)], nodes[0])]
 
@@ -347,8 +346,7 @@ class From:
         for name in shared:
             a, b = (replace(self._names(side), outer=None).find([names.part(name)]) for side in (left, right))
             conditions.append(nodes.operator(pb.OP_EQ, [a, b]))
-            either = nodes.operator(pb.OP_CALL, [a, b], "coalesce") if source.kind == Source.FULL else a
-            merged.append((name, b if source.kind == Source.RIGHT else either))
+            merged.append((name, self._merged(source.kind, a, b)))
             replaced |= {(name.lower(), a.identity), (name.lower(), b.identity)}
         both = (*left.columns, *right.columns)
         columns = [(name, node) for name, node in both if (name.lower(), node.identity) not in replaced]
@@ -359,6 +357,21 @@ class From:
         groups = (right.group, left.group) if source.kind == Source.RIGHT else (left.group, right.group)
         group = _JOINED.get(source.kind, joining.left_outer)(*groups, conditions)
         return Side(group, [*left.members, *right.members], [*left.merged, *right.merged, *merged], [*merged, *columns])
+
+    def _merged(self, kind: int, left: Node, right: Node) -> Node:
+        """Return the column of USING. By PostgreSQL's rules, it has the common type of both sides."""
+        context = self._context
+        if kind == Source.FULL:
+            return context.nodes.operator(pb.OP_CALL, [left, right], "coalesce")
+        sides = [right] if kind == Source.RIGHT else [left] if kind == Source.LEFT else [left, right]
+        if not context.dialect.unifies_columns:
+            return sides[0]
+        types = {node: context.builder.translate(node).type for node in (left, right)}
+        sql = implicit.common_type(types.values())
+        if sql is None:
+            return sides[0]
+        fitting = [node for node in sides if (own := types[node].sql) is not None and own.name == sql.name]
+        return fitting[0] if fitting else context.nodes.operator(pb.OP_CAST, sides[:1], sql.key)
 
 
 _JOINED: Final[dict[int, Any]] = {Source.INNER: joining.inner, Source.FULL: joining.full_outer}

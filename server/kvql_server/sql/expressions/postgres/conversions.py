@@ -14,7 +14,7 @@ from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType
 from kvql_server.sql.expressions import calls, values
 from kvql_server.sql.expressions.comparands import converted
 from kvql_server.sql.expressions.items import Item, deepest
-from kvql_server.sql.expressions.library import arrays, casts, functions, json_scalars, operand_types
+from kvql_server.sql.expressions.library import arrays, casts, functions, implicit, json_scalars, operand_types
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, MEMBER_TYPE, Origin, of_type
 from kvql_server.sql.expressions.library.readings import DAYS_FROM_NOW
 from kvql_server.sql.expressions.library.types import class_of
@@ -54,7 +54,7 @@ def sql_of(item: Item) -> SqlType:
 
 
 def common(items: Sequence[Item]) -> SqlType:
-    return operand_types.common([item.type for item in items if not is_quoted(item)]) or UNKNOWN
+    return implicit.common_type([item.type for item in items if not is_quoted(item)]) or UNKNOWN
 
 
 def marked(item: Item, sql: SqlType) -> Item:
@@ -110,10 +110,56 @@ def placed(builder: Builder, item: Item, sql: SqlType) -> Item:
         return item
     if casts.needs_zone(own, sql, builder.rules):
         return cast(builder, item, MOMENT.array if own.element else MOMENT)
-    is_float = sql.stored is Type.FLOAT and own.stored is Type.DECIMAL
-    is_list = item.is_given and own.element_oid and sql.element_oid and own.name == "_text"
-    sql = FLOAT8 if is_float else sql
-    return cast(builder, item, sql.sized(())) if is_quoted(item) or is_float or is_list else item
+    if own.stored is Type.INTEGER and sql.name == FLOAT8.name and not item.is_constant:
+        return item  # alternatives widen it themselves, in a way that the kernels know
+    is_changed = implicit.needs_cast(own, sql, builder.rules)
+    return cast(builder, item, sql.sized(())) if is_changed or _has_open_type(item, sql) else item
+
+
+def _has_open_type(item: Item, sql: SqlType) -> bool:
+    """Return whether an operand is a quoted literal, or an array of such in the place of an array."""
+    return is_quoted(item) or (item.is_given and bool(sql.element_oid) and sql_of(item).name == "_text")
+
+
+def comparable(builder: Builder, operands: Sequence[Item], *, is_list: bool = False) -> list[Item]:
+    """Convert the operands of an operator that compares its first one with each other. ``is_list`` is true for IN."""
+    sql = common(operands)
+    if sql.category == "D" and not is_quoted(operands[0]):
+        sql = sql_of(operands[0])
+    subject, *others = [placed(builder, item, sql) if _has_open_type(item, sql) else item for item in operands]
+    constants = [item for item in others if item.is_constant]
+    if is_list and len(constants) > 1:  # PostgreSQL makes them an array of one type
+        sql = common([subject, *constants])
+        others = [placed(builder, item, sql) if item.is_constant else item for item in others]
+    if sql_of(subject).name == implicit.REAL.name and not subject.is_constant and len(constants) == len(others):
+        return [subject, *[_beside_real(builder, item) for item in others]]
+    if len(others) == 1 and sql_of(others[0]).name == implicit.REAL.name and subject.is_constant and not constants:
+        return [_beside_real(builder, subject), *others]
+    for item in others:
+        subject = compared_with(builder, subject, item)
+    return [subject, *[compared_with(builder, item, subject) for item in others]]
+
+
+def _beside_real(builder: Builder, constant: Item) -> Item:
+    sql = sql_of(constant)
+    if sql.category != "N" or sql.name == implicit.REAL.name:
+        return constant
+    return computed(builder, partial(implicit.beside_real, rules=builder.rules), implicit.REAL, constant)
+
+
+def compared_with(builder: Builder, item: Item, other: Item) -> Item:
+    """Return an operand as it is compared with another."""
+    sql = implicit.to_compare(item.type, other.type, builder.rules)
+    if sql is None:
+        return item
+    is_integer = item.type.only is Type.INTEGER and not item.is_constant
+    if is_integer and other.known is not None and builder.constants.derive(_is_small, other.known).value:
+        return item  # the cast rounds only integers that are further from 0, and the kernels do not know it
+    return cast(builder, item, sql)
+
+
+def _is_small(number: Any) -> bool:
+    return number is None or abs(number) < 2**53
 
 
 def cast(builder: Builder, item: Item, sql: SqlType) -> Item:

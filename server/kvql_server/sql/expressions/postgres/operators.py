@@ -17,7 +17,7 @@ from kvql.values.times import difference
 from kvql_server.sql.expressions import comparands, conditions
 from kvql_server.sql.expressions.calls import call
 from kvql_server.sql.expressions.items import AS_WRITTEN, HAS_ELSE, HAS_OPERAND, OR_FIELD, Item
-from kvql_server.sql.expressions.library import arrays, casts, functions, interval_parts, operand_types, operators
+from kvql_server.sql.expressions.library import arrays, functions, implicit, interval_parts, operand_types, operators
 from kvql_server.sql.expressions.library.functions import Scalar
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, of_type
 from kvql_server.sql.expressions.library.types import of as record_of
@@ -42,6 +42,8 @@ from kvql_server.sql.expressions.postgres.conversions import (
     cast,
     clashing,
     common,
+    comparable,
+    compared_with,
     computed,
     for_json,
     is_quoted,
@@ -111,7 +113,7 @@ def _no_operator(left: str, sign: str, right: str) -> Error:
     return errors.error(errors.UNKNOWN_FUNCTION, f"operator does not exist: {left} {sign} {right}", hint="add a cast")
 
 
-def _compared(builder: Builder, operands: list[Item], sign: str = "=") -> list[Item]:
+def _compared(builder: Builder, operands: list[Item], sign: str = "=", *, is_list: bool = False) -> list[Item]:
     if (clash := clashing(operands)) and not any(item.names_key for item in operands):
         raise _no_operator(clash[0], sign, clash[1])
     if any(item.raw for item in operands) and any(jsons.is_null(builder, item) for item in operands):
@@ -123,39 +125,22 @@ def _compared(builder: Builder, operands: list[Item], sign: str = "=") -> list[I
     if sql.name in JSONS:
         operands = [jsons.literal(builder, item) for item in operands]
         return [as_plain(builder, item) for item in operands] if any(map(is_quoted, operands)) else operands
-    operands = [as_plain(builder, item) for item in operands]
-    first = sql_of(operands[0]) if sql.category == "D" else UNKNOWN
-    return [placed(builder, placed(builder, item, first), sql) for item in operands]
+    return comparable(builder, [as_plain(builder, item) for item in operands], is_list=is_list)
 
 
 def _comparison(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
-    return plain(_compared(builder, operands, _COMPARISONS[step.op]))
-
-
-def _with_moments(builder: Builder, subquery: Item, left: list[Item]) -> Item:
-    """Convert the columns of local times in the rows of a subquery that are compared with moments."""
-    conversions = []
-    columns = []
-    for column, other in zip(subquery.rows, left, strict=True):
-        own = sql_of(column)
-        wanted = MOMENT.array if own.element else MOMENT
-        is_converted = casts.needs_zone(own, sql_of(other), builder.rules)
-        conversions.append(casts.between(own, wanted, builder.rules) if is_converted else None)
-        columns.append(marked(column, wanted) if is_converted else column)
-    if not any(conversions):
-        return subquery
-    builder.needs_rows = True
-    return replace(subquery, code=f"{subquery.code}.converted({builder.bind(tuple(conversions))})", rows=columns)
+    return plain(_compared(builder, operands, _COMPARISONS[step.op], is_list=step.op == pb.OP_IN))
 
 
 def _quantified(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
     *left, among = operands
     if len(among.rows) == len(left):
-        among = _with_moments(builder, among, left)
+        among = comparands.rows_beside(builder, among, left)
         return plain([*[_compared(builder, [*both])[0] for both in zip(left, among.rows, strict=True)], among])
     if len(left) != 1 or among.rows:
         return plain(operands)
-    among = placed(builder, among, (TEXT if is_quoted(left[0]) else sql_of(left[0])).array)
+    if is_quoted(among) or (among.is_given and sql_of(among).name == "_text"):
+        among = placed(builder, among, (TEXT if is_quoted(left[0]) else sql_of(left[0])).array)
     element = sql_of(among).element or UNKNOWN
     if element.name in JSONS:
         builder.is_special = True  # each item must be read, even in a constant
@@ -163,7 +148,12 @@ def _quantified(builder: Builder, step: pb.Step, operands: list[Item], plain: Pl
     left, among = [as_plain(builder, left[0])], as_plain(builder, among)
     if among.is_constant and element.stored not in (Type.JSON, Type.NULL):
         among = computed(builder, calls.flat, element.array, among)
-    return plain([placed(builder, left[0], element), among])
+    value = placed(builder, left[0], element) if is_quoted(left[0]) else left[0]
+    if element is not UNKNOWN:
+        if (wanted := implicit.to_compare(of_type(element), value.type, builder.rules)) is not None:
+            among, element = cast(builder, among, wanted.array), wanted
+        value = compared_with(builder, value, Item("", type=of_type(element)))
+    return plain([value, among])
 
 
 def _is_missing(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
@@ -187,7 +177,8 @@ def _search(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain)
 
 def _case(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
     start, end = bool(step.flags & HAS_OPERAND), len(operands) - bool(step.flags & HAS_ELSE)
-    results, sql = alike(builder, [*operands[start + 1 : end : 2], *operands[end:]], "CASE")
+    results, sql = alike(builder, [*operands[end:], *operands[start + 1 : end : 2]], "CASE")
+    results = [*results[len(operands) - end :], *results[: len(operands) - end]]  # ELSE counts first for the type
     tests = [*operands[:start], *operands[start:end:2]]
     tests = _compared(builder, tests) if start else [placed(builder, item, BOOL) for item in tests]
     branches = [item for both in zip(tests[start:], results, strict=False) for item in both]

@@ -26,3 +26,4 @@ SELECT count(*) FROM team a, (SELECT id AS x, name AS y FROM team) b WHERE a = b
 SELECT a FROM (SELECT -id AS z, id AS a FROM team) s ORDER BY s -- 3;2;1
 SELECT 7 AS k, 7, count(*) FROM team GROUP BY ROLLUP (k) ORDER BY 1 -- 7|7|3;|7|3
 SELECT a, b FROM (SELECT id AS a, id AS b FROM pair) x GROUP BY ROLLUP (a, b) ORDER BY 1, 2 -- 1|1;1|;|
+SELECT CASE WHEN id = 1 THEN 9 ELSE id END FROM team ORDER BY id -- 2;3;9

@@ -1,0 +1,90 @@
+"""Decide which cast the values of one type need where they meet another type.
+
+Comparisons, hash joins, IN with a subquery, index look-ups, USING, VALUES, CASE and the set operations all ask here. So
+two values are equal in all of these, or in none. A cast is needed only if it changes how values are stored or compared.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+from typing import Any, Final
+
+from kvql.errors import Error
+from kvql.values import Type
+from kvql.values.sql_types import SQL_TYPES, SqlType
+from kvql_server.sql.expressions.library import casts
+from kvql_server.sql.expressions.library.environment import Rules
+from kvql_server.sql.expressions.library.operand_types import OperandType, common
+
+REAL: Final = SQL_TYPES["float4"]
+_FLOAT8: Final = SQL_TYPES["float8"]
+_MOMENT: Final = SQL_TYPES["timestamptz"]
+_PADDED: Final = SQL_TYPES["bpchar"]
+_EXACT_AS_FLOAT: Final = ("int2", "int4", "float8")
+
+
+def common_type(each: Iterable[OperandType]) -> SqlType | None:
+    """Return the type that PostgreSQL gives a column or the alternatives of CASE, or None if they have none."""
+    types = [one for one in each if one.stored]
+    found = common(types)
+    if found is not None or not types:
+        return found
+    texts = [one.sql for one in types if one.sql is not None and one.sql.category == "S"]
+    if len(texts) < len(types):
+        return None
+    # the first type stays, unless only it can be cast implicitly (PostgreSQL's manual, 10.5)
+    names = [sql for sql in texts if sql.name == "name" and texts[0].name != "text"]
+    return (names or texts)[0].sized(())
+
+
+def needs_cast(own: SqlType, wanted: SqlType, rules: Rules) -> bool:
+    """Return whether values change if they get the ``common_type`` of their place. Both types may be arrays."""
+    if casts.needs_zone(own, wanted, rules):
+        return True
+    if bool(own.element) != bool(wanted.element):
+        return False
+    own = own.element or own
+    wanted = wanted.element or wanted
+    if own.name == wanted.name or own.category != wanted.category:
+        return False
+    return wanted.stored is Type.FLOAT or wanted.name == _PADDED.name
+
+
+def to_compare(operand: OperandType, beside: OperandType, rules: Rules) -> SqlType | None:
+    """Return the type to which an operand is cast before it is compared with another, or None."""
+    if not rules.dialect.resolves_overloads:
+        return _FLOAT8 if operand.only is Type.DECIMAL and beside.only is Type.FLOAT else None
+    own = operand.sql
+    other = beside.sql
+    if own is None or other is None or own.name == other.name:
+        return None
+    if casts.needs_zone(own, other, rules):
+        return _MOMENT.array if own.element else _MOMENT
+    if own.category == other.category == "N" and Type.FLOAT in (own.stored, other.stored):
+        return None if own.name in _EXACT_AS_FLOAT else _FLOAT8
+    # beside ``text``, a ``char`` loses its padding instead, and it is stored without
+    return _PADDED if (own.name, other.name) == ("varchar", _PADDED.name) else None
+
+
+def differ(a: OperandType, b: OperandType, rules: Rules) -> bool:
+    """Return whether one of two operands is cast before they are compared."""
+    return bool(to_compare(a, b, rules) or to_compare(b, a, rules))
+
+
+def beside_real(number: Any, rules: Rules) -> float | None:
+    """Return a float with which each stored ``real`` compares as its exact value does with a number.
+
+    A ``real`` is stored with its fewest digits. So 0.1 stands for a value that is greater than the number 0.1. If the
+    number is converted instead of the column, indexes and kernels can still do the comparison."""
+    if number is None:
+        return None
+    given: float = casts.caster(_FLOAT8.key)(number)
+    try:
+        nearest: float = casts.caster(REAL.key, (), rules)(given)
+    except Error:  # it lies beyond all reals, or between 0 and the smallest
+        return given
+    exact = casts.between(REAL, _FLOAT8, rules)(nearest)
+    if exact == given or math.isnan(given):
+        return nearest
+    return math.nextafter(nearest, -math.inf if given < exact else math.inf)
