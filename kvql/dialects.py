@@ -82,6 +82,8 @@ class Dialect:
     """INSERT creates a namespace that it names. Otherwise it creates only that of the session."""
     conflicts_on_any_index: bool = False
     """ON CONFLICT without a target covers the unique indexes, even in a namespace without constraints."""
+    returns_all_sources: bool = False
+    """After UPDATE … FROM and DELETE … USING, ``RETURNING *`` also has the columns of the other sources."""
 
     # queries and definitions
     has_implicit_from: bool = True
@@ -158,6 +160,7 @@ class _Postgres(Dialect):
     trims_excess_spaces = True
     insert_creates_namespaces = False
     conflicts_on_any_index = True
+    returns_all_sources = True
 
     has_implicit_from = False
     nulls_missing_rows = True

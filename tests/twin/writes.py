@@ -66,7 +66,8 @@ class Writes:
         dice = self.dice
         if column.is_computed or dice.chance(0.05):
             return sql("DEFAULT", label="DEFAULT value")
-        if column.is_key and dice.chance(0.85):
+        # a sequence of KVQL skips the numbers in its column, so these stay below it
+        if column.name == "id" or (column.is_key and dice.chance(0.85)):
             return self._number(column, 3 if column.refers else 12)
         type = column.type
         if dice.chance(0.25):
@@ -137,7 +138,7 @@ class Writes:
         columns = self._filled(table, needs_key=is_query)
         names = f" ({', '.join(one.name for one in columns)}) "
         if is_query:
-            rows = sql(names, self._rows_of_query(columns))
+            rows = sql(names, self._rows_of_query(table, columns))
         elif dice.chance(0.03):
             rows = sql(" DEFAULT VALUES", label="DEFAULT VALUES")
         else:
@@ -153,7 +154,7 @@ class Writes:
         conflict = self._on_conflict(table, source) if dice.chance(0.6) else None
         return sql(f"INSERT INTO {target}", rows, conflict, self._returning(Scope([source])), label="INSERT")
 
-    def _rows_of_query(self, columns: Sequence[Column]) -> Sql:
+    def _rows_of_query(self, table: Table, columns: Sequence[Column]) -> Sql:
         """Return a sorted query, because the first of two rows with one key wins. Keys are usually made new."""
         types = [one.type if is_ordered(one.type) else "text" for one in columns]
         query = self.queries.query(Scope(tables=self._tables), types)
@@ -161,7 +162,7 @@ class Writes:
         keys = ", ".join(names)
         items = []
         for name, column in zip(names, columns, strict=True):
-            if column.name == "id" and self.dice.chance(0.7):
+            if column.name == "id" and (table.sequence or self.dice.chance(0.7)):
                 name = f"{self.dice.pick((3, 20, 40))} + row_number() OVER (ORDER BY {keys})"
             items.append(name if is_ordered(column.type) else f"to_json({name})")
         head = f"SELECT {', '.join(items)} FROM ("

@@ -313,8 +313,8 @@ class Lane:
         """Counts the temporary files in a store without a server."""
         self.keys_off = False
         """Whether ``PRAGMA foreign_keys = OFF`` is in force."""
-        self.taken: dict[str, int] = {}
-        """The last number from each sequence; under the empty name, that from any."""
+        self.taken: dict[str, Any] = {}
+        """The last number from each sequence; under the empty name, the name of the sequence that gave the last."""
         self.numbers: Any = None
         """The ``sequences.Numbers`` of the running statement."""
         self.audited = ""

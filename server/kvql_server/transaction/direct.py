@@ -82,8 +82,8 @@ class Reader:
         """The writes of the last statement. They are not applied yet."""
         self.comment = ""
         self.is_block = False
-        self.taken: dict[str, int] = {}
-        """The numbers that the last statement took from sequences."""
+        self.taken: dict[str, Any] = {}
+        """The numbers that the last statement took from sequences, as ``Lane.taken`` has them."""
         self.counters: list[tuple[Unchanged, Put]] = []
         """Its changes of counters inside BEGIN … COMMIT. Each needs a commit of its own."""
         self._conversions: dict[str, Conversion | None] = {}

@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple
 
 from kvql import names
 from kvql.codec import decode_values
+from kvql.dialects import dialect_of
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions.decoding import lone
@@ -35,6 +36,8 @@ def as_query(request: pb.Request) -> pb.SelectCommand:
         query.projections.add(expression=encoding.applied(pb.OP_JSON_ARRAY, []))
     if not request.HasField("insert") and command.sources:
         query.sources.extend([*command.sources, pb.Source(kind=pb.Source.INNER)])
+    if dialect_of(request).returns_all_sources:
+        return query
     for projection in query.projections:
         if lone(projection.expression, (pb.OP_STAR,)) and query.sources[1:]:
             own = command.alias or command.namespace

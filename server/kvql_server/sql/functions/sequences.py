@@ -83,7 +83,7 @@ _define(
 
 
 def lastval(call: Call) -> int:
-    return _taken(call, "", "lastval")
+    return _taken(call, call.lane.taken.get("", ""), "lastval")
 
 
 _define(
@@ -96,4 +96,4 @@ _define(
 def _taken(call: Call, name: str, shown: str) -> int:
     if name not in call.lane.taken:
         raise errors.error(errors.NOT_READY, f"{shown} is not yet defined in this session", hint="call nextval first")
-    return call.lane.taken[name]
+    return int(call.lane.taken[name])

@@ -17,7 +17,7 @@ from kvql_server.engines.base import Page
 from kvql_server.sql.costing import count_steps, uses_only
 from kvql_server.sql.expressions.decoding import nodes_of, nodes_with
 from kvql_server.sql.expressions.library.operand_types import OperandType
-from kvql_server.sql.expressions.trees import AGGREGATE, QUERIES, ROWS, WINDOW, Node, Slot, blamed
+from kvql_server.sql.expressions.trees import AGGREGATE, QUERIES, ROWS, STARS, WINDOW, Node, Slot, blamed
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.rows import Distinct
 from kvql_server.sql.operators.sources import Scan
@@ -29,6 +29,9 @@ from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.sources import From
 
 STRANGERS: Final = frozenset(("old", "new", "excluded"))
+STAR: Final = "*"
+"""The first part of the name of an operand that a star stands for. The others are the qualifier of the star, the number
+of the column, and its name."""
 
 
 class Clause(NamedTuple):
@@ -118,6 +121,8 @@ def _operands_in(planner: Planner, clause: Clause, names: Names, target: Pairs |
                 if is_after and target is not None and target.entries in node.slots:
                     message = "a subquery in RETURNING can read only the key of the changed pair"
                     raise errors.error(errors.NOT_SUPPORTED, message, hint="read the pairs with a SELECT afterwards")
+            elif step.op in STARS and target is not None and len(parts) < 2:
+                out |= _behind_star(planner, "".join(parts), names, target)
             elif step.op == pb.OP_COLUMN and target is not None and len(names.members) > 1 and not is_state:
                 node = names.find(parts)
                 if node.slots.isdisjoint(target.slots):
@@ -125,3 +130,17 @@ def _operands_in(planner: Planner, clause: Clause, names: Names, target: Pairs |
         except Error as e:
             raise blamed(e, written) from None
     return out
+
+
+def _behind_star(planner: Planner, qualifier: str, names: Names, target: Pairs) -> dict[Hashable, Node]:
+    """Return the columns of the other sources that a star in RETURNING stands for."""
+    if qualifier:
+        is_of_others = names.member(qualifier) not in (None, target)
+    else:
+        is_of_others = planner.context.builder.rules.dialect.returns_all_sources
+    columns = names.star(qualifier) if is_of_others else ()
+    return {
+        (STAR, qualifier, str(number), name): node
+        for number, (name, node) in enumerate(columns)
+        if node.slots.isdisjoint(target.slots)
+    }

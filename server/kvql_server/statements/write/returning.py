@@ -22,6 +22,7 @@ from kvql_server.sql.expressions.decoding import lone
 from kvql_server.sql.expressions.generated import cells
 from kvql_server.sql.expressions.scope import without
 from kvql_server.sql.expressions.trees import STARS, blamed
+from kvql_server.sql.planning.given import STAR
 from kvql_server.transaction import Transaction
 
 Change = tuple[str, Any, Any]
@@ -69,7 +70,7 @@ class Returning:
             give(self.builder)
         transaction.will_read(self.builder.columns)
         items, names = [], []
-        for name, expression, before in _projected(projections, scope, base):
+        for name, expression, before in _projected(projections, self.builder, base):
             items.append(self.builder.program(expression, before))
             names.append(name)
         if call.request.tell_expiry and expiry.is_missing(names):
@@ -124,7 +125,7 @@ class Returning:
 
 
 def _projected(
-    projections: Iterable[pb.Projection], scope: Scope, base: int
+    projections: Iterable[pb.Projection], builder: Builder, base: int
 ) -> Iterator[tuple[str, pb.Expression, int]]:
     """Yield the name and the expression of each result column, and the number of steps before it in the statement. A
     ``*`` is replaced by the columns that it stands for. ``base`` is the number of steps before the first column."""
@@ -136,9 +137,16 @@ def _projected(
             try:
                 if len(star.parts) > 1:
                     raise errors.error(errors.NOT_SUPPORTED, "only SELECT can make a column of each field")
-                columns = without(scope.star(*star.parts), projection.excluded)
+                columns = without(_behind_star(builder, "".join(star.parts)), projection.excluded)
             except errors.Error as e:
                 raise blamed(e, star) from None
             for name, parts in columns:
                 yield name, encoding.column(parts), base
         base += count_steps(projection.expression)
+
+
+def _behind_star(builder: Builder, qualifier: str) -> list[tuple[str, list[str]]]:
+    """Return the columns of the changed pair, and then those that the plan has found in the other sources."""
+    keys = [key for key in builder.given if isinstance(key, tuple) and key[:2] == (STAR, qualifier)]
+    others = [(key[-1], list(key)) for key in keys]
+    return others if qualifier and others else [*builder.scope.star(qualifier), *others]

@@ -21,6 +21,7 @@ from kvql_server.sql.expressions.trees import Reference, of_slot
 from kvql_server.sql.planning.given import STRANGERS, Clause, Operands, operands
 from kvql_server.sql.planning.opening import STATEMENT
 from kvql_server.sql.planning.queries import Planner
+from kvql_server.statements.constraints import defaults
 from kvql_server.statements.read.planned import planned
 from kvql_server.statements.write import targets
 from kvql_server.statements.write.batches import Command
@@ -62,7 +63,7 @@ class Search:
     async def of(cls, transaction: Transaction, call: Call, command: Command, closing: ExitStack) -> Search:
         """Check the user's rights, and plan the search. ``closing`` closes what is opened."""
         namespace, has_batches = call.namespace(command.namespace), command.HasField("batch_size")
-        await call.access.existing(transaction, call.principal, namespace, WRITE)
+        record = await call.access.existing(transaction, call.principal, namespace, WRITE)
         if has_batches and (call.request.queries or command.sources):
             hint = "leave out BATCHES: each commit would change what the other sources return"
             raise errors.error(
@@ -81,6 +82,9 @@ class Search:
             for at, both in enumerate(zip(expressions, bases, strict=True))
         ]
         where = clauses.pop(len(assigned))
+        if record.fields and (call.request.queries or command.sources):
+            # SET reads the word DEFAULT itself, and the plan would take it for a column
+            clauses = [one for one in clauses if one.is_after or not defaults.is_word(one.expression)]
         if call.request.queries or command.sources:
             clauses += [Clause(index, 0) for one in assigned for index in targets.computed(one)]
         query = pb.SelectCommand(sources=[pb.Source(kind=pb.Source.NAMESPACE, name=namespace, alias=command.alias)])

@@ -117,7 +117,7 @@ async def fill(transaction: Transaction, call: Call, name: str, column: list[Any
         column[:], _ = await change(call.engine, transaction.user, take)
     else:
         column[:] = await take(transaction)
-    call.lane.taken[name] = call.lane.taken[""] = counter.last or 0
+    call.lane.taken |= {name: counter.last or 0, "": name}
 
 
 def take_directly(
@@ -133,7 +133,8 @@ def take_directly(
     last = io.advance(sequence.counter, following, writes)
     if index is not None and not io.lacks(storage, index, part(numbers[0]), None):
         raise Unusual
-    io.taken[name] = io.taken[""] = last
+    io.taken[name] = last
+    io.taken[""] = name
     return numbers
 
 
@@ -162,7 +163,8 @@ class Numbers:
 
     def next(self, name: str) -> int:
         [number] = self._loaded(name).take(1)
-        self._call.lane.taken[name] = self._call.lane.taken[""] = number
+        self._call.lane.taken[name] = number
+        self._call.lane.taken[""] = name
         return number
 
     def set(self, name: str, number: int, *, is_called: bool) -> None:

@@ -1,0 +1,15 @@
+CREATE TABLE stock (id int PRIMARY KEY, amount int DEFAULT 5); INSERT INTO stock VALUES (1, 10), (2, 20), (3, 30)
+CREATE TABLE sale (id int, note text); INSERT INTO sale VALUES (1, 'one'), (3, NULL)
+
+UPDATE stock SET amount = DEFAULT FROM sale WHERE sale.id = stock.id AND note = 'one' RETURNING amount -- 5
+UPDATE stock SET amount = DEFAULT FROM sale s WHERE s.id = stock.id AND s.id = 1 RETURNING * -- 1|5|1|one
+UPDATE stock SET amount = 6 FROM sale s WHERE s.id = stock.id AND s.id = 1 RETURNING s.*, stock.* -- 1|one|1|6
+UPDATE stock SET amount = 7 FROM (VALUES (2, 'x')) v (id, amount) WHERE v.id = stock.id RETURNING * -- 2|7|2|x
+UPDATE stock SET amount = 8 FROM sale WHERE sale.id = stock.id RETURNING other.* -- 42P01
+DELETE FROM stock USING sale WHERE sale.id = stock.id AND note IS NULL RETURNING * -- 3|30|3|
+WITH gone AS (DELETE FROM stock USING (SELECT 2 AS n) s WHERE n = id RETURNING *) SELECT n, amount FROM gone -- 2|7
+
+CREATE SEQUENCE one; CREATE SEQUENCE two
+SELECT nextval('one'), nextval('two') -- 1|1
+SELECT setval('one', 50); SELECT lastval() -- 1
+SELECT setval('two', 60); SELECT lastval() -- 60
