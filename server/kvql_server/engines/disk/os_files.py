@@ -88,7 +88,7 @@ class OsFile:
         return os.fstat(self._fd).st_size
 
     def allocate(self, offset: int, length: int) -> None:
-        self._call(getattr(os, "posix_fallocate", _append_zeros), offset, length)
+        self._call(_allocate, offset, length)
 
     def truncate(self, length: int) -> None:
         self._call(os.ftruncate, length)
@@ -106,6 +106,16 @@ class OsFile:
             return function(self._fd, *arguments)
         except OSError as e:
             raise OSError(e.errno, e.strerror, self._path) from None
+
+
+def _allocate(fd: int, offset: int, length: int) -> None:
+    try:
+        getattr(os, "posix_fallocate", _append_zeros)(fd, offset, length)
+    except OSError as e:
+        # glibc emulates the call where the file system lacks it, as ZFS does; musl and FreeBSD give these errors
+        if e.errno not in (errno.EOPNOTSUPP, errno.EINVAL):
+            raise
+        _append_zeros(fd, offset, length)
 
 
 def _append_zeros(fd: int, offset: int, length: int) -> None:

@@ -17,6 +17,7 @@ from kvql_server.engines.disk.os_files import OsFiles
 from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.system.clock import ManualClock
 
+import kvql
 from tests.folders import Opener, as_program
 from tests.openers import both_ways
 from tests.server.engines.conformance import Conformance
@@ -146,3 +147,14 @@ def test_a_sync_reaches_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
         file.sync()
     assert calls[4:] == ["full"]
     file.close()
+
+
+def test_a_file_system_without_fallocate_gets_zeros(tmp_path, monkeypatch):
+    def unsupported(*_):
+        raise OSError(errno.EOPNOTSUPP, "Operation not supported")
+
+    monkeypatch.setattr(os, "posix_fallocate", unsupported, raising=False)
+    with kvql.connect(str(tmp_path / "store"), autocommit=True) as con:
+        con.execute("PUT a 1")
+    with kvql.connect(str(tmp_path / "store")) as con:
+        assert con.get("a") == 1
