@@ -92,7 +92,7 @@ class Layouts:
             names.add(step.new.lower())
             numbers.add(step.number)
         steps.reverse()
-        return Conversion(steps, self._record.fill_times, revives=True)
+        return Conversion(steps, self._record.version_times, revives=True)
 
     def conversion(self, revision: int = UNCOMMITTED) -> Conversion:
         """Return the conversion of the engine's entries to the names of the columns at a revision, by default today's.

@@ -323,12 +323,16 @@ class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
         """The conversion that gives the stored rows today's columns, or None if they have these."""
         steps = [change.step for change in dropwhile(lambda change: not change.keeps_rows, self.changes)]
         commits = {one.step.revision: Meta(one.time, one.user, one.comment) for one in self.changes if one.keeps_rows}
-        return Conversion([step for step in steps if step.old != step.new], self.fill_times, commits) if steps else None
+        return (
+            Conversion([step for step in steps if step.old != step.new], self.version_times, commits) if steps else None
+        )
 
     @property
-    def fill_times(self) -> dict[int, int]:
-        """The time of each commit that gave all rows a default without writing them, by its revision."""
-        return {one.step.revision: one.time or UNCOMMITTED for one in self.changes if one.keeps_rows and one.fill}
+    def version_times(self) -> dict[int, int]:
+        """The time of each commit that added a default, or renamed or dropped a column, without writing the rows. The
+        keys are the revisions."""
+        counted = [one for one in self.changes if one.keeps_rows and (one.fill or one.before)]
+        return {one.step.revision: one.time or UNCOMMITTED for one in counted}
 
     def scrubs(self, keep_us: int) -> list[Scrub]:
         """Return the orders to erase the dropped columns that stored rows may have, if history lasts ``keep_us``."""

@@ -123,15 +123,15 @@ class Mapping:
 class Conversion:
     """Converts rows of any revision to the layout after some steps, which are in the order of their revisions.
 
-    ``fill_times`` has the revisions and times of the commits that added a default without writing rows. Each counts as
-    a version of all rows that were created before it. The engine does not count these, not even in a later write.
+    ``version_times`` has the revisions and times of the commits that changed rows without writing them. Each counts
+    as a version of all rows that were created before it. The engine does not count these, not even in a later write.
 
     ``commits`` has each commit that changed columns without writing rows. A row shows the last one that changed it."""
 
     def __init__(
         self,
         steps: Sequence[Step],
-        fill_times: dict[int, int] | None = None,
+        version_times: dict[int, int] | None = None,
         commits: dict[int, Meta] | None = None,
         *,
         revives: bool = False,
@@ -139,8 +139,8 @@ class Conversion:
         self.changes = tuple(steps)
         self.revisions = [step.revision for step in steps]
         self._newest = max(self.revisions, default=0)
-        self._fill_times = {at: time for at, time in (fill_times or {}).items() if at <= self._newest}
-        self._times = list(self._fill_times.values())
+        self._version_times = {at: time for at, time in (version_times or {}).items() if at <= self._newest}
+        self._times = list(self._version_times.values())
         self._commits = commits or {}
         self._revives = revives
         self._causes: dict[int, list[tuple[str, int]]] = {}
@@ -169,7 +169,7 @@ class Conversion:
             return self
         if count and count not in self._earlier:
             self._earlier[count] = Conversion(
-                self.changes[:count], self._fill_times, self._commits, revives=self._revives
+                self.changes[:count], self._version_times, self._commits, revives=self._revives
             )
         return self._earlier.get(count)
 

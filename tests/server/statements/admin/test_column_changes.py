@@ -329,3 +329,16 @@ def test_old_states_keep_a_dropped_member(tmp_path, monkeypatch, end):
         assert rows(con, query) == [("x",)]
         con.execute(end)
         assert rows(con, query) == [(None,)]
+
+
+@pytest.mark.parametrize("in_folder", [True, False])
+def test_renaming_and_dropping_raise_the_version_on_every_engine(tmp_path, in_folder):
+    with kvql.connect(str(tmp_path / "store") if in_folder else ":memory:", autocommit=True) as con:
+        con.execute("CREATE TABLE t (id int PRIMARY KEY, a int, b int)")
+        con.execute("INSERT INTO t VALUES (1, 2, 3)")
+        statements = ["ALTER TABLE t RENAME a TO c", "ALTER TABLE t DROP b", "UPDATE t SET c = 5"]
+        for version, statement in enumerate(statements, 2):
+            con.execute(statement)
+            assert con.execute("SELECT key.version FROM t").fetchall() == [(version,)]
+        con.execute("INSERT INTO t VALUES (2, 2)")
+        assert con.execute("SELECT key.version FROM t ORDER BY id").fetchall() == [(4,), (1,)]
