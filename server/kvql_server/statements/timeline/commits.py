@@ -7,7 +7,8 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
-from kvql.full_names import is_temporary
+from kvql.full_names import is_temporary, schema_of
+from kvql.names import exact
 from kvql_server.catalog import schemas
 from kvql_server.catalog.auth import is_of_catalog
 from kvql_server.catalog.records import (
@@ -29,6 +30,8 @@ from kvql_server.statements.timeline.sight import Sight, Table
 
 _RANDOM_PART: Final = re.compile(r"\.[0-9a-f]{16}$")
 """The part that ``Catalog.new`` adds to the name of a storage that is taken."""
+_NAME: Final = r'"(?:[^"]|"")*"|\w+'
+_SCHEMA_NAME: Final = re.compile(rf"SET SCHEMA (?P<target>{_NAME})|(?P<qualifier>{_NAME})\.|{_NAME}")
 
 
 class Commit(NamedTuple):
@@ -105,10 +108,29 @@ async def _statements(sight: Sight, summary: Summary, definitions: _Definitions)
     hidden = {name for line in lines for name in line.names if not await may_read(name)}
     if hidden:  # an index of a hidden table leaves no other trace if the commit also drops it
         hidden.add(statement_lines.UNNAMED)
-    texts = [line.text for line in lines if hidden.isdisjoint(line.names)]
+    texts = [
+        line.text
+        for line in lines
+        if hidden.isdisjoint(line.names) and not await _names_hidden_schema(sight, line, summary.meta)
+    ]
     if len(texts) < len(lines) and statement_lines.CUT in texts:  # it would show how long the hidden ones are
         texts.remove(statement_lines.CUT)
     return "; ".join(texts)
+
+
+async def _names_hidden_schema(sight: Sight, line: statement_lines.Line, meta: Meta) -> bool:
+    """Return whether a text names a schema that does not exist for the user, for example in the type of a cast.
+
+    A line lists only its tables, so this reads the text. The author has written these names, and may see them.
+    """
+    if sight.subject.is_admin or meta.user == sight.subject.name:
+        return False
+    of_tables = set(map(schema_of, line.names))
+    for found in _SCHEMA_NAME.finditer(line.text):
+        name = exact(found["target"] or found["qualifier"] or "")
+        if name and await sight.hides_schema(name, has_own_table=name in of_tables):
+            return True
+    return False
 
 
 class _Named(NamedTuple):

@@ -7,8 +7,9 @@ from itertools import pairwise
 from typing import NamedTuple, Self
 
 from kvql.full_names import is_temporary
+from kvql_server.catalog import schemas
 from kvql_server.catalog.auth import Subject, rights_on
-from kvql_server.catalog.records import NAMESPACE, Namespace, decode
+from kvql_server.catalog.records import NAMESPACE, SCHEMA, Namespace, decode
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Removed
 from kvql_server.model.key_ranges import Reach
 from kvql_server.request.context import Call
@@ -41,7 +42,10 @@ class Sight:
         """The namespaces by their storages."""
         self.existing: list[tuple[str, Namespace]] = []
         self._records: dict[str, list[Entry]] = {}
-        """The states of the catalog's record for a name, oldest first."""
+        """The states of the catalog's record for a key, oldest first."""
+        self._transaction = transaction
+        self._usable: dict[str, bool] = {}
+        """Whether the user may use a schema."""
 
     @classmethod
     async def read(cls, transaction: Transaction, call: Call) -> Self:
@@ -89,12 +93,26 @@ class Sight:
                 return table.name
         return ""
 
-    async def _states(self, name: str) -> list[Entry]:
-        if name not in self._records:
-            key = NAMESPACE + name
+    async def hides_schema(self, name: str, *, has_own_table: bool) -> bool:
+        """Return whether a name is, or was, that of a schema which the user may not use. ``has_own_table`` says that a
+        table which the user may read was in it."""
+        if name not in self._usable:
+            self._usable[name] = await schemas.may_use(self._transaction, self.subject, name)
+        if self._usable[name]:
+            return False
+        if await schemas.schema(self._transaction, name) is not None:
+            return not is_temporary(f"{name}.")
+        states = [entry for entry in await self._states(name, SCHEMA) if not isinstance(entry, Removed)]
+        if not states or has_own_table:
+            return False
+        return not schemas.decode(states[-1].value, schemas.SchemaRecord).gives(self.subject, schemas.USAGE)
+
+    async def _states(self, name: str, prefix: str = NAMESPACE) -> list[Entry]:
+        key = prefix + name
+        if key not in self._records:
             pages = self.snapshot.history(SYSTEM_NAMESPACE, key, key + "\0")
-            self._records[name] = [entry async for page in pages for entry in page.entries]
-        return self._records[name]
+            self._records[key] = [entry async for page in pages for entry in page.entries]
+        return self._records[key]
 
     def shows_text(self, table: Table | None, time: int) -> bool:
         """Return whether the user may read a text from this time that names the namespace."""

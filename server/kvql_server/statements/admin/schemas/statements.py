@@ -76,6 +76,7 @@ async def alter(changes: Schema, name: str, action: pb.Alteration) -> None:
         return
     if action.action != pb.Alteration.RENAME:
         raise errors.error(errors.INVALID, "unknown action of ALTER SCHEMA")
+    await _check_visible(changes, name, "rename")
     await add(changes, action.new_name, record)
     for prefix, rename in ((TYPE, enums.rename), (NAMESPACE, altering.rename), (SEQUENCES, sequences.rename)):
         for one in await schemas.names_in(transaction, name, prefix):
@@ -102,16 +103,31 @@ async def drop(changes: Schema, names: Sequence[str], command: pb.DropCommand) -
             changes.skip(schemas.no_schema(name), allowed=command.if_exists)
 
 
+async def _check_visible(changes: Schema, name: str, verb: str) -> None:
+    """Raise 42501 if a schema has tables or sequences that the user cannot see. A later error would name them."""
+    transaction = changes.transaction
+    call = changes.call
+    subject = await changes.subject()
+    hint = f"ask an administrator to {verb} it"
+    for table in await schemas.names_in(transaction, name, NAMESPACE):
+        await call.work.turn()
+        if await call.access.find(transaction, call.principal, table) is None:
+            raise errors.error(errors.PERMISSION_DENIED, f"schema {name} contains tables of other users", hint=hint)
+    for own in () if subject.is_admin else await schemas.names_in(transaction, name, SEQUENCES):
+        await call.work.turn()
+        sequence = await changes.catalog.sequence(transaction, own)
+        if sequence and not sequence.table and (sequence.owner, sequence.owner_id) != (subject.name, subject.id):
+            raise errors.error(errors.PERMISSION_DENIED, f"schema {name} contains sequences of other users", hint=hint)
+
+
 async def empty(changes: Schema, name: str, *, cascade: bool, purge: bool) -> None:
     """Drop all objects of a schema. The user needs the right to drop each of them."""
     transaction = changes.transaction
     call = changes.call
+    await _check_visible(changes, name, "drop")
     tables = await schemas.names_in(transaction, name, NAMESPACE)
     for table in tables:
         await call.work.turn()
-        if await call.access.find(transaction, call.principal, table) is None:
-            message = f"schema {name} contains tables of other users"
-            raise errors.error(errors.PERMISSION_DENIED, message, hint="ask an administrator to drop it")
         kind = "view" if (await changes.own(table)).view else "table"
         changes.cascade(f"schema {name}", f"{kind} {table}", allowed=cascade)
     await dropping.namespaces(changes, tables, cascade=cascade, purge=purge)

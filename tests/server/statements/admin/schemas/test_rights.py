@@ -66,3 +66,41 @@ def test_only_an_own_schema_matches_the_name_of_the_user(users, port):
     with connect(port) as admin:
         admin.execute("DROP TABLE app.t")
         assert code(admin, 'DROP USER "user"') == "2BP01"
+
+
+@pytest.mark.parametrize("made", ["TABLE app.layoffs (a int)", "SEQUENCE app.layoffs"])
+@pytest.mark.parametrize("statement", ["ALTER SCHEMA app RENAME TO mine", "DROP SCHEMA app", "DROP SCHEMA app CASCADE"])
+def test_the_owner_of_a_schema_learns_no_names_of_others(users, made, statement):
+    owner, other = users
+    owner.execute("GRANT CREATE ON SCHEMA app TO other")
+    other.execute(f"CREATE {made}")
+    with pytest.raises(psycopg.errors.InsufficientPrivilege) as raised:
+        owner.execute(statement)
+    assert "layoffs" not in str(raised.value)
+
+
+def test_the_history_names_no_hidden_schema(users):
+    owner, other = users
+
+    def history(connection):
+        return str(connection.execute("SHOW HISTORY OF shared").fetchall())
+
+    owner.execute("CREATE TABLE shared (a text); GRANT READ ON NAMESPACE shared TO other")
+    for statement in (
+        "INSERT INTO shared VALUES ('a'::app.state::text)",
+        "ALTER TABLE shared ADD s app.state",
+        "ALTER TABLE shared DROP s",
+        "ALTER TABLE shared SET SCHEMA app",
+        "UPDATE app.shared SET a = 'b'",
+        "ALTER TABLE app.shared SET SCHEMA public",
+        "DELETE FROM shared WHERE shared.a = 'b'",
+    ):
+        owner.execute(statement)
+    assert "::app.state" in history(owner)
+    assert "app" not in history(other)
+    assert "DELETE FROM shared" in history(other)
+    owner.execute("GRANT USAGE ON SCHEMA app TO other")
+    assert "::app.state" in history(other)
+    owner.execute("REVOKE USAGE ON SCHEMA app FROM other")
+    owner.execute("DROP SCHEMA app CASCADE")
+    assert "app.state" not in history(other)
