@@ -42,3 +42,19 @@ def test_the_catalog_and_a_dump_have_all_clauses() -> None:
             dump = subprocess.check_output([programs / "pg_dump", "--no-owner"], env=environment, text=True)
             peer.run(f"DROP TABLE t, u, v, alike; DROP TYPE mood; {dump}")
             assert not differences(ours, theirs)
+
+
+def test_a_dump_loads_if_two_tables_have_one_index_name() -> None:
+    programs = cluster.programs() or needs.missing(cluster.HOW_TO_INSTALL)
+    names = "SELECT indexname FROM pg_indexes WHERE schemaname = 'public' ORDER BY 1"
+    with cluster.started(programs) as peer, port.started() as server, port.connect(server) as ours:
+        with server.connect() as native:
+            for table in ("a", "b"):
+                native.execute(f"CREATE TABLE {table} (id int CONSTRAINT pk PRIMARY KEY, n int)")
+                native.execute(f"CREATE INDEX by_n ON {table} (n)")
+            native.execute("CREATE INDEX b_pk ON b (n, id)")
+            native.execute("CREATE INDEX a ON b (id, n)")
+        environment = port.environment(port.options(server))
+        peer.run(subprocess.check_output([programs / "pg_dump", "--no-owner"], env=environment, text=True))
+        assert peer.run(names).split() == ["b_a", "b_by_n", "b_pk", "b_pk1", "by_n", "pk"]
+        assert [name for (name,) in ours.execute(names)] == ["a", "b_pk", "by_n", "by_n", "pk", "pk"]

@@ -242,6 +242,11 @@ def settings_of(call: Call) -> SessionSettings:
     return SessionSettings(session_authorization=call.principal.name)
 
 
+def is_of_dump(call: Call) -> bool:
+    """Return whether pg_dump has sent a statement."""
+    return call.dialect.has_row_security_setting and settings_of(call).values["application_name"] == "pg_dump"
+
+
 def needs_all_rows(call: Call) -> bool:
     """Return whether a query must fail if rights hide rows from it. pg_dump asks for that by ``row_security = off``."""
     return call.dialect.has_row_security_setting and settings_of(call).values["row_security"] == "off"

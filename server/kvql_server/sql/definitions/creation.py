@@ -61,8 +61,8 @@ class Creation:
         yield from [self.index(one) for one in record.indexes if not one.constraint]
         yield from self._comments()
 
-    def creation(self) -> str:
-        """Return the statement CREATE."""
+    def creation(self, *, is_alone: bool = False) -> str:
+        """Return the statement CREATE. If it ``is_alone``, it has the constraints that ``statements`` adds later."""
         printer, record = self._printer, self._record
         if record.view is not None:
             columns = printer.names([one.name for one in record.fields])
@@ -70,8 +70,12 @@ class Creation:
         if not record.fields:
             return f"CREATE {'TABLE' if '.' in printer.table else 'NAMESPACE'} {self._name}"
         inline = [self._counting_key(one) for one in record.fields]
-        constraints = [one for one in record.constraints if one not in inline and not self._is_added_later(one)]
-        elements = [*map(self._column, record.fields), *sorted(map(self._constraint, constraints))]
+        later = [] if is_alone else list(filter(self._is_added_later, record.constraints))
+        constraints = [one for one in record.constraints if one not in inline and one not in later]
+        key = record.primary_key
+        plain_key = key.columns[0] if is_alone and key and self._is_added_later(key) and not key.not_valid else None
+        columns = [self._column(one, is_plain_key=one.name == plain_key) for one in record.fields]
+        elements = [*columns, *sorted(map(self._constraint, constraints))]
         head = f"CREATE {'UNLOGGED ' * record.unlogged}TABLE {self._name}"
         return f"{head} ({', '.join(elements)}){with_tuning(record.tuning)}"
 
@@ -111,14 +115,15 @@ class Creation:
     def _has_separate_sequence(self, field: Field) -> bool:
         return field.sequence in self._sequences and not field.identity and not self._serial(field)
 
-    def _column(self, field: Field) -> str:
+    def _column(self, field: Field, *, is_plain_key: bool) -> str:
         printer = self._printer
         name = words.name(field.name, "CHECK", "CONSTRAINT", "FOREIGN", "LIKE", "PRIMARY", "UNIQUE")
         name = printer.name(field.name) if name == field.name else name
         if serial := self._serial(field):
             return f"{name} {serial}"
         collation = field.collation and f" {collate(field.collation)}"
-        text = f"{name} {printer.type(field)}{collation}{' NOT NULL' * field.not_null}"
+        kind = "int" if is_plain_key else printer.type(field)  # as in SQLite, a key spelled "integer" numbers itself
+        text = f"{name} {kind}{collation}{' NOT NULL' * field.not_null}"
         if key := self._counting_key(field):
             return f"{text} CONSTRAINT {printer.namespace(key.name)} PRIMARY KEY AUTOINCREMENT"
         if field.identity or (field.sequence and field.sequence not in self._sequences):

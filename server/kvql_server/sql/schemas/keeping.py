@@ -18,6 +18,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.sql.schemas.objects import Schema
+from kvql_server.sql.session_settings import is_of_dump
 from kvql_server.transaction import Transaction
 
 _KEPT_MAX: Final = 16
@@ -63,10 +64,11 @@ async def schema_for(transaction: Transaction, call: Call) -> Schema:
     """Return the catalog as a statement sees it. The transaction can commit even if it changes meanwhile."""
     kept = _KEPT.get(call.access.catalog) or _KEPT.setdefault(call.access.catalog, _Kept())
     path = call.lane.path
+    is_dump = is_of_dump(call)
     with transaction.looking():
         subject = await call.access.subject(transaction, call.principal)
         state = await kept.fingerprints(transaction, call)
-        key = state, subject, call.principal.local, call.dialect, path.searched, path.schemas
-        schema = kept.schemas.get(key) or await Schema.read(transaction, call, subject)
+        key = state, subject, call.principal.local, call.dialect, path.searched, path.schemas, is_dump
+        schema = kept.schemas.get(key) or await Schema.read(transaction, call, subject, is_for_dump=is_dump)
     kept.schemas[key] = schema
     return schema.for_statement(call)

@@ -39,6 +39,7 @@ from kvql_server.sql.definitions.spelling import QUALIFIED, Spelling
 from kvql_server.sql.expressions.library.operand_types import OperandType
 from kvql_server.sql.expressions.partial import column_of
 from kvql_server.sql.operators.listings import Listing
+from kvql_server.sql.schemas.dump_names import with_free_names
 from kvql_server.sql.schemas.layouts import LAYOUTS, RESERVED
 from kvql_server.sql.session_settings import SessionSettings, settings_of
 from kvql_server.transaction import Transaction
@@ -207,12 +208,14 @@ class Schema:
         self._taken: set[int] = set()
 
     @classmethod
-    async def read(cls, transaction: Transaction, call: Call, subject: Subject) -> Schema:
+    async def read(cls, transaction: Transaction, call: Call, subject: Subject, *, is_for_dump: bool = False) -> Schema:
         schema = cls(subject, call)
         await schema._read_tables(transaction, call)
         await schema._read_sequences(transaction, call)
         await schema._read_schemas(transaction, call)
         await schema._read_accounts(transaction, call)
+        if is_for_dump:
+            schema._free_names_of_indexes()
         for table in schema.tables.values():
             await call.work.turn()
             schema._add_parts(table)
@@ -318,6 +321,16 @@ class Schema:
             if transaction.abilities.is_near and (rights.reach is None or rights.reach.reads is None):
                 self._storages[table.oid] = storage
             self.tables[name] = self._add(table)
+
+    def _free_names_of_indexes(self) -> None:
+        taken: dict[str, set[str]] = {}
+        wanted: dict[str, set[str]] = {}
+        for one in self.relations.values():
+            taken.setdefault(one.schema, set()).add(one.name)
+        for table in self.tables.values():
+            wanted.setdefault(table.schema, set()).update([index.name for index in table.record.indexes])
+        for table in self.tables.values():
+            table.record = with_free_names(table.name, table.record, taken[table.schema], wanted[table.schema])
 
     def _add_parts(self, table: Relation) -> None:
         for index in table.record.indexes:

@@ -205,7 +205,7 @@ def _elements(schema: Schema) -> Rows:
 def _sqlite(schema: Schema) -> Rows:
     for name, table in schema.tables.items():
         kind = "table" if table.kind == TABLE else "view"
-        text = Creation(schema.printer(table), {}, schema.records(table)).creation()
+        text = Creation(schema.printer(table), {}, schema.records(table)).creation(is_alone=True)
         yield {"type": kind, "name": name, "tbl_name": name, "sql": text}
     for one in schema.indexes.values():
         if not one.record.constraint:

@@ -83,6 +83,14 @@ def test_an_oid_survives_a_restart_and_a_new_name(tmp_path: Path) -> None:
         assert column(con, f"SELECT relname FROM pg_class WHERE oid = {oid}") == ["b"]
 
 
+def test_sqlite_master_has_the_constraints_that_show_create_table_adds_later() -> None:
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.executescript("CREATE TABLE a (id int PRIMARY KEY); ALTER TABLE a ADD CHECK (id > 0) NOT VALID")
+        [text] = column(con, "SELECT sql FROM sqlite_master")
+        assert "PRIMARY KEY (id)" in text and "CHECK" in text
+        con.executescript(f"DROP TABLE a; {text}")
+
+
 def test_sqlite_master_has_statements_that_create_the_tables(con: Any) -> None:
     query = "SELECT sql FROM sqlite_master"
     with kvql.connect(":memory:", autocommit=True) as other:
