@@ -40,6 +40,8 @@ class Dialect:
     """WHERE and HAVING know the aliases of the result, and an alias can hide a field."""
     refuses_ambiguous_results: bool = False
     """ORDER BY and GROUP BY fail for a name that two different result columns have."""
+    doubts_dates_in_texts: bool = True
+    """A comparison of TEXT is reported if a date such as ``12/31/2025`` would have another result as a time."""
     has_global_index_names: bool = False
     """The name of an index is unique in the store, and not only in its namespace."""
 
@@ -139,6 +141,7 @@ class _Postgres(Dialect):
     retires_pair_names = True
     prefers_aliases = False
     refuses_ambiguous_results = True
+    doubts_dates_in_texts = False
     has_global_index_names = True
 
     infers_literal_types = True

@@ -209,6 +209,10 @@ class Builder(CodeWriter):
         """Return a value for a declared field, after the conversions that depend on the type of its expression."""
         from kvql_server.sql.expressions.library.assigning import adapter
 
+        if item.type.has_written_times:
+            from kvql_server.sql.expressions import file_times
+
+            item = file_times.for_field(self, item, field)
         if self.rules.dialect.casts_on_assignment:
             from kvql_server.sql.expressions.postgres import assignments
 

@@ -8,6 +8,7 @@ from dataclasses import replace
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final
 
+from kvql.dialects import Dialect
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.sql.expressions.comparands import can_be_equal, name_of
@@ -42,10 +43,20 @@ def may_be_time(subject: Item) -> bool:
     return Type.TEXT in subject.types and len(subject.types) > 1 and not subject.is_constant
 
 
+def may_be_date(subject: Item, dialect: Dialect) -> bool:
+    """Return whether an operand can be a date in the spelling of a file. A column of the type TEXT can, too."""
+    if may_be_time(subject):
+        return True
+    is_text = Type.TEXT in subject.types and not subject.is_constant and not subject.names_key
+    return is_text and dialect.doubts_dates_in_texts
+
+
 def reads_times(builder: Builder, subject: Item, others: Sequence[Item]) -> bool:
     """Return whether a constant is a time as a text. The code is used again only for constants with the same answer."""
     texts = [known for known in _written_constants(others) if issubclass(known.kind, str)]
-    return bool(texts) and may_be_time(subject) and builder.constants.derive(has_time, *texts).value
+    return (
+        bool(texts) and may_be_date(subject, builder.rules.dialect) and builder.constants.derive(has_time, *texts).value
+    )
 
 
 def _site(builder: Builder, subject: Item, *, is_negated: bool, is_quiet: bool = False) -> str:
@@ -54,7 +65,8 @@ def _site(builder: Builder, subject: Item, *, is_negated: bool, is_quiet: bool =
     if defers:
         builder.defers = True
     name = name_of(subject) or "the value"
-    return builder.bind(Site(name, builder.step, is_negated != builder.is_negated, refuses, defers, is_quiet))
+    is_text = not may_be_time(subject)
+    return builder.bind(Site(name, builder.step, is_negated != builder.is_negated, refuses, defers, is_quiet, is_text))
 
 
 def equality(builder: Builder, operands: Sequence[Item], *, is_negated: bool = False) -> str:

@@ -8,16 +8,19 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from kvql.names import short
+from kvql.result import Notice, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, date_texts
 from kvql.values.date_texts import DATE, TimeForm
 from kvql.values.sql_types import named
+from kvql_server.catalog.records import Field
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.file_times import FileTimes
 from kvql_server.sql.expressions.library.signatures import TIME
-from kvql_server.sql.expressions.trees import Node
+from kvql_server.sql.expressions.trees import Node, Slot
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
@@ -66,6 +69,29 @@ def for_operator(builder: Builder, node: Node, operands: list[Item]) -> list[Ite
         if item.type.times is not None and item.type.has_written_times:
             converted[at] = _as_text(own_order.applied(builder, FileTimes(item.type.times[1]).as_iso, item))
     return converted
+
+
+def for_field(builder: Builder, item: Item, field: Field) -> Item:
+    """Return a file's dates or times for a declared column. A column of such a type takes them as IMPORT does."""
+    assert item.type.times is not None
+    if not takes_times(field):
+        return item
+    return _as_text(own_order.applied(builder, FileTimes(item.type.times[1]).as_iso, item))
+
+
+def takes_times(field: Field) -> bool:
+    sql = named(field.type)
+    return sql.stored is Type.TIMESTAMP or sql.name == "time"
+
+
+def kept_as_written(slots: Sequence[Slot], fields: Sequence[Field | None], names: Sequence[str]) -> list[Notice]:
+    """Return a warning for each column of a file that compares by time there, but not in the table that stores it."""
+    hint = "to convert them to ISO 8601, add WITH (date_format = 'auto') after the file"
+    return [
+        WarningNotice(f"the dates or times of column {short(name)} are kept as written, and compare as texts", hint)
+        for slot, field, name in zip(slots, fields, names, strict=True)
+        if slot.type.has_written_times and not (field and takes_times(field))
+    ]
 
 
 def _positions_of_times(node: Node, operands: Sequence[Item]) -> Sequence[int]:

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 import numpy as np
 
+from kvql.dialects import Dialect
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, sql_types, to_micros, type_of
@@ -22,6 +23,7 @@ from kvql_server.sql.expressions.library import arrays, functions, readings, twi
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, exactly
 from kvql_server.sql.expressions.library.signatures import ARRAY
+from kvql_server.sql.expressions.library.spellings import is_in_other_spelling
 from kvql_server.sql.expressions.restrictions import MIRRORED
 from kvql_server.sql.expressions.runtime import ttl_of
 from kvql_server.sql.expressions.scope import type_of_field
@@ -315,7 +317,7 @@ class Program:
         elif constants is not None and not (step.op in SEARCHES and self._spent.only_own_rows):
             kernel = choice.of_operator(step, name, constants, len(items), self._work)
         if kernel is not None and constants is not None:
-            kernel = _doubting(kernel, node, items, constants)
+            kernel = _doubting(kernel, node, items, constants, self._rules.dialect)
         if kernel is not None and step.op == pb.OP_CAST and self._keeps_null(items[0]):
             kernel = jsons.of_numbers(kernel)
         shown = (
@@ -357,13 +359,18 @@ def _kernel_of(node: Node) -> calls.CallKernel:
     return calls.of_function(node.name) if node.op == pb.OP_CALL else calls.NO_KERNEL
 
 
-def _doubting(kernel: Kernel, node: Node, items: Sequence[Item], constants: dict[int, Any]) -> Kernel:
+def _doubting(kernel: Kernel, node: Node, items: Sequence[Item], constants: dict[int, Any], dialect: Dialect) -> Kernel:
     """Return a kernel that leaves to the code for single rows the texts that compare otherwise as times."""
     op = node.op
     subject = next((at for at, item in enumerate(items) if not item.is_constant), 0)
-    if (op not in _MEETING and not _kernel_of(node).tests_equality) or not doubts.may_be_time(items[subject]):
+    if (op not in _MEETING and not _kernel_of(node).tests_equality) or not doubts.may_be_date(items[subject], dialect):
         return kernel
     values = constants.get(1, ()) if op == pb.OP_ANY else constants.values()
+    is_of_file = items[subject].type.times is not None  # its constants are converted, and so are its cells
+    if not is_of_file and twins.has_time(*values):
+        kernel = choice.of_iso_texts(kernel, subject, has_iso_constants=not any(map(is_in_other_spelling, values)))
+    if not doubts.may_be_time(items[subject]):
+        return kernel
     texts = [str(value) for value in values if twins.time_of(value)]
     tests: list[tuple[int, str]]
     if op == pb.OP_BETWEEN:

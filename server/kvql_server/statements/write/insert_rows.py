@@ -403,6 +403,10 @@ class Selected:
             made = cls(call, result, stages, lambda page: convert.rows(transaction, call, cast(page)), memory)
             made._new_file = transaction.writes.new_file
             made._reads_target = reads_target
+            if any(slot.type.has_written_times for slot in slots):
+                from kvql_server.sql.expressions.file_times import kept_as_written
+
+                made.notices += kept_as_written(slots, convert.fields, [one.name for one in result.columns])
             return made
         except BaseException:
             _close(result)

@@ -19,9 +19,10 @@ from kvql.result import Notice, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import display, type_of
 from kvql.values.texts import shorten
-from kvql_server.sql.expressions.library import casts
+from kvql_server.sql.expressions.library import casts, spellings
 from kvql_server.sql.expressions.library.ordering import group_key
 from kvql_server.sql.expressions.library.readings import Quoted, time_in
+from kvql_server.sql.expressions.library.spellings import Spellings, looks_like_iso
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.library.operators import Skipped
@@ -57,13 +58,9 @@ def time_of(constant: Any) -> datetime | None:
     return time_in(constant) if isinstance(constant, str) and _DATE.match(constant) else None
 
 
-def _stored_time(text: str) -> datetime | None:
-    """Do as ``time_of``, but also read 2026/01/31, which IMPORT keeps as it is written."""
-    return time_of(text.replace("/", "-", 2))
-
-
 def has_time(*constants: Any) -> bool:
-    return any(map(time_of, constants))
+    """Return whether one of the constants is a text with a date, in any spelling."""
+    return any(map(time_of, constants)) or any(map(spellings.is_date, constants))
 
 
 def doubted(constants: Iterable[Any]) -> list[Any]:
@@ -98,6 +95,8 @@ class Site(NamedTuple):
     """Whether the write fails only if ``Skipped.chooses`` finds that the whole condition is TRUE."""
     is_quiet: bool
     """Whether the statement has a notice for this comparison already."""
+    is_text: bool = False
+    """Whether the operand is always TEXT. Then texts in ISO 8601 are meant as texts, whatever their zones are."""
 
     def report(self, skipped: Skipped, result: bool | None, kind: type, notice: Callable[[], Notice]) -> None:
         """Report a row in which the comparison is doubtful. ``result`` is what it gives, before any negation."""
@@ -115,7 +114,7 @@ class Site(NamedTuple):
 class Twins:
     """The constants of one comparison. Their twins are computed when the first value of another type needs them."""
 
-    __slots__ = ("_constants", "_own", "_times", "_twins")
+    __slots__ = ("_constants", "_own", "_spellings", "_times", "_twins")
 
     def __init__(self, *constants: Any) -> None:
         self._constants = constants
@@ -123,6 +122,7 @@ class Twins:
         """The types of values that are like all the constants."""
         self._twins: dict[Hashable, Any] | None = None
         self._times: dict[datetime | None, Any] | None = None
+        self._spellings: Spellings | None = None
 
     def unequal(self, result: bool | None, value: Any, site: Site, skipped: Skipped) -> bool | None:
         """Return ``result``, which says whether ``value`` equals a constant. Report it if it only equals a twin."""
@@ -140,12 +140,19 @@ class Twins:
 
     def unequal_times(self, result: bool | None, value: Any, site: Site, skipped: Skipped) -> bool | None:
         """Do as ``unequal``, and also report a text that is the same time as a constant."""
-        if not result and type(value) is str and (time := _stored_time(value)) is not None:
+        if result or type(value) is not str:
+            return self.unequal(result, value, site, skipped)
+        if self._spellings is None:
+            self._spellings = Spellings(self._constants)
+        if not (self._spellings.are_iso and looks_like_iso(value)):
+            if (other := self._spellings.equal_to(value)) is not None:
+                site.report(skipped, result, datetime, lambda: spellings.notice(site.name, value, other))
+        elif not site.is_text and (time := time_of(value)) is not None:
             if self._times is None:
                 self._times = {time_of(one): one for one in self._constants}
             if (constant := self._times.get(time)) is not None:
                 site.report(skipped, result, datetime, lambda: _of_times(site.name, value, constant))
-        return self.unequal(result, value, site, skipped)
+        return result if site.is_text else self.unequal(result, value, site, skipped)
 
     def beside(self, value: Any, site: Site, skipped: Skipped) -> Any:
         """Return ``value``, an alternative to the constants. Report it if a text among them spells its type."""
@@ -160,17 +167,23 @@ class Twins:
 class TimeBounds:
     """The constants of ``<``, ``>`` or BETWEEN, of which one at least is a time as a text."""
 
-    __slots__ = ("_constants", "_ends", "_near")
+    __slots__ = ("_constants", "_ends", "_near", "_spellings")
 
     def __init__(self, *constants: Any) -> None:
         self._constants = [one for one in constants if time_of(one)]
         self._ends = [time_of(one) for one in constants]
         self._near = tuple([day for one in self._constants for day in _days_around(one)])
         """Texts of other days have the same order as their times, whatever their zones are."""
+        self._spellings = Spellings(constants)
 
     def ordered(self, result: bool | None, value: Any, tests: Any, site: Site, skipped: Skipped) -> bool | None:
         """Return ``result``, and report it if it is another for times. ``tests`` compare a time with each constant."""
-        if type(value) is str and value.startswith(self._near) and (time := _stored_time(value)) is not None:
+        if type(value) is not str:
+            return result
+        if not (self._spellings.are_iso and looks_like_iso(value)):
+            if (other := self._spellings.misordered(value, tests, result)) is not None:
+                site.report(skipped, result, datetime, lambda: spellings.notice(site.name, value, other))
+        elif value.startswith(self._near) and not site.is_text and (time := time_of(value)) is not None:
             passes = all(end is None or test(time, end) for test, end in zip(tests, self._ends, strict=True))
             if passes is not result and (not passes or None not in self._ends):
                 near = min(self._constants, key=lambda one: abs((time_of(one) or time) - time))
@@ -179,7 +192,6 @@ class TimeBounds:
 
 
 def _days_around(text: str) -> Iterable[str]:
-    yield f"{text[:4]}/"  # all dates of this year with slashes sort after those with hyphens
     for distance in range(-2, 3):
         with suppress(OverflowError, ValueError, Error):
             yield (date.fromisoformat(text[:10]) + timedelta(distance)).isoformat()
@@ -202,8 +214,7 @@ def _of_types(name: str, value: Any, constant: Any) -> Notice:
 
 
 def _of_times(name: str, value: str, constant: str) -> Notice:
-    as_time = f"TIMESTAMP {_shown(constant)}" if time_of(value) else f"{name}::timestamp"
     return WarningNotice(
         f"{name} is compared as a text, and {_shown(value)} would have another result as a time",
-        f"to compare times, write {as_time}; to compare texts, write {_shown(constant)}::text",
+        f"to compare times, write TIMESTAMP {_shown(constant)}; to compare texts, write {_shown(constant)}::text",
     )

@@ -17,6 +17,7 @@ from kvql_server.request.context import Work
 from kvql_server.sql.expressions.items import EVERY, INSENSITIVE, NEGATED
 from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.readings import Quoted, time_in
+from kvql_server.sql.expressions.library.spellings import looks_like_iso
 from kvql_server.sql.expressions.subquery_results import Members
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.by_rows import Found, Results, for_dictionary
@@ -122,6 +123,29 @@ def met(kernel: Kernel, constants: dict[int, Any]) -> Kernel:
     return meeting
 
 
+def of_iso_texts(kernel: Kernel, subject: int, *, has_iso_constants: bool) -> Kernel:
+    """Return a kernel that is not the result for the texts in the operand ``subject`` that may be dates in another
+    spelling than the constants have."""
+
+    async def checked(inputs: list[Any], work: Work) -> Answer:
+        async def read(values: list[Any], _: Dictionary | None = None) -> Found:
+            await work.turn()
+            others = np.array([type(one) is str and not looks_like_iso(one) for one in values], np.bool_)
+            return Coded(np.full(len(values), TRUE, np.int32)), some(others)
+
+        texts = inputs[subject]
+        answer = await kernel(inputs, work)
+        if answer is None or not isinstance(texts, Coded):
+            return answer
+        if not has_iso_constants:
+            return None
+        found = await for_dictionary(texts, texts.dictionary.kept("spellings", Results), read, STEP)
+        others = (found or await read(texts.tolist()))[1]
+        return answer[0], either(answer[1], others)
+
+    return checked
+
+
 def doubting(kernel: Kernel, subject: int, tests: Sequence[tuple[int, str]]) -> Kernel:
     """Return a kernel that is not the result for the texts in the operand ``subject`` that would pass a test as times,
     but not as texts, or the reverse. Each test is an operator and a constant."""
@@ -139,12 +163,6 @@ def doubting(kernel: Kernel, subject: int, tests: Sequence[tuple[int, str]]) -> 
                 return None
             differs = first[0].codes != second[0].codes
             aside = either(either(aside, first[1]), some(differs if no_times is None else differs & ~no_times))
-            if no_times is not None:  # dates of the constant's year with slashes are among these
-                below = await compared(pb.OP_LT, texts, Constant(f"{text[:4]}0", len(texts)), work)
-                above = await compared(pb.OP_GE, texts, Constant(f"{text[:4]}/", len(texts)), work)
-                if not (below and above and isinstance(below[0], Coded) and isinstance(above[0], Coded)):
-                    return None
-                aside = either(aside, some((below[0].codes == TRUE) & (above[0].codes == TRUE)))
         return answer[0], aside
 
     return checked
