@@ -12,7 +12,8 @@ from typing import Final
 
 from kvql import ast, errors
 from kvql.files import formats
-from kvql.files.options import Options, Placement
+from kvql.files.options import ALIGNED, CSV_CELLS, TEXT_CELLS, Options, Placement
+from kvql.files.source import Source
 from kvql.names import KEY, listed, short
 from kvql.node import changed
 
@@ -25,6 +26,7 @@ _OTHER_NAMES: Final = {
     "null_padding": "fill",
 }
 """DuckDB's names for the options of IMPORT."""
+_EXPORTED: Final = re.compile(rb"key[,;\t|]").match
 _WITH_POSITIONS: Final = (formats.CSV, formats.TSV, formats.XLSX)
 
 
@@ -35,6 +37,31 @@ def as_import(statement: ast.Import) -> ast.Import:
         given.append(ast.Option(ast.Name("strict"), ast.Literal(True)))
     translated: ast.Import = changed(statement, options=tuple(given))
     return translated
+
+
+def _format_word(statement: ast.Import) -> str:
+    return statement.format.text.lower() if statement.format else ""
+
+
+def with_known_format(statement: ast.Import) -> ast.Import:
+    """Return the statement with a format that IMPORT knows. The text format has the options of TSV."""
+    if _format_word(statement) != TEXT_CELLS:
+        return statement
+    known: ast.Import = changed(statement, format=ast.Name(formats.TSV))
+    return known
+
+
+def with_cells(chosen: Options, statement: ast.Import, form: str, source: Source) -> Options:
+    """Return the options that read the cells as PostgreSQL does, if the statement names one of its formats."""
+    word = _format_word(statement)
+    is_ours = form not in (formats.CSV, formats.TSV) or chosen.delimiter == ALIGNED
+    if is_ours or not (word == TEXT_CELLS or (word == CSV_CELLS and chosen.placement)):
+        return chosen
+    if word == TEXT_CELLS and (chosen.quote is not None or chosen.escape is not None):
+        raise errors.error(errors.NOT_SUPPORTED, "COPY quote and escape are available only in CSV mode")
+    # EXPORT writes the keys first, and protects its texts against spreadsheets
+    unescapes = any(one.name.text == "escape_formulas" for one in statement.options) or _EXPORTED(source.head())
+    return replace(chosen, cells=word, escape_formulas=chosen.escape_formulas and bool(unescapes))
 
 
 def _translated(option: ast.Option) -> ast.Option:

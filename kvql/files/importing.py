@@ -75,7 +75,7 @@ class _Import:
     ) -> None:
         self._host, self._statement, self._options, self._source = host, statement, chosen, source
         self._start = time.monotonic()
-        self._form = format_of(source, statement, chosen)
+        self._form = format_of(source, copying.with_known_format(statement) if statement.is_copy else statement, chosen)
         if self._form == formats.KVQL and (statement.key or statement.ttl or statement.on_conflict):
             raise errors.error(errors.SYNTAX, "KEY, TTL and ON CONFLICT do not apply to a file of statements")
         self._findings = Findings()
@@ -85,7 +85,8 @@ class _Import:
             e.item = e.part = 0
             raise e.at(None if statement.namespace is None else statement.namespace.span) from None
         if statement.is_copy:
-            self._options = chosen = copying.placed(chosen, statement, self._form, list(self._target.declared))
+            chosen = copying.placed(chosen, statement, self._form, list(self._target.declared))
+            self._options = chosen = copying.with_cells(chosen, statement, self._form, source)
         if statement.key is not None and chosen.generate_keys:
             raise errors.error(errors.SYNTAX, "KEY and the option generate_keys exclude each other")
         if statement.on_conflict is not None and chosen.generate_keys is None:
@@ -106,6 +107,8 @@ class _Import:
             from kvql.files.readers.script import statements
 
             yield from statements(self._source, self._options, self._target, self._rejected.add)
+            return
+        if self._options.cells and not self._source.head():  # COPY of an empty table writes such a file
             return
         key, declared = self._statement.key, self._target.declared
         for page in rows_of(self._source, self._form, self._options, self._findings, key, declared):
@@ -137,7 +140,7 @@ class _Import:
                         self._target.prepare(())  # an export without pairs
                     self._target.finish()
             except Error as e:
-                e.hint = "; ".join(filter(None, [e.hint, self._state(writer, e)])) or None
+                e.hint = "; ".join(filter(None, [e.hint, self._findings.hint_for(e), self._state(writer, e)])) or None
                 raise
         if not writer.accepted:
             rejected.check_any_left(self._findings)

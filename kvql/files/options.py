@@ -20,6 +20,9 @@ ALIGNED: Final = "spaces"
 """The delimiter of a file whose columns are aligned by spaces."""
 AUTOMATIC: Final = "auto"
 """The value of ``date_format`` that converts the dates and times which are not ambiguous. ``''`` converts none."""
+CSV_CELLS: Final = "csv"
+TEXT_CELLS: Final = "text"
+"""The formats of COPY whose cells follow PostgreSQL's rules."""
 LAYOUTS: Final = ("members", "record", "columns", "arrays")
 _NOT_OF_FILES: Final = ("idna", "punycode", "unicode-escape", "raw-unicode-escape", "utf-7")
 """Codecs that cannot read a part of a file, or that can give invalid Unicode."""
@@ -60,10 +63,13 @@ class Options:
     layout: str | None = None
     generate_keys: bool | None = None
     hive_partitioning: bool | None = None
+    filename: bool = False
     is_for_query: bool = False
     """Whether the request names the columns that are times, so that their cells need not be converted."""
     placement: Placement | None = None
     """Set by COPY. It is not an option of the language."""
+    cells: str = ""
+    """Set by COPY: ``CSV_CELLS`` or ``TEXT_CELLS``. If it is empty, the cells are read as IMPORT reads them."""
 
 
 class _Wrong(Exception):
@@ -185,11 +191,11 @@ _READERS: Final[dict[str, tuple[Callable[[Any], Any], str]]] = {
     "comment": (_comment, "the start of a comment, such as '#', or '' for none"),
     "layout": (_one_of(*LAYOUTS), "'members', 'record', 'columns' or 'arrays'"),
     **dict.fromkeys(("fill", "row_names", "totals", "merged", "generate_keys"), (_switch, "true or false")),
-    "hive_partitioning": (_switch, "true or false"),
+    **dict.fromkeys(("hive_partitioning", "filename"), (_switch, "true or false")),
 }
 """For each option, the function that reads its value, and what the value must be."""
 OF_QUERIES: Final = tuple(_READERS)
-OF_IMPORT: Final = tuple([name for name in _READERS if name != "hive_partitioning"])
+OF_IMPORT: Final = tuple([name for name in _READERS if name not in ("hive_partitioning", "filename")])
 
 
 def read(nodes: Sequence[ast.Option], allowed: Collection[str] = OF_IMPORT) -> Options:

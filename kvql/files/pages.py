@@ -21,6 +21,7 @@ COLUMNS_MAX: Final = 4096
 PIECE_LENGTH: Final = 1 << 20
 """The number of characters that a query reads in one step."""
 ABSENT: Final = b"~"
+HEADER_HINT: Final = "if this line is a header, add the option HEADER"
 
 
 class Origin(NamedTuple):
@@ -128,6 +129,12 @@ class Findings:
     """Whether the rows are the members of an object. Their names are then in the column ``NAME``."""
     has_values: bool = False
     """Whether ``parts`` has met a row that IMPORT would not store as an object."""
+    possible_header: int = 0
+    """The line that COPY reads as a row, although it looks like a header."""
+
+    def hint_for(self, error: Error) -> str | None:
+        is_about_header = error.message.startswith(f"line {self.possible_header}:")
+        return HEADER_HINT if is_about_header else None
 
     def note(self, message: str, hint: str | None = None) -> None:
         self.notices.append(Notice(message, hint))

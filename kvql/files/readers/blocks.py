@@ -86,9 +86,10 @@ class Block:
         return Block(len(rows), lambda at: list(map(column(at).__getitem__, rows)), lambda at: row(rows[at]))
 
 
-def block_of(rows: Sequence[Row], widths: range) -> Block:
+def block_of(rows: Sequence[Row], widths: range, *, keeps_blank: bool = False) -> Block:
     """Return rows that were read one by one. Those with one of these numbers of cells are filled up to the highest.
-    Empty rows are left out, and so are empty cells behind the last column."""
+    Empty rows are left out, and so are empty cells behind the last column. With ``keeps_blank``, an empty
+    row that does not fit is among the failed ones."""
     width, good, failed = widths[-1], list[Row](), list[Row]()
     for row in rows:
         count = len(row.cells)
@@ -96,6 +97,8 @@ def block_of(rows: Sequence[Row], widths: range) -> Block:
             failed.append(row)
         elif count == width:
             good.append(row)
+        elif keeps_blank and not length(row.cells):
+            failed.append(row)
         elif count in widths or count > width >= length(row.cells):
             good.append(row._replace(cells=[*row.cells[:width], *[""] * (width - count)]))
         elif length(row.cells):

@@ -48,7 +48,9 @@ class Delimited:
     ) -> None:
         csv.field_size_limit(max(csv.field_size_limit(), 2 * ROW_LENGTH_MAX))
         self._source, self._options, self._findings, self._encoding = source, options, findings, options.encoding
-        self._is_large = source.size * (4 if source.packing else 1) >= _LARGE
+        self._keeps_blank = options.placement is not None and not options.comment
+        """Whether empty lines stay, because COPY reports them. numpy would leave them out."""
+        self._is_large = source.size * (4 if source.packing else 1) >= _LARGE and not self._keeps_blank
         line = 1 + (options.skip or 0)
         start = self._start(line)
         _check_cells(start, line, (options.delimiter or DELIMITERS).replace(ALIGNED, " "))
@@ -70,7 +72,7 @@ class Delimited:
     def _start(self, first_line: int) -> str:
         """Return the first whole lines of the file."""
         start: str = ""
-        with closing(self._texts(first_line, counts=False)) as chunks:
+        with closing(chunks_from(self._source, self._encoding, first_line, counts=False)) as chunks:
             for chunk in chunks:
                 start += chunk
                 if len(start) > _START and (cut := texts.last_line_end(start)) and texts.line_ends(start) > 2:
@@ -79,25 +81,11 @@ class Delimited:
                     raise too_long(first_line + texts.line_ends(start))
         return start
 
-    def _texts(self, first_line: int, *, counts: bool = True) -> Generator[str, None, None]:
-        """Yield the text from the beginning of a line on. No chunk ends between CR and LF."""
-        skipped, held = first_line - 1, ""
-        with self._source.open(counts=counts) as file:
-            for chunk in texts.decoded(file, self._encoding, has_options=True):
-                chunk, held = (held + chunk[:-1], "\r") if chunk[-1] == "\r" else (held + chunk, "")
-                at = 0
-                while skipped and (line := _LINE.match(chunk, at)):
-                    skipped, at = skipped - 1, line.end()
-                if not skipped:
-                    yield from [chunk[start : start + _BLOCK] for start in range(at, len(chunk), _BLOCK)]
-        if held and not skipped:
-            yield held
-
     def blocks(self, first_line: int, widths: range, size: int) -> Iterator[Block]:
         """Yield the rows from a line on. Raise 42601 at a quote that is not closed."""
         text, line, wanted, is_open = "", first_line, 0, False
         self._comments = [0, 0]
-        for chunk in self._texts(first_line):
+        for chunk in chunks_from(self._source, self._encoding, first_line):
             text += chunk
             is_open = is_open and self._sniffer.dialect.quote not in chunk
             is_due = len(text) >= wanted
@@ -108,7 +96,7 @@ class Delimited:
                 is_open = used < cut and text.find(self._sniffer.dialect.quote, cut) < 0
                 line, text = line + (block.lines or texts.line_ends(text[:used])), text[used:]
             if len(text) > ROW_LENGTH_MAX + _BLOCK:
-                raise _open_quote(line, text) if '"' in text and texts.line_ends(text) else too_long(line)
+                raise open_quote(line, text) if '"' in text and texts.line_ends(text) else too_long(line)
             if is_due:
                 # wait for twice as much text: otherwise a long row would be parsed again after each chunk
                 wanted = max(size, min(2 * len(text), ROW_LENGTH_MAX))
@@ -116,7 +104,7 @@ class Delimited:
             self._dialect_for(text + "\n", line)
             block, used = self._block(text, line, widths, is_whole=not size)
             if used < len(text):
-                raise _open_quote(line + texts.line_ends(text[:used]), text[used:])
+                raise open_quote(line + texts.line_ends(text[:used]), text[used:])
             self._count_comments(block)
             yield block
         self._unseen = None
@@ -145,6 +133,8 @@ class Delimited:
             options["quote"] = dialect.quote.replace(NO_QUOTE, "")
         if dialect.escape:
             options["escape"] = dialect.escape
+        if dialect.has_spaces and self._options.placement is not None and dialect.delimiter != " ":
+            self._findings.note("the spaces at the start of cells are left out", "to keep them, add (FORMAT csv)")
         count, line = len(self._above) + self._comments[0], [*self._above, self._comments[1]][0]
         if count and self._options.comment is None:
             message = f"{counted(count, 'comment')} left out, {'first ' * (count > 1)}in line {line}"
@@ -163,9 +153,33 @@ class Delimited:
             block = Block(len(columns[0]), columns.__getitem__, lambda at: rows()[at])
         if block is None:
             found, used = rows_of(text, dialect, line)
-            block = block_of([_checked(row, dialect, widths[-1]) for row in found], widths)
+            block = block_of(
+                [_checked(row, dialect, widths[-1]) for row in found], widths, keeps_blank=self._keeps_blank
+            )
         block.text, block.line = text[:used], line
         return block, used
+
+
+def chunks_from(
+    source: Source, encoding: str | None, first_line: int, *, counts: bool = True
+) -> Generator[str, None, None]:
+    """Yield the text from the beginning of a line on. No chunk ends between CR and LF."""
+    skipped, held = first_line - 1, ""
+    with source.open(counts=counts) as file:
+        for chunk in texts.decoded(file, encoding, has_options=True):
+            chunk, held = (held + chunk[:-1], "\r") if chunk[-1] == "\r" else (held + chunk, "")
+            at = 0
+            while skipped and (line := _LINE.match(chunk, at)):
+                skipped, at = skipped - 1, line.end()
+            if not skipped:
+                yield from [chunk[start : start + _BLOCK] for start in range(at, len(chunk), _BLOCK)]
+    if held and not skipped:
+        yield held
+
+
+def columns_of(text: str, dialect: Dialect, width: int) -> list[Sequence[str]] | None:
+    """Return the columns of a text, or None if it has a row with a mistake or another number of cells."""
+    return _split(text, dialect, width) or _with_csv(text, dialect, width)
 
 
 def _checked(row: Row, dialect: Dialect, width: int) -> Row:
@@ -173,7 +187,7 @@ def _checked(row: Row, dialect: Dialect, width: int) -> Row:
         return row
     counts = [part.count(dialect.delimiter) + 1 for part in lines_of(row.text)]
     if len(counts) > 1 and (row.error or counts.count(width) > 1):
-        raise _open_quote(row.line, row.text)  # a later quote has closed it, and the rows between are unclear
+        raise open_quote(row.line, row.text)  # a later quote has closed it, and the rows between are unclear
     if row.error and dialect.delimiter == "\t" and counts == [width]:
         return Row(row.line, row.text, row.text.split("\t"))  # many programs write TSV without quoting
     return _mended(row, dialect, width)
@@ -264,12 +278,12 @@ def _with_csv(text: str, dialect: Dialect, width: int) -> list[Sequence[str]] | 
 def _sample(start: str, dialect: Dialect, first_line: int) -> list[Row]:
     rows, used = rows_of(start, dialect, first_line, SAMPLE_ROWS)
     if start[used:] and not any(row.cells for row in rows) and len(rows) < SAMPLE_ROWS:
-        raise _open_quote(first_line + len(rows), start[used:])
+        raise open_quote(first_line + len(rows), start[used:])
     width = len(rows[0].cells) if rows else 0
     return [_mended(row, dialect, width) for row in rows] if width > 1 else rows
 
 
-def _open_quote(line: int, text: str) -> Error:
+def open_quote(line: int, text: str) -> Error:
     shown = quote(text[:40].splitlines()[0])
     hint = f'close the quote; a quote inside a quoted cell is written twice: ""; {quote_hint(text)}'
     return errors.error(errors.SYNTAX, f"not valid CSV: a quote in line {line} is not closed: {shown}", hint=hint)

@@ -61,11 +61,17 @@ def is_header(first: Row, below: Sequence[Row]) -> bool:
     return not alike or are_years or (numbers[:3] == [0, 1, 2] and steps == {1})
 
 
-def is_surely_header(rows: Sequence[Row], names: Collection[str]) -> bool:
-    """Return whether the first row names the columns of a table, or has only texts above a column of other values."""
+def names_columns(row: Row, names: Collection[str]) -> bool:
+    """Return whether a row has only names, and most of them are columns of a table."""
+    cells = [cell.strip().lower() for cell in row.cells]
+    known = {name.lower() for name in (KEY, *names)}
+    others = [cell for cell in cells if cell not in known and not is_blank(cell)]
+    return 2 * len(known.intersection(cells)) > len(cells) and are_names(others)
+
+
+def looks_like_header(rows: Sequence[Row]) -> bool:
+    """Return whether the first row has only texts, and one stands above a column of other values."""
     cells = [cell.strip().lower() for cell in rows[0].cells]
-    if 2 * len({name.lower() for name in (KEY, *names)}.intersection(cells)) > len(cells):
-        return True
     below = as_columns([row.cells for row in rows[1:] if len(row.cells) == len(cells)], len(cells))
     has_values = any(shapes and "text" not in shapes for shapes in [set(map(shape, one)) - {""} for one in below])
     return has_values and set(map(shape, cells)) == {"text"} and MARKERS.isdisjoint(rows[0].cells)

@@ -6,21 +6,23 @@ import re
 from array import array
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from kvql import errors
 from kvql.errors import Error
 from kvql.files import formulas
-from kvql.files.options import ALIGNED, Options, Placement
-from kvql.files.pages import COLUMNS_MAX, Findings, Origin
+from kvql.files.options import ALIGNED, TEXT_CELLS, Options, Placement
+from kvql.files.pages import COLUMNS_MAX, HEADER_HINT, Findings, Origin
 from kvql.files.readers import header, totals
 from kvql.files.readers.blocks import EMPTY_TEXT, Block, Row, is_blank, length
 from kvql.files.readers.delimited import Delimited
+from kvql.files.readers.dialects import RULER
 from kvql.files.readers.sniffing import quote_hint
 from kvql.files.text import line_ends
 from kvql.names import KEY, counted, listed, short
 from kvql.values.texts import shorten
 
+_BAD_COPY: Final = "22P04"
 _BLANK_START: Final = re.compile(rf"\n[\s{EMPTY_TEXT}]").search
 
 
@@ -44,7 +46,7 @@ class Table:
     def __init__(self, grid: Grid, options: Options, findings: Findings, key_names: Collection[str]) -> None:
         """``key_names`` are the columns that the statement names. A row with one of them is the header."""
         self._grid, self._options, self._findings = grid, options, findings
-        rows = [row for row in grid.sample if row.error or length(row.cells)]
+        rows = [row for row in grid.sample if row.error or options.cells or length(row.cells)]
         if not rows:
             message = "the file is empty: the first line must contain the names of the columns"
             raise errors.error(
@@ -53,16 +55,18 @@ class Table:
         key_names = {KEY, *key_names}
         rows = self._without_titles(self._with_row_names(rows), key_names)
         first = rows[0]
-        if first.error and options.header != 0:
+        if first.error and options.header != 0 and not (options.cells and options.header is None):
             message = f"the names of the columns are not valid CSV: in line {first.line}, {first.error}"
             raise errors.error(errors.SYNTAX, message, hint=quote_hint(first.text))
         if options.header is not None:
             heads = options.header
         elif options.placement is not None:
-            heads = int(header.is_surely_header(rows, options.placement.names))
+            heads = self._header_rows_of_copy(rows, options.placement)
         else:
             heads = self._header_rows(rows, key_names)
         self.width = len(first.cells) if heads else header.usual_width(rows)
+        if options.cells and options.placement and not _by_header(first.cells if heads else (), options.placement):
+            self.width = len(options.placement.names)  # a row with another number of cells fails alone
         if self.width > COLUMNS_MAX:
             message = f"the file has {self.width:,} columns; the limit is {COLUMNS_MAX:,}"
             raise errors.error(errors.TOO_COMPLEX, message)
@@ -74,10 +78,16 @@ class Table:
         self.names = _completed(names or [""] * self.width, first.line, key_names, findings)
         self.unnamed = [at for at, name in enumerate(names) if not name]
         """The columns without a name in the header."""
-        self._least = length(written) or self.width
+        self._least = self.width if options.cells else length(written) or self.width
         self._widths = range(self._fewest(rows[heads:]), self.width + 1)
         last = rows[:heads][-1] if heads else None
         self._first_line = first.line if last is None else last.line + 1 + line_ends(last.text)
+        self._reports_rows = options.placement is not None and bool(grid.delimiter)
+        """Whether a row that IMPORT would leave out is an error, as it is for COPY of a text file."""
+        if self._reports_rows and not heads:
+            self._first_line = grid.sample[0].line
+        self._empty_lines: list[Row] = []
+        """The empty lines since the last row. They are errors only if another row follows."""
         self._left_out: dict[str, list[int]] = {}
         """For each reason, the number of rows that are left out, and the line of the first one."""
         self._total: int | None = None
@@ -134,9 +144,22 @@ class Table:
         self._findings.warn(message, hint)
         return 1
 
+    def _header_rows_of_copy(self, rows: Sequence[Row], placement: Placement) -> int:
+        """Return 1 if the first row has the names of the table. Any other first row is data."""
+        first = rows[0]
+        if header.names_columns(first, placement.names):
+            message = f"line {first.line} is read as the header, because it has the names of the table"
+            self._findings.note(message, "if it is a row, add the option HEADER false")
+            return 1
+        if header.looks_like_header(rows):
+            message = f"line {first.line} is read as a row, but looks like a header: {self._shown(first)}"
+            self._findings.warn(message, HEADER_HINT)
+            self._findings.possible_header = first.line
+        return 0
+
     def _fewest(self, rows: Sequence[Row]) -> int:
         """Return how few cells a row may have. It may always lack those for which the header has no name."""
-        if self._options.fill is not None or self._grid.delimiter in (" ", ALIGNED):
+        if self._options.fill is not None or self._options.cells or self._grid.delimiter in (" ", ALIGNED):
             return 1 if self._options.fill else self._least
         fewest = header.fewest_cells(rows, self._least)
         if fewest < self._least:
@@ -150,6 +173,7 @@ class Table:
     def blocks(self, size: int = 0) -> Iterator[Block]:
         """Yield the data, in blocks as ``Grid.blocks`` makes them."""
         self._left_out, done = {}, 0
+        self._empty_lines = []
         for whole in self._grid.blocks(self._first_line, self._widths, size):
             block = self._data(whole)
             yield self._without_total(block, done)
@@ -158,7 +182,9 @@ class Table:
     def first_blocks(self, size: int) -> Iterator[Block]:
         """Yield the same blocks for the first time, and then add the notices. The last rows decide about totals."""
         held, done = None, 0
+        doubts = _doubts_of_copy(self._options)
         for block in self.blocks(size):
+            doubts = [doubt for doubt in doubts if not self._has_noted(doubt, block)]
             if not len(block):
                 yield block
                 continue
@@ -179,6 +205,13 @@ class Table:
             verb = reason.format(*(("s", "was") if count == 1 else ("", "were")))
             self._findings.note(f"{counted(count, 'row')} {verb} left out, {'first ' * (count > 1)}in line {line}")
 
+    def _has_noted(self, doubt: _Doubt, block: Block) -> bool:
+        text = block.text or ""
+        if found := doubt.pattern.search(text):
+            line = block.line + line_ends(text[: found.start()])
+            self._findings.note(f"{doubt.message}, such as {found[0]} in line {line}", doubt.hint)
+        return found is not None
+
     def saved(self, block: Block) -> Callable[[], Block]:
         """Return a function that reads one of the blocks again."""
         if not isinstance(self._grid, Delimited):  # a sheet is in memory
@@ -196,22 +229,43 @@ class Table:
         named = next((at for at, name in enumerate(self._header) if name), 0)
         name, joined = "".join(self._header[named : named + 1]), "\n" + block.joined(named)
         others: set[int] = set()
-        if _BLANK_START(joined):
+        repeats: Sequence[int] = ()
+        if _BLANK_START(joined) and not self._options.cells:
             rows: Sequence[int] = range(len(block))
             for at in (named, *range(self.width)):
                 cells = block.column(at) if rows else ()
                 rows = [row for row in rows if is_blank(cells[row])]
             others.update(rows)
-        if name and self.width > 1 and name in joined:
+        if name and self.width > 1 and name in joined and not self._options.cells:
             rows = [at for at, cell in enumerate(block.column(named)) if name in cell]
             cells = block.only(rows).column(self._least - 1)
             rows = [at for at, cell in zip(rows, cells, strict=True) if self._header[self._least - 1] in cell]
             found = zip(rows, zip(*map(block.only(rows).column, range(self.width)), strict=True), strict=True)
-            rows = [at for at, cells in found if self._is_header(cells)]
-            others.update(self._counted("repeat{} the header and {}", block, rows))
+            repeats = [at for at, cells in found if self._is_header(cells)]
+        if self._reports_rows and not self._options.cells:
+            others.update(repeats)
+            block.failed = self._not_copied(block, others)
+        else:
+            if self._options.placement is not None:
+                self._counted("contain{} nothing and {}", block, sorted(others))
+            others.update(self._counted("repeat{} the header and {}", block, repeats))
         if self._options.totals is False:
             others.update(self._counted("look{} like a total and {}", block, totals.labelled(block, self.width)))
         return block.only([at for at in range(len(block)) if at not in others]) if others else block
+
+    def _not_copied(self, block: Block, others: Collection[int]) -> list[Row]:
+        """Return the failed rows of a block together with the ``others``, but no empty lines at the end of the file."""
+        rows = sorted([*self._empty_lines, *block.failed, *map(block.row, others)], key=lambda row: row.line)
+        if self._options.comment:  # its lines have become empty ones
+            rows = [row for row in rows if row.text.strip() and not row.text.startswith(self._options.comment)]
+        if self._grid.delimiter == ALIGNED:
+            rows = [row for row in rows if not RULER(row.text)]
+        last = next((at for at in reversed(range(len(block))) if at not in others), None)
+        last_line = block.row(last).line if rows and last is not None else 0
+        self._empty_lines = []
+        while rows and not rows[-1].text.strip() and rows[-1].line > last_line:
+            self._empty_lines.append(rows.pop())
+        return rows
 
     def _counted(self, reason: str, block: Block, rows: Sequence[int]) -> Sequence[int]:
         if rows and reason not in self._left_out:
@@ -233,6 +287,14 @@ class Table:
         return [(self.origin(row), self._failure(row)) for row in block.failed]
 
     def _failure(self, row: Row) -> Error:
+        if row.error and self._options.cells:
+            return errors.error(_BAD_COPY, row.error)
+        if self._reports_rows and not row.error and not self._options.cells:
+            hint = "delete the line, or add IGNORE_ERRORS; with (FORMAT csv), each line is a row"
+            if not length(row.cells):
+                return errors.error(_BAD_COPY, "the row is empty", hint=hint)
+            if self._is_header(row.cells):
+                return errors.error(_BAD_COPY, "the row repeats the header", hint=hint)
         if row.error:
             return errors.error(errors.BAD_CAST, f"not valid CSV: {row.error}", hint=quote_hint(row.text))
         count, hint = len(row.cells), "to read the missing cells as NULL, add WITH (fill = true)"
@@ -245,21 +307,53 @@ class Table:
                 hint += f"; if this line is the header, add WITH (skip = {row.line - 1})"
         if mark := re.match("#|//|%|--", row.text):
             hint = f"if it is a comment, add WITH (comment = '{mark[0]}'); otherwise, {hint}"
+        if self._options.cells and self._options.placement is not None:
+            hint = f"{hint}; or list the columns that the file has: COPY table (a, b) FROM …"
+            message = f"{counted(count, 'cell')}, but COPY expects {self.width}: {listed(self.names)}"
+            return errors.error(_BAD_COPY, message, hint=hint if row.text else "delete the empty line")
         what = "the header has" if self._header else "the other rows have"
         return errors.error(errors.INVALID, f"{counted(count, 'cell')}, but {what} {self._least}", hint=hint)
+
+
+class _Doubt(NamedTuple):
+    """Text that COPY keeps, although the program that wrote the file may have meant it as an escape."""
+
+    pattern: re.Pattern[str]
+    message: str
+    hint: str
+
+
+def _doubts_of_copy(options: Options) -> list[_Doubt]:
+    doubts = []
+    if options.placement is None:
+        return []
+    if options.cells != TEXT_CELLS and not options.escape and "\\N" not in (options.null or ()):
+        hint = "if they are PostgreSQL's escapes, add (FORMAT text)"
+        doubts.append(_Doubt(re.compile(r"\\[Ntnr\\]"), "backslashes are kept", hint))
+    if options.cells and not options.escape_formulas:
+        hint = "if EXPORT or COPY TO has written the file, add (ESCAPE_FORMULAS true)"
+        doubts.append(
+            _Doubt(re.compile(r"""'(?<![^,;|"\t\r\n]')[-=+@]"""), "apostrophes before formulas are kept", hint)
+        )
+    return doubts
+
+
+def _by_header(written: Sequence[str], placement: Placement) -> list[str]:
+    """Return the columns that a header names, if these decide where COPY puts the cells."""
+    known = {name.lower(): name for name in (KEY, *placement.names)}
+    names = [known.get(name.strip().lower(), "") for name in written]
+    is_named = all(names) and len(set(names)) == len(names)
+    return names if is_named and (not placement.is_listed or names == [KEY, *placement.names]) else []
 
 
 def _placed(written: list[str], width: int, placement: Placement) -> list[str]:
     """Return the names for the columns of a file that COPY reads. Raise 22P04 if their number is wrong."""
     wanted = list(placement.names)
-    known = {name.lower(): name for name in (KEY, *wanted)}
-    by_header = [known.get(name.lower(), "") for name in written]
-    is_named = bool(by_header) and all(by_header) and len(set(by_header)) == width
-    if is_named and (not placement.is_listed or by_header == [KEY, *wanted]):
+    if by_header := _by_header(written, placement):
         return by_header
     if width != len(wanted):
         message = f"the file has {counted(width, 'column')}, but COPY expects {len(wanted)}: {listed(wanted)}"
-        raise errors.error("22P04", message, hint="list the columns that the file has: COPY table (a, b) FROM …")
+        raise errors.error(_BAD_COPY, message, hint="list the columns that the file has: COPY table (a, b) FROM …")
     return wanted
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from decimal import Decimal
 from typing import Any, Final, NamedTuple
@@ -13,10 +14,11 @@ from kvql.files.columns import NULL, Written, numbers_of, objects, written_texts
 from kvql.files.options import Options
 from kvql.files.pages import ABSENT, Fragments, Origin, Texts, value_of
 from kvql.files.readers.blocks import EMPTY_TEXT, Block
+from kvql.files.readers.header import MARKERS
 from kvql.files.readers.table import Table
 from kvql.files.types import numbers
 from kvql.names import VALUE, short
-from kvql.values import Json, Type, timestamp_text
+from kvql.values import Json, Type, quote, timestamp_text
 from kvql.values.date_texts import Converter
 from kvql.values.texts import shorten
 from kvql.values.times import timestamp_or_infinity
@@ -31,6 +33,11 @@ _NOT_FINITE: Final = {
     **dict.fromkeys(("-infinity", "-inf"), '"-Infinity"'),
 }
 _NUMBERS: Final = (Type.INTEGER, Type.DECIMAL, Type.FLOAT)
+_WHOLE: Final = re.compile("[-+]?[0-9]+").fullmatch
+_NUMBER: Final = re.compile(r"[-+]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][-+]?[0-9]{1,4})?").fullmatch
+_DATE_HINT: Final = (
+    "name the format of its dates: WITH (date_format = 'DD/MM/YYYY') or WITH (date_format = 'MM/DD/YYYY')"
+)
 
 
 class Reading(NamedTuple):
@@ -52,6 +59,8 @@ class Reading(NamedTuple):
     """Whether a cell may be protected against spreadsheets."""
     is_declared: bool = False
     """Whether the type is that of a declared column. Then JSON need not be an object or an array."""
+    date_hint: str = ""
+    """What to do about dates that cannot be converted, if the column shows it."""
 
 
 def _keeps(reading: Reading, types: set[Type]) -> bool:
@@ -70,6 +79,9 @@ class Column:
         self._nulls = reading.markers | (options.null or frozenset())
         self._unescapes = reading.has_formulas
         self._is_text = reading.kind in (Type.TEXT, Type.BYTES)
+        self._is_exact = bool(options.cells)
+        """Whether PostgreSQL's rules apply: only NULL is NULL, and a number has no other signs than its own."""
+        self._has_own_decimal = options.decimal is not None
         self._has_own_nulls = any(options.null or ())
         self.can_fail = reading.is_given and not self._is_text and not reading.is_plain
 
@@ -93,6 +105,8 @@ class Column:
             trimmed = cell.strip(numbers.SPACES)
         if self.reading.date is not None and (date := self.reading.date(cell)) is not None:
             return date
+        if self._is_exact and not self._is_text:
+            return trimmed.replace(EMPTY_TEXT, "")
         if not self._is_text:
             return trimmed if trimmed and cell != EMPTY_TEXT else None
         return "" if cell == EMPTY_TEXT else cell
@@ -139,6 +153,8 @@ class Column:
         try:
             if kind is Type.FLOAT and self.reading.is_declared and text.lower() in _NOT_FINITE:
                 out = _NOT_FINITE[text.lower()]
+            elif kind in _NUMBERS and self._is_exact and not self._has_own_decimal:
+                out = _exact_number(text, kind)
             elif kind in _NUMBERS:
                 out = numbers.as_json(numbers.without_unit(text)[0], self.reading.mark)
                 if out is not None and kind is Type.INTEGER and not out.lstrip("-").isdigit():
@@ -157,7 +173,9 @@ class Column:
         if out is not None:
             return out
         message = f"column {short(self.name)}: invalid input syntax for type {kind.name.lower()}: {shorten(text)}"
-        hint = "name the format of its dates: WITH (date_format = 'DD/MM/YYYY')" if kind is Type.TIMESTAMP else None
+        hint = (self.reading.date_hint or _DATE_HINT) if kind is Type.TIMESTAMP else None
+        if self._is_exact and (not text or text in MARKERS):
+            hint = f"if it means NULL, name it with the option NULL: {quote(text)}"
         return errors.error(errors.BAD_CAST, message, hint=hint)
 
     def values(self, block: Block) -> list[Any]:
@@ -248,6 +266,12 @@ class TablePage:
         out = objects(self._columns, [column.written(block) for column in columns], len(block))
         has_json = any(column.reading.kind is Type.JSON for column in columns)
         return list(Json.parse_many([one.text for one in out])) if has_json else out
+
+
+def _exact_number(text: str, kind: Type) -> str | None:
+    """Return the JSON text of a number that PostgreSQL takes for a type, or None for any other text."""
+    is_valid = _WHOLE(text) if kind is Type.INTEGER else _NUMBER(text)
+    return str(Decimal(text)) if is_valid else None
 
 
 def _errors(written: Written) -> dict[int, Any]:

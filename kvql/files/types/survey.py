@@ -316,8 +316,20 @@ class Survey:
             raise errors.error(errors.BAD_CAST, message, hint=_WHICH_MARK)
         if mark is None and kind is Type.INTEGER and Spelling.DOT_THREE in seen.spellings and self._delimiter == ";":
             mark = ","
-        date = self._convert or (survey.decide(name).convert if kind is Type.TIMESTAMP else None)
-        return Reading(kind, self._missing(name, seen), mark or ".", date, is_given=True)
+        if self._options.placement is not None and kind in (Type.INTEGER, Type.DECIMAL, Type.FLOAT):
+            self._note_changed_numbers(name, seen, mark)
+        times = survey.decide(name) if kind is Type.TIMESTAMP and self._convert is None else Times()
+        date = self._convert or times.convert
+        return Reading(kind, self._missing(name, seen), mark or ".", date, is_given=True, date_hint=times.hint)
+
+    def _note_changed_numbers(self, name: str, seen: _Counts, mark: str | None) -> None:
+        """Report the signs that COPY takes off the numbers of a column, and the marks whose meaning it guesses."""
+        hint = "to accept only plain numbers, add (FORMAT csv)"
+        if unit := max(seen.units, default=""):
+            self._note("unit", f"column {short(name)} is read without the {unit}, as in {seen.units[unit]}", hint)
+        if self._options.decimal is None and (marked := seen.spellings & _MARKED[mark or "."]):
+            what = "a decimal comma" if mark == "," else "commas between thousands"
+            self._note("unit", f"column {short(name)} is read with {what}, as in {seen.example(marked)}", hint)
 
     def _missing(self, name: str, seen: _Counts) -> frozenset[str]:
         if count := seen.of[_MISSING]:

@@ -42,6 +42,12 @@ class TableRows:
 
             grid = Sheet(source, options, findings)
             options = replace(options, escape_formulas=False)
+        elif options.cells:
+            from kvql.files.readers.copied import Copied
+
+            grid = Copied(source, options, findings, options.placement and len(options.placement.names))
+            findings.options["delimiter"] = grid.delimiter
+            options = replace(options, null=frozenset())  # the grid has found the NULLs
         else:
             grid = Delimited(source, options, findings, names_in(key), prefers_tabs=form == formats.TSV)
             findings.options["delimiter"] = grid.delimiter

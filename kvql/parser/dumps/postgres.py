@@ -143,7 +143,7 @@ def copied_row(line: str, columns: tuple[str, ...]) -> tuple[ast.Literal, ...]:
     return tuple(map(_cell if "\\" in line else _literal, cells))
 
 
-_ESCAPE: Final = re.compile(rb"\\(?:([0-7]{1,3})|x([0-9a-fA-F]{1,2})|(.?))")
+_ESCAPE: Final = re.compile(rb"\\(?:([0-7]{1,3})|x([0-9a-fA-F]{1,2})|(.?))", re.DOTALL)
 _LETTERS: Final = {b"b": b"\b", b"f": b"\f", b"n": b"\n", b"r": b"\r", b"t": b"\t", b"v": b"\v"}
 
 
@@ -154,9 +154,12 @@ def _unescaped(m: re.Match[bytes]) -> bytes:
 
 
 def _cell(text: str) -> ast.Literal:
-    if text == "\\N":
-        return _NULL
+    return _NULL if text == "\\N" else _literal(unescaped(text))
+
+
+def unescaped(text: str) -> str:
+    """Return what a cell of COPY's text format means. Raise 22023 if its escapes give no valid text."""
     try:
-        return _literal(_ESCAPE.sub(_unescaped, text.encode()).decode() if "\\" in text else text)
+        return _ESCAPE.sub(_unescaped, text.encode()).decode() if "\\" in text else text
     except ValueError:
         raise errors.error(errors.INVALID, "invalid escape in a row of COPY") from None
