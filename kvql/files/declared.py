@@ -6,13 +6,18 @@ definitions, and they are all that an older server or export has.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
 from kvql import ast
 from kvql.dialects import KVQL, POSTGRES, Dialect
+from kvql.errors import Error
 from kvql.files.host import Session
+from kvql.full_names import full_name, schema_of
+from kvql.node import changed
 from kvql.parser import parse
 from kvql.result import Result
 
@@ -34,12 +39,39 @@ class Step(NamedTuple):
     dialect: Dialect = KVQL
 
     def run(self, session: Session) -> Result:
-        before = session.dialect
-        session.dialect = self.dialect
-        try:
-            return session.run(self.statement)
-        finally:
-            session.dialect = before
+        index = self.statement
+        if isinstance(index, ast.CreateIndex) and index.name is not None and self.dialect.has_global_index_names:
+            return _create_index(session, index, index.name, self.dialect)
+        return _run(session, self.statement, self.dialect)
+
+
+def _run(session: Session, statement: ast.Statement, dialect: Dialect) -> Result:
+    before = session.dialect
+    session.dialect = dialect
+    try:
+        return session.run(statement)
+    finally:
+        session.dialect = before
+
+
+def _create_index(session: Session, index: ast.CreateIndex, name: ast.Name, dialect: Dialect) -> Result:
+    """Create an index with its name, although the original has that name too, and the dialect forbids this.
+
+    The expressions need their dialect, but the name does not. So the index gets it under KVQL's rules.
+    """
+    result = _run(session, changed(index, if_not_exists=True), dialect)
+    if not any("already exists" in notice.message for notice in result.notices):
+        return result
+    free = ast.Name(f"copied_{os.urandom(8).hex()}")
+    result = _run(session, changed(index, name=free), dialect)
+    whole = ast.Name(full_name(schema_of(index.namespace.text), free.text))
+    try:
+        _run(session, ast.Alter("INDEX", whole, (ast.Alteration("RENAME", new_name=name),)), KVQL)
+    except Error:
+        with suppress(Error):  # a transaction has failed as a whole
+            _run(session, ast.DropIndex(free, index.namespace), KVQL)
+        raise
+    return result
 
 
 @dataclass(frozen=True, slots=True)

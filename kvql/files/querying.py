@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import glob
 import os
+import re
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
@@ -18,7 +19,7 @@ from kvql.files import formats
 from kvql.files.host import STANDARD_INPUT, Host
 from kvql.files.reading import Active, DataFile
 from kvql.inputs import Input, Piece
-from kvql.names import exact, listed, quoted, short
+from kvql.names import VALUE, exact, listed, quoted, short
 from kvql.node import changed, found, replaced
 from kvql.result import Notice, WarningNotice
 from kvql.values import TIMES_AS_WRITTEN, Json
@@ -28,6 +29,8 @@ from kvql.visible import safe
 _NOTICES_MAX: Final = 20
 """The maximum number of notices about the files of a pattern, besides those about their rejected rows."""
 _REJECTED: Final = ".rejected.jsonl"
+_FILENAME: Final = "filename"
+_OF_TIMES: Final = re.compile("for type (?:date|timestamp)|date/time field").search
 _NUMBERS: Final = {"integer": "number", "decimal": "number"}
 
 
@@ -38,10 +41,15 @@ class Files:
         self._closing = ExitStack()
         self._host, self._given, self._whole = replace(host), Parameters.of(parameters), statement
         self._inputs: dict[ast.File, tuple[Input, set[int]]] = {}
+        self._with_value: set[ast.File] = set()
+        """The sources that got the column ``value``, which ``*`` leaves out."""
         self.notices: list[Notice] = []
         self._is_one, self._is_local = len(found(statement, ast.File)) == 1, is_local
         try:
             self.statement: Any = replaced(statement, ast.File, self._opened)
+            if self._with_value:
+                widened = [self._inputs[one][0] for one in self._with_value]
+                self.statement = _without_value_in_stars(self.statement, widened)
             for rows, named in self._inputs.values():
                 if is_local:
                     rows.lend()
@@ -60,17 +68,25 @@ class Files:
     def __enter__(self) -> Files:
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        if isinstance(error, Error):
+            self.explain(error)
         self.close()
+
+    def explain(self, error: Error) -> None:
+        """Give the error for an unreadable date the hint about the files' dates, because an error has no notices."""
+        hints = [one.hint for one in self.notices if one.hint and "WITH (date_format" in one.hint]
+        if hints and error.sqlstate.startswith("22") and _OF_TIMES(error.message):
+            error.hint = f"if it is a date of the file: {hints[0]}"
 
     def _opened(self, node: ast.File) -> ast.File:
         plain = ast.File(node.path, node.format, node.options, is_described=node.is_described)
         plain = replaced(plain, ast.Param, lambda param: ast.Literal(self._given.get(param), span=param.span))
         name = text_of(plain.path, self._given, "the name of a file")
         if plain not in self._inputs:
-            self._inputs[plain] = self._input(plain, name), set()
+            self._inputs[plain] = self._input(plain, name, node), set()
         rows, named = self._inputs[plain]
-        columns, stem = rows.message.columns, os.path.basename(name).partition(".")[0]
+        columns, stem = rows.message.columns, _stem(name)
         has_name = stem.isidentifier() and stem.lower() not in map(str.lower, columns)
         alias = node.alias or (ast.Name(stem) if has_name else None)
         if not self._is_local:
@@ -78,7 +94,8 @@ class Files:
         opened: ast.File = changed(node, alias=alias, rows=rows)
         return opened
 
-    def _input(self, node: ast.File, name: str) -> Input:
+    def _input(self, node: ast.File, name: str, written: ast.File) -> Input:
+        """Open the files of a source. ``node`` has the values of the parameters, and ``written`` the parameters."""
         files, active = dict[str, DataFile](), Active()
         for path in matches(self._host, node.path, name):
             try:
@@ -95,17 +112,22 @@ class Files:
         self.notices += _notices(files, name, is_alone=self._is_one)
         names = list(dict.fromkeys([column for file in files.values() for column in file.names])) or ["column1"]
         pieces: list[Piece] = [piece for file in files.values() for piece in file.pieces]
-        if _has_partitions(files, name):
-            from kvql.files.partitions import PartitionPiece, columns_of
+        if added := _constants(files, name, names):
+            from kvql.files.added_columns import WithConstants
 
-            taken = {column.lower() for column in names}
-            added = {column: own for column, own in columns_of(list(files)).items() if column.lower() not in taken}
             names += added
             pieces = [
-                PartitionPiece(piece, {column: own[at] for column, own in added.items()})
+                WithConstants(piece, {column: own[at] for column, own in added.items()})
                 for at, file in enumerate(files.values())
                 for piece in file.pieces
             ]
+        is_parquet = all(file.format == formats.PARQUET for file in files.values())
+        if is_parquet and VALUE not in map(str.lower, names) and _reads_value(self._whole, written, name):
+            from kvql.files.added_columns import WithValue
+
+            names.append(VALUE)
+            pieces = list(map(WithValue, pieces))
+            self._with_value.add(node)
         rows = Input("standard input" if name == STANDARD_INPUT else safe(name), names, pieces)
         for column, form in _times(list(files.values())).items():
             rows.declare_times(column, *form)
@@ -114,6 +136,73 @@ class Files:
 
             return described(rows)
         return rows
+
+
+def _constants(files: dict[str, DataFile], name: str, columns: Sequence[str]) -> dict[str, list[Any]]:
+    """Return the further columns that have one value in each file, with these values."""
+    taken = {column.lower() for column in columns}
+    added: dict[str, list[Any]] = {}
+    if next(iter(files.values())).shows_name:
+        if _FILENAME in taken:
+            message = f"the option filename adds a column {_FILENAME}, but {name} has one"
+            raise errors.error(errors.DUPLICATE_COLUMN, message)
+        added[_FILENAME] = list(files)
+    if _has_partitions(files, name):
+        from kvql.files.added_columns import of_folders
+
+        added |= {column: own for column, own in of_folders(list(files)).items() if column.lower() not in taken}
+    return added
+
+
+def _reads_value(statement: ast.Statement, file: ast.File, name: str) -> bool:
+    """Return whether a statement asks a file for ``value``. Beside another source, that needs the file's alias."""
+    same = [one for one in found(statement, ast.File) if one.path == file.path]
+    aliases = {(one.alias.text if one.alias else _stem(name)).lower() for one in same}
+    if any(path[0] in aliases and path[1:2] == [VALUE] for path in _paths(statement)):
+        return True
+    for query in found(statement, ast.Select):
+        sources = [part.file for part in parts_of(query.source)]
+        if len(sources) == 1 and sources[0] in same and _has_bare_value(query):
+            return True
+    return False
+
+
+def _has_bare_value(query: ast.Select) -> bool:
+    """Return whether a query, without those inside it, reads a ``value`` that is not an alias of its result."""
+    own = {field: replaced(getattr(query, field), ast.Select, lambda _: None) for field in query._fields}
+    has_alias = any(item.alias and item.alias.text.lower() == VALUE for item in query.items)
+    return any(path[0] == VALUE for path in _paths((own["items"], own["where"]) if has_alias else tuple(own.values())))
+
+
+def _without_value_in_stars(node: Any, widened: Sequence[Input]) -> Any:
+    """Return a syntax tree in which ``*`` leaves out the column ``value`` of these inputs."""
+
+    def in_query(query: ast.Select) -> ast.Select:
+        inner = {field: _without_value_in_stars(getattr(query, field), widened) for field in query._fields}
+        files = [part.file for part in parts_of(query.source) if part.file and part.file.rows in widened]
+        aliases = {file.alias.text.lower() for file in files if file.alias}
+        items = []
+        for item in inner["items"]:
+            star = item.expression
+            is_whole = bool(files) and type(star) is ast.Star and not star.path
+            if is_whole and (star.qualifier is None or star.qualifier.lower() in aliases):
+                item = changed(item, expression=changed(star, excluded=(*star.excluded, ast.Name(VALUE))))
+            items.append(item)
+        made: ast.Select = changed(query, **inner | {"items": tuple(items)})
+        return made
+
+    return replaced(node, ast.Select, in_query)
+
+
+def _stem(name: str) -> str:
+    return os.path.basename(name).partition(".")[0]
+
+
+def _paths(node: Any) -> list[list[str]]:
+    """Return the parts of all names of columns in a syntax tree, in lower case."""
+    paths = [[exact(part).lower() for part in column.parts] for column in found(node, ast.Column)]
+    stars = [star for star in found(node, ast.Star) if star.qualifier]
+    return paths + [[exact(part).lower() for part in (star.qualifier or "", *star.path)] for star in stars]
 
 
 def _has_partitions(files: dict[str, DataFile], name: str) -> bool:
@@ -195,9 +284,8 @@ def _named(statement: ast.Statement, node: ast.File, alias: ast.Name | None, col
     """Return the indexes of the columns of a file that a statement may read."""
     if isinstance(statement, ast.CheckAccess):
         return ()
-    own, stars = alias and alias.text.lower(), found(statement, ast.Star)
-    paths = [[exact(part).lower() for part in column.parts] for column in found(statement, ast.Column)]
-    paths += [[exact(part).lower() for part in (star.qualifier, *star.path)] for star in stars if star.qualifier]
+    own = alias and alias.text.lower()
+    paths = _paths(statement)
     steps = found(statement, ast.JoinStep)
     has_star = any(
         type(item.expression) is ast.Star and item.expression.qualifier is None

@@ -18,7 +18,7 @@ from kvql.files.source import Source
 from kvql.names import KEY, VALUE
 from kvql.values import Json, Type
 
-_OF_ROWS: Final = ("strict", "generate_keys", "hive_partitioning")
+_OF_ROWS: Final = ("strict", "generate_keys", "hive_partitioning", "filename")
 _OF_TABLES: Final = (*_OF_ROWS, "header", "skip", "null", "decimal", "date_format", "types", "totals")
 _OF_TEXTS: Final = ("delimiter", "encoding", "escape_formulas", "quote", "escape", "comment", "fill", "row_names")
 _OPTIONS: Final = {
@@ -112,6 +112,7 @@ class DataFile:
             self.names, parts = rows.parts(rejected.add)
             self.types, self.notices, self.rejected = findings.types, findings.notices, rejected.count
             self.format, self.times, self.hive_partitioning = form, findings.times, chosen.hive_partitioning
+            self.shows_name = chosen.filename
             self.pieces = [Piece(self, part) for part in parts if part.size]
             self.count = sum(map(len, self.pieces))
             if not self.count:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 import os
+import stat
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import closing
@@ -94,6 +95,8 @@ def _shell(options: Arguments) -> int:
     parameters = script.parameters_of(options.set)
     texts = [sources.argument(text) if option == "-c" else sources.opener(text) for option, text in options.texts]
     file = _data_file(options, settings)
+    if file is not None and not texts and _is_standard_input(file):
+        raise Misuse(f'the data comes from standard input, so the statements cannot; add -c: kvql {file} -c "SELECT …"')
     access = _access(options if file is None else replace(options, target=config.MEMORY), settings, output)
     with closing(Session(_for_person(access, output) if interactive else access)) as session:
         if file is not None:
@@ -127,10 +130,26 @@ def _shell(options: Arguments) -> int:
 
 
 def _data_file(options: Arguments, settings: Config) -> str | None:
-    """Return the path of the regular file that the command line names instead of a store, or None."""
+    """Return the path of the regular file or pipe that the command line names instead of a store, or None."""
     path = os.path.expanduser(options.target or "")
-    is_file = os.path.isfile(path) and config.target(options.target, {}, settings).text == options.target
+    is_file = _is_file(path) and config.target(options.target, {}, settings).text == options.target
     return path if is_file and config.Target(path).parsed.kind == "folder" else None
+
+
+def _is_file(path: str) -> bool:
+    """Return whether a path is a regular file or a pipe, such as ``/dev/stdin`` or ``<(zcat a.gz)``."""
+    try:
+        mode = os.stat(path).st_mode
+    except (OSError, ValueError):
+        return False
+    return stat.S_ISREG(mode) or stat.S_ISFIFO(mode)
+
+
+def _is_standard_input(path: str) -> bool:
+    try:
+        return os.path.samestat(os.stat(path), os.fstat(sys.stdin.fileno()))
+    except (OSError, ValueError):
+        return False
 
 
 def _prompt(shell: Shell) -> int:
@@ -165,7 +184,7 @@ def _access(options: Arguments, settings: Config, output: Output) -> Access:
 
             raise Misuse(refusal(chosen.text))
         chosen = config.Target(os.path.join(os.curdir, os.path.expanduser(chosen.text)))
-    if chosen.parsed.kind == "folder" and os.path.isfile(chosen.parsed.place):
+    if chosen.parsed.kind == "folder" and _is_file(chosen.parsed.place):
         from kvql_shell.guesses import not_a_store
 
         raise Misuse(not_a_store(chosen.parsed.place, options.files[0] if options.files else None))

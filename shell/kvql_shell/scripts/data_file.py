@@ -6,6 +6,7 @@ import os
 import re
 import shlex
 import unicodedata
+from contextlib import ExitStack
 from pathlib import PurePath
 from typing import TYPE_CHECKING, Final, cast
 
@@ -60,12 +61,17 @@ class Opened:
         self._path, self._client = path, client
         self._file: DataFile | None = None
         self._times: dict[str, TimeForm] = {}
+        self._columns: list[str] = []
+        self._closing = ExitStack()
         self._stamp = self._stamp_now()
         name = ast.Name(namespace_of(path))
         statement = ast.Import(path=ast.Literal(path))
         with Interrupt(client.cancel) as interrupt, transfer.watched(client, output, interrupt) as host:
-            with Source(host, statement.path) as source:
-                self._check_format(source, statement)
+            source = self._closing.enter_context(Source(host, statement.path))
+            form = self._format(source, statement)
+            place = source.plain_path() if source.is_pipe else path  # a pipe can be read only once
+            if source.is_pipe:
+                statement = ast.Import(path=ast.Literal(place), format=ast.Name(form))
             client.run(ast.CreateNamespace(name, options=_TEXT_KEYS))
             client.run(ast.Use(name))
             try:
@@ -73,12 +79,13 @@ class Opened:
             except Error as e:
                 if interrupt.count:
                     raise KeyboardInterrupt from None
+                e.message = e.message.replace(place, path)
                 e.message = e.message if path in e.message else f"{path}: {e.message}"
                 e.hint = "; ".join(filter(None, [e.hint, self._options_hint([e.hint])])) or None
                 raise
             host.detach()
         self.store = cast("LocalTransport", client._transport).interpose(
-            lambda one: FileStore(one, name.text, rows, self._times)
+            lambda one: FileStore(one, name.text, rows, self._columns, self._times)
         )
         self.store.rejections = [notice for notice in result.notices if _REJECTED.match(notice.message)]
         self.store.has_just_told = is_script
@@ -91,8 +98,9 @@ class Opened:
 
     def _read(self, host: Host, statement: ast.Import) -> tuple[Input | None, Result]:
         """Return the rows for queries to read. Import them instead if they have keys, which decide their order."""
-        file = DataFile(host, statement.path, as_pairs=True)
+        file = DataFile(host, statement.path, statement.format, as_pairs=True)
         self._times = file.times
+        self._columns = file.names
         if file.key is not None or not file.count:
             from kvql.files.importing import import_file
 
@@ -106,16 +114,18 @@ class Opened:
     def close(self) -> None:
         if self._file is not None:
             self._file.close()
+        self._closing.close()
 
-    def _check_format(self, source: Source, statement: ast.Import) -> None:
+    def _format(self, source: Source, statement: ast.Import) -> str:
         try:
-            is_data = formats.of_source(source, statement, None, False) != formats.KVQL
+            form = formats.of_source(source, statement, None, False)
         except Error as e:
             if e.sqlstate != errors.INVALID or formats.by_ending(self._path):
                 raise
-            is_data = False
-        if not is_data:
+            form = formats.KVQL
+        if form == formats.KVQL:
             raise Misuse(f"{self._path} is a file; to run its statements: kvql run {self._path} TARGET")
+        return form
 
     def _options_hint(self, hints: list[str | None]) -> str | None:
         """Say where the user can give an option, if one of the hints names one."""

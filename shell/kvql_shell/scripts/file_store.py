@@ -7,7 +7,7 @@ shell, and the console, see an ordinary connection.
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
@@ -20,6 +20,7 @@ from kvql.transport import OnCommit
 from kvql.transport.local import LocalSession, LocalStore
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
+from kvql_shell.scripts.file_names import Spelling, messages
 
 if TYPE_CHECKING:
     from kvql.inputs import Input
@@ -35,8 +36,16 @@ class FileStore:
 
     reopen = None
 
-    def __init__(self, store: LocalStore, namespace: str, rows: Input | None, times: Mapping[str, TimeForm]) -> None:
+    def __init__(
+        self,
+        store: LocalStore,
+        namespace: str,
+        rows: Input | None,
+        columns: Sequence[str],
+        times: Mapping[str, TimeForm],
+    ) -> None:
         self._store, self.namespace, self.rows = store, namespace, rows
+        self.spelling = Spelling(namespace, columns)
         forms = [pb.TimeColumn(column=at, **form._asdict()) for at, form in enumerate(times.values())]
         self.times = pb.Input(namespace=namespace, columns=list(times), times=forms) if times else None
         """An input without rows, which makes statements compare the file's dates by time."""
@@ -103,11 +112,13 @@ class _Session:
 
     def execute(self, request: pb.Request) -> list[Result]:
         store, command, self._is_cancelled = self._store, request.WhichOneof("command"), False
+        if command in _WITH_QUERIES:
+            request = store.spelling.applied(request)
         rows, listing = store.rows, request.list
         counts = (
             command == "list" and listing.what == listing.COUNT and not (listing.HasField("pattern") or request.mode)
         )
-        if rows is not None and command == "select" and all(map(_is_in_file, _messages(request))):
+        if rows is not None and command == "select" and all(map(_is_in_file, messages(request))):
             request = _with_input(request, rows.message)
         elif rows is not None and command not in _WITHOUT_ROWS and not counts:
             store.import_rows(self._check)
@@ -131,11 +142,11 @@ class _Session:
             raise errors.cancelled()
 
     def repeat(self, *arguments: Any) -> Result | None:
-        is_plain = self._store.rows is None and self._store.times is None and not self._store.rejections
-        return self._session.repeat(*arguments) if is_plain else None
+        """Decline, because each request must pass ``execute``."""
 
     def execute_group(self, requests: Sequence[pb.Request], *, waits: bool) -> list[Result | Error]:
-        is_plain = self._store.rows is None and self._store.times is None
+        has_queries = any(request.WhichOneof("command") in _WITH_QUERIES for request in requests)
+        is_plain = self._store.rows is None and not has_queries
         return self._session.execute_group(requests, waits=waits) if is_plain else []
 
     def watch(self, request: pb.Request) -> Any:
@@ -155,15 +166,6 @@ def _with_input(request: pb.Request, given: pb.Input) -> pb.Request:
     return request
 
 
-def _messages(message: Any) -> Iterator[Any]:
-    """Yield a message and all messages inside it."""
-    yield message
-    for field, value in message.ListFields():
-        if field.message_type is not None and field.name not in ("steps", "values", "constants"):
-            for one in value if field.is_repeated else [value]:
-                yield from _messages(one)
-
-
 def _is_in_file(part: Any) -> bool:
     """Return whether a part of a query needs nothing that only a store has: neither history nor metadata."""
     if isinstance(part, pb.Expression):
@@ -176,7 +178,7 @@ def _is_in_file(part: Any) -> bool:
 
 def _reads(request: pb.Request, namespace: str) -> bool:
     """Return whether a request lists or queries the pairs of a namespace."""
-    for part in _messages(request):
+    for part in messages(request):
         if isinstance(part, pb.ListCommand) or (isinstance(part, pb.SelectCommand) and part.from_session):
             name = part.namespace or request.namespace
         elif isinstance(part, pb.SelectCommand | pb.Join):
