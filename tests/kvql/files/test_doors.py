@@ -90,12 +90,15 @@ def test_each_door_gives_the_right_rows_or_is_loud(load, spelling, vector_rows):
             assert run(f'SELECT "ID", "City", day FROM {table} ORDER BY 1').fetchall() == cells
             for where, right in rights.items():
                 check_stored(run, table, where, right)
+            earlier = [(id,) for id, day in enumerate(days) if day < days[0]]
+            check_stored(run, table, f"day < '{days[0].strftime(spelling)}'", earlier)
 
 
 def check_stored(run, table, where, right):
     found = run(f'SELECT "ID" FROM {table} WHERE {where} ORDER BY 1')
     rows = found.fetchall()
-    assert any("as a time" in one.message for one in found.notices) == (rows != right), (table, where)
+    is_loud = any("as a time" in one.message for one in found.notices)
+    assert is_loud == (rows != right), (table, where)
     try:
         run(f"DRY RUN DELETE FROM {table} WHERE {where}")
     except kvql.Error as e:

@@ -23,7 +23,6 @@ from kvql_server.sql.expressions.library import arrays, functions, readings, twi
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, exactly
 from kvql_server.sql.expressions.library.signatures import ARRAY
-from kvql_server.sql.expressions.library.spellings import is_in_other_spelling
 from kvql_server.sql.expressions.restrictions import MIRRORED
 from kvql_server.sql.expressions.runtime import ttl_of
 from kvql_server.sql.expressions.scope import type_of_field
@@ -366,19 +365,16 @@ def _doubting(kernel: Kernel, node: Node, items: Sequence[Item], constants: dict
     if (op not in _MEETING and not _kernel_of(node).tests_equality) or not doubts.may_be_date(items[subject], dialect):
         return kernel
     values = constants.get(1, ()) if op == pb.OP_ANY else constants.values()
-    is_of_file = items[subject].type.times is not None  # its constants are converted, and so are its cells
-    if not is_of_file and twins.has_time(*values):
-        kernel = choice.of_iso_texts(kernel, subject, has_iso_constants=not any(map(is_in_other_spelling, values)))
-    if not doubts.may_be_time(items[subject]):
-        return kernel
-    texts = [str(value) for value in values if twins.time_of(value)]
     tests: list[tuple[int, str]]
     if op == pb.OP_BETWEEN:
-        tests = [(pb.OP_LE if at == 2 else pb.OP_GE, str(one)) for at, one in constants.items() if twins.time_of(one)]
+        tests = [(pb.OP_LE if at == 2 else pb.OP_GE, str(one)) for at, one in constants.items() if twins.has_time(one)]
     else:
         own = op if op in (pb.OP_LT, pb.OP_LE, pb.OP_GT, pb.OP_GE) else pb.OP_EQ
-        tests = [(MIRRORED[own] if subject else own, text) for text in texts]
-    return choice.doubting(kernel, subject, tests) if tests else kernel
+        tests = [(MIRRORED[own] if subject else own, str(one)) for one in values if twins.has_time(one)]
+    if tests and items[subject].type.times is None:  # a file's times are converted, and so are their constants
+        kernel = choice.doubting_spellings(kernel, subject, tests)
+    in_iso = [test for test in tests if twins.time_of(test[1])]
+    return choice.doubting(kernel, subject, in_iso) if in_iso and doubts.may_be_time(items[subject]) else kernel
 
 
 def _applied(node: Node, builder: Builder, given: list[Item]) -> Item:

@@ -6,22 +6,29 @@ day or the month may come first, a comparison is doubtful if one of the two orde
 
 from __future__ import annotations
 
+import operator
 import re
 from collections.abc import Callable, Sequence
-from functools import lru_cache
 from typing import Any, Final
 
 from kvql.result import Notice, WarningNotice
+from kvql.v1 import kvql_pb2 as pb
 from kvql.values import quote
 from kvql.values.texts import shorten
 
+ORDERINGS: Final[dict[int, Callable[[Any, Any], bool]]] = {
+    pb.OP_LT: operator.lt, pb.OP_LE: operator.le, pb.OP_GT: operator.gt, pb.OP_GE: operator.ge,
+}  # fmt: skip
 _ORDERS: Final = ("dmy", "mdy")
 _LENGTH_MAX: Final = 64
 _YEAR: Final = re.compile(r"(?<![0-9])(?:19|20|21)[0-9][0-9](?![0-9])").search
+_DIGITS: Final = re.compile("[0-9][-/., ].*[0-9][0-9]|[0-9]{4}[-/.]").search
+_HARMLESS_MAX: Final = 10_000
 _MONTH: Final = re.compile("[0-9]{4}-(?:0[1-9]|1[0-2])").fullmatch
 
 Readings = tuple[str | None, ...]
 """For each order of day and month: the time that a text means, as a text in UTC that sorts by time."""
+_NO_DATE: Final[Readings] = (None,) * len(_ORDERS)
 
 
 def looks_like_iso(text: str) -> bool:
@@ -29,8 +36,9 @@ def looks_like_iso(text: str) -> bool:
     return text[7:8] == "-" == text[4] and text[9:10].isdigit()
 
 
-@lru_cache(maxsize=4096)
 def _readings(text: str) -> Readings:
+    if len(text) > _LENGTH_MAX or not _DIGITS(text):
+        return _NO_DATE
     from kvql.values.date_texts import as_iso
 
     readings: list[str | None] = []
@@ -46,7 +54,7 @@ def _readings(text: str) -> Readings:
 def _of_constant(constant: Any) -> Readings:
     """A constant needs a whole year, because ``1.10.20`` may be a version. A month sorts before its days."""
     if not isinstance(constant, str) or len(constant) > _LENGTH_MAX or not _YEAR(constant):
-        return (None,) * len(_ORDERS)
+        return _NO_DATE
     return (str(constant),) * len(_ORDERS) if _MONTH(constant) else _readings(str(constant))
 
 
@@ -62,30 +70,55 @@ def is_in_other_spelling(constant: Any) -> bool:
 class Spellings:
     """The constants of one comparison. A constant that is not a date is left out of it."""
 
-    __slots__ = ("_constants", "_ends", "are_iso")
+    __slots__ = ("_constants", "_ends", "_harmless", "are_iso")
 
     def __init__(self, constants: Sequence[Any]) -> None:
         self._constants = constants
         self._ends = list(zip(*map(_of_constant, constants), strict=True))
+        self._harmless: set[int] = set()
+        """The hashes of values that were compared rightly. A prepared statement must not keep the values."""
         self.are_iso = not any(map(is_in_other_spelling, constants))
         """Whether the constants compare rightly with a text that ``looks_like_iso``."""
 
     def _readings(self, value: str) -> list[tuple[str, Readings]]:
         """Return the times that a value can mean, each with those of the constants in the same order."""
-        found = zip(_readings(value), self._ends, strict=True) if len(value) <= _LENGTH_MAX else ()
+        found = zip(_readings(value), self._ends, strict=True)
         return [(time, ends) for time, ends in found if time is not None and any(ends)]
 
     def equal_to(self, value: str) -> str | None:
         """Return a constant that may be the same time as a value."""
-        return next((self._constants[ends.index(time)] for time, ends in self._readings(value) if time in ends), None)
+        if hash(value) in self._harmless:
+            return None
+        for time, ends in self._readings(value):
+            if time in ends:
+                return str(self._constants[ends.index(time)])
+        self._remember(value)
+        return None
+
+    def _remember(self, value: str) -> None:
+        if len(self._harmless) < _HARMLESS_MAX:
+            self._harmless.add(hash(value))
 
     def misordered(self, value: str, tests: Sequence[Callable[[Any, Any], bool]], result: bool | None) -> str | None:
         """Return a constant if the ``tests``, one for each constant, may give another result for times."""
+        if hash(value) in self._harmless:
+            return None
         for time, ends in self._readings(value):
             passes = all(end is None or test(time, end) for test, end in zip(tests, ends, strict=True))
             if passes is not result and (not passes or None not in ends):
                 return next(one for one, end in zip(self._constants, ends, strict=True) if end)
+        self._remember(value)
         return None
+
+
+def doubter(test: Callable[[Any, Any], bool] | None, constants: Sequence[str]) -> Callable[[str], bool]:
+    """Return a function that finds the texts whose comparison with one of the constants is doubtful. ``test`` is None
+    for equality."""
+    if test is None:
+        every = Spellings(constants)
+        return lambda value: value not in constants and every.equal_to(value) is not None
+    singles = [(one, Spellings([one])) for one in constants]
+    return lambda value: any(own.misordered(value, [test], test(value, one)) for one, own in singles)
 
 
 def notice(name: str, value: str, constant: str) -> Notice:

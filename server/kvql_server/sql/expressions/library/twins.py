@@ -98,6 +98,10 @@ class Site(NamedTuple):
     is_text: bool = False
     """Whether the operand is always TEXT. Then texts in ISO 8601 are meant as texts, whatever their zones are."""
 
+    def is_settled(self, skipped: Skipped, result: bool | None) -> bool:
+        """Return whether a doubt about a time would add nothing: it has its notice, and does not make a write fail."""
+        return (self, datetime) in skipped.doubts and not (self.refuses and result is not self.is_negated)
+
     def report(self, skipped: Skipped, result: bool | None, kind: type, notice: Callable[[], Notice]) -> None:
         """Report a row in which the comparison is doubtful. ``result`` is what it gives, before any negation."""
         if (self, kind) not in skipped.doubts:
@@ -145,7 +149,7 @@ class Twins:
         if self._spellings is None:
             self._spellings = Spellings(self._constants)
         if not (self._spellings.are_iso and looks_like_iso(value)):
-            if (other := self._spellings.equal_to(value)) is not None:
+            if not site.is_settled(skipped, result) and (other := self._spellings.equal_to(value)):
                 site.report(skipped, result, datetime, lambda: spellings.notice(site.name, value, other))
         elif not site.is_text and (time := time_of(value)) is not None:
             if self._times is None:
@@ -181,7 +185,7 @@ class TimeBounds:
         if type(value) is not str:
             return result
         if not (self._spellings.are_iso and looks_like_iso(value)):
-            if (other := self._spellings.misordered(value, tests, result)) is not None:
+            if not site.is_settled(skipped, result) and (other := self._spellings.misordered(value, tests, result)):
                 site.report(skipped, result, datetime, lambda: spellings.notice(site.name, value, other))
         elif value.startswith(self._near) and not site.is_text and (time := time_of(value)) is not None:
             passes = all(end is None or test(time, end) for test, end in zip(tests, self._ends, strict=True))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Sequence
 from datetime import datetime, timedelta
 from functools import partial
 from typing import Any, Final
@@ -17,7 +17,7 @@ from kvql_server.request.context import Work
 from kvql_server.sql.expressions.items import EVERY, INSENSITIVE, NEGATED
 from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.readings import Quoted, time_in
-from kvql_server.sql.expressions.library.spellings import looks_like_iso
+from kvql_server.sql.expressions.library.spellings import ORDERINGS, doubter, is_in_other_spelling, looks_like_iso
 from kvql_server.sql.expressions.subquery_results import Members
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.by_rows import Found, Results, for_dictionary
@@ -61,6 +61,19 @@ def domain_of(vector: Any) -> int | None:
     return vector.domain if isinstance(vector, Typed) else None
 
 
+async def _for_texts(vector: Coded, key: Hashable, read: Callable[..., Awaitable[Found]], work: Work) -> Found:
+    """Call ``read`` for the different values of a vector. Its dictionary keeps the results under ``key``."""
+    step = STEP // 4 if work.yields else STEP
+    found = await for_dictionary(vector, vector.dictionary.kept(key, Results), read, step)
+    if found is not None:
+        return found
+    index, values = await different(vector, work)
+    results = Results()
+    for start in range(0, len(values), step):
+        results.add(*await read(values.take(slice(start, start + step)).tolist()))
+    return results.take(index)
+
+
 async def as_times(inputs: list[Any], places: Sequence[int], work: Work) -> Mask:
     """Replace the texts among some operands by the times that they mean. Return the rows where they mean none."""
 
@@ -74,13 +87,7 @@ async def as_times(inputs: list[Any], places: Sequence[int], work: Work) -> Mask
         if isinstance(vector, Constant) and isinstance(vector.value, str):
             inputs[at] = Constant(time_in(vector.value) or vector.value, len(vector))
         elif isinstance(vector, Coded):
-            step = STEP // 4 if work.yields else STEP
-            found = await for_dictionary(vector, vector.dictionary.kept("times", Results), read, step)
-            if found is None:
-                (index, values), results = await different(vector, work), Results()
-                for start in range(0, len(values), step):
-                    results.add(*await read(values.take(slice(start, start + step)).tolist()))
-                found = results.take(index)
+            found = await _for_texts(vector, "times", read, work)
             is_typed = isinstance(found[0], Typed)
             inputs[at] = (
                 found[0] if is_typed else Typed(TIME, np.zeros(len(vector), np.int64), empty=nulls_of(found[0]))
@@ -123,25 +130,29 @@ def met(kernel: Kernel, constants: dict[int, Any]) -> Kernel:
     return meeting
 
 
-def of_iso_texts(kernel: Kernel, subject: int, *, has_iso_constants: bool) -> Kernel:
+def doubting_spellings(kernel: Kernel, subject: int, tests: Sequence[tuple[int, str]]) -> Kernel:
     """Return a kernel that is not the result for the texts in the operand ``subject`` that may be dates in another
-    spelling than the constants have."""
+    spelling than a constant has. Each test is an operator and a constant."""
+    key: Hashable = "spellings"
+    doubters = [lambda text: not looks_like_iso(text)]
+    if any(is_in_other_spelling(text) for _, text in tests):
+        key = key, *tests
+        operators = {op for op, _ in tests}
+        doubters = [doubter(ORDERINGS.get(op), [text for own, text in tests if own == op]) for op in operators]
 
     async def checked(inputs: list[Any], work: Work) -> Answer:
         async def read(values: list[Any], _: Dictionary | None = None) -> Found:
             await work.turn()
-            others = np.array([type(one) is str and not looks_like_iso(one) for one in values], np.bool_)
+            others = np.zeros(len(values), np.bool_)
+            for is_doubtful in doubters:
+                others |= np.array([type(one) is str and is_doubtful(one) for one in values], np.bool_)
             return Coded(np.full(len(values), TRUE, np.int32)), some(others)
 
         texts = inputs[subject]
         answer = await kernel(inputs, work)
         if answer is None or not isinstance(texts, Coded):
             return answer
-        if not has_iso_constants:
-            return None
-        found = await for_dictionary(texts, texts.dictionary.kept("spellings", Results), read, STEP)
-        others = (found or await read(texts.tolist()))[1]
-        return answer[0], either(answer[1], others)
+        return answer[0], either(answer[1], (await _for_texts(texts, key, read, work))[1])
 
     return checked
 
