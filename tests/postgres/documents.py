@@ -50,14 +50,6 @@ _FORMS = {
         "({json} ?| '{{a,x}}')", "({json} @? {search})", "({json} = ANY (ARRAY[{json}, {json}]))",
         "({json} IN (SELECT k FROM docs WHERE id < 9))", "({json} > ALL (SELECT k FROM docs WHERE id < 3))",
     ],
-    "failing": [
-        "({json} - {name})", "({json} #- {path})", "jsonb_set({json}, {path}, {either})",
-        "jsonb_insert({json}, {path}, {either})", "jsonb_array_length({json})", "({json}::integer)",
-        "({json}::numeric)", "({json}::boolean)", "({json}::float8)", "jsonb_array_elements({json})",
-        "jsonb_array_elements_text({json})", "jsonb_object_keys({json})", "jsonb_path_query({json}, {search})",
-        "(SELECT jsonb_object_agg(key, value IS NULL) FROM jsonb_each({json}))",
-        "(SELECT count(value) FROM jsonb_each_text({json}))",
-    ],
 }  # fmt: skip
 _WORDS = {
     "name": ["'a'", "'a'", "'b'", "'x'"],
@@ -67,23 +59,6 @@ _WORDS = {
     "sign": ["=", "=", "<>", "<", "<=", ">", ">="],
     "row": [str(at) for at in range(len(VALUES))],
 }
-_QUERIES = [
-    "SELECT id, {json} FROM docs ORDER BY id",
-    "SELECT id, {text} FROM docs ORDER BY id",
-    "SELECT id, {truth} FROM docs ORDER BY id",
-    "SELECT id FROM docs WHERE {truth} ORDER BY id",
-    "SELECT {failing} FROM docs WHERE id = {row}",
-    "SELECT {failing} FROM docs WHERE id = {row}",
-    "SELECT id FROM docs ORDER BY {column}, id",
-    "SELECT id FROM docs ORDER BY {column} DESC, id LIMIT 7",
-    "SELECT min(id), count(*) FROM docs GROUP BY {column} ORDER BY 1",
-    "SELECT count({json}), count(DISTINCT {json}), jsonb_agg({json} ORDER BY id) FROM docs",
-    "SELECT array_agg({json} ORDER BY id) FROM docs",
-    "SELECT id, rank() OVER (ORDER BY {column}), lag({json}) OVER (ORDER BY id) FROM docs ORDER BY id",
-    "SELECT d.id, n FROM docs d LEFT JOIN (SELECT id AS n, {json} AS v FROM docs) s ON v = d.k ORDER BY 1, 2",
-    "SELECT count(*), count(v) FROM (SELECT {json} AS v FROM docs UNION SELECT {json} FROM docs) s",
-    "WITH changed AS (UPDATE docs SET j = {either} RETURNING id, j) SELECT id, j, j IS NULL FROM changed ORDER BY id",
-]
 _TOTALS = [
     "SELECT count(*), sum(id) FROM mixed WHERE {truth}",
     "SELECT count({json}), count({text}) FROM mixed",
@@ -112,11 +87,6 @@ class _Parts:
         if kind == "json" and (self._depth <= 0 or chance.random() < 0.3):
             return chance.choice([*self._columns, "'null'::jsonb", f"'{chance.choice(VALUES)}'::jsonb"])
         return chance.choice(_FORMS[kind]).format_map(_Parts(chance, self._depth - 1, self._columns))
-
-
-def generated(seed: int, count: int) -> list[str]:
-    chance = random.Random(seed)
-    return [chance.choice(_QUERIES).format_map(_Parts(chance, chance.randint(1, 3), "jjk")) for _ in range(count)]
 
 
 def for_many_rows(seed: int, count: int) -> list[str]:

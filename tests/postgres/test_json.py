@@ -39,10 +39,6 @@ def test_written_statements(filled: tuple[Any, Any]) -> None:
     compare(filled, documents.written())
 
 
-def test_generated_statements(filled: tuple[Any, Any]) -> None:
-    compare(filled, [[text] for text in documents.generated(57, 300)])
-
-
 def test_columns_of_many_rows(filled: tuple[Any, Any]) -> None:
     for connection in filled:
         for statement in documents.MANY_ROWS:

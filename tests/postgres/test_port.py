@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import re
 from collections.abc import Iterator
 from typing import Any
 
@@ -11,12 +9,10 @@ import psycopg
 import pytest
 
 from tests import needs
-from tests.postgres import cluster, compare, data, typed
-from tests.postgres.queries import case
+from tests.postgres import cluster, typed
 from tests.server.frontends.postgres import port
 
 pytestmark = pytest.mark.long
-COUNT = 250
 
 
 @pytest.fixture(scope="module")
@@ -67,34 +63,6 @@ def test_values_have_the_same_binary_form(both: tuple[Any, Any], zone: str) -> N
         results = [one.execute(f"SELECT {item} FROM things ORDER BY id", binary=True).pgresult for one in both]
         theirs, ours = ([result.get_value(row, 0) for row in range(3)] for result in results)
         assert ours == theirs, item
-
-
-@pytest.mark.parametrize("seed", [4, 5])
-def test_generated_statements_have_the_same_rows_types_and_errors(both: tuple[Any, Any], seed: int) -> None:
-    for connection in both:
-        connection.execute("SET TimeZone = 'UTC'")
-        for table, documents in data.rows(seed).items():
-            columns = f"key text PRIMARY KEY, {data._columns(table)}"
-            connection.execute(f"DROP TABLE IF EXISTS {table}; CREATE TABLE {table} ({columns})")
-            for key, document in documents.items():
-                values = [json.dumps(one) if isinstance(one, list | dict) else one for one in document.values()]
-                names, places = ", ".join(["key", *document]), ", %s" * len(values)
-                connection.execute(f"INSERT INTO {table} ({names}) VALUES (%s{places})", [key, *values])
-    wrong, with_rows = [], 0
-    for one in [case(seed, number) for number in range(COUNT)]:
-        theirs, ours = (answer(connection, *one.for_postgres()) for connection in both)
-        if theirs == "42804" and re.search(r"(_value|lag|lead)\('", one.query):
-            continue  # only KVQL takes a quoted literal there, as a text
-        if isinstance(theirs, str) or isinstance(ours, str):
-            is_same = theirs == ours
-        else:
-            is_same = theirs[0] == ours[0] and compare.are_equal(theirs[1], ours[1], is_ordered=one.is_ordered)
-            with_rows += bool(theirs[1])
-        if not is_same:
-            wrong.append(f"{'; '.join(one.for_postgres())}\n  {str(theirs)[:200]}\n  {str(ours)[:200]}")
-    if wrong:
-        pytest.fail("\n".join([f"{len(wrong)} differ", *sorted(wrong, key=len)[:12]]), pytrace=False)
-    assert with_rows > COUNT / 2
 
 
 @pytest.mark.parametrize(

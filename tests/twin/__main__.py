@@ -11,10 +11,9 @@ from pathlib import Path
 from tests.postgres import cluster
 from tests.twin import report, scenes, sides, vocabulary
 from tests.twin.compare import Verdict
-from tests.twin.runner import Runner
+from tests.twin.runner import REFUSED_SHARE_MAX, Runner
 
 _ERRORS = {"refuses": Verdict.REFUSES, "accepts": Verdict.ACCEPTS, "other-error": Verdict.OTHER_ERROR}
-_REFUSED_MAX = 0.05
 
 
 def _arguments() -> argparse.Namespace:
@@ -55,7 +54,7 @@ def main() -> int:
         print(*report.messages(results, verdict, arguments.messages), sep="\n")
     print(*report.untried(results.coverage, words), sep="\n")
     print("", *report.summary(results), sep="\n")
-    return int(bool(results.of(Verdict.SILENT, Verdict.INTERNAL)) or results.refused_share > _REFUSED_MAX)
+    return int(bool(results.of(Verdict.SILENT, Verdict.INTERNAL)) or results.refused_share > REFUSED_SHARE_MAX)
 
 
 if __name__ == "__main__":

@@ -304,20 +304,26 @@ class Expressions:
             type = concrete(parameter)
             theme = overload.theme(position, type)
             # a constant without a cast can select another overload, which has another result type
-            is_placed = parameter == type and (is_open or position > 0) and dice.chance(0.7)
+            # a generic parameter takes its type from an earlier one
+            is_known = parameter == type or (
+                parameter != "any" and not (ITEMS | ARRAYS).isdisjoint(parameters[:position])
+            )
+            is_placed = (
+                is_known and (is_open or position > 0) and overload.kind is not Kind.AGGREGATE and dice.chance(0.7)
+            )
             if theme:
                 arguments.append(self.constant(type, theme, is_placed=is_placed and type.startswith("text")))
                 continue
             if parameter == type and not wanted and dice.chance(0.15):
                 type = dice.pick(narrower(type))
-            arguments.append(self.of(type, scope, depth, is_placed=is_placed or (position > 0 and dice.chance(0.3))))
+            arguments.append(self.of(type, scope, depth, is_placed=is_placed))
         return arguments, concrete(overload.result)
 
     def call(self, overload: Overload, scope: Scope, depth: int, wanted: str = "") -> Sql:
         arguments, type = self.arguments(overload, scope, depth, wanted)
         name = overload.name
         parts: list[str | Sql]
-        if (name, len(arguments)) in _SYNTAX:
+        if (name, len(arguments)) in _SYNTAX and (name.isidentifier() or overload.parameters[0] != "bytea"):
             pieces = re.split(r"\{(\d)\}", self.dice.pick(_SYNTAX[name, len(arguments)]))
             parts = [arguments[int(piece)] if place % 2 else piece for place, piece in enumerate(pieces)]
         elif name == "extract":
@@ -334,6 +340,12 @@ class Expressions:
         else:
             parts = ["(", arguments[0], f" {name} ", arguments[1], ")"]
         return sql(*parts, type=type, label=label_of(overload))
+
+    def call_on_column(self, scope: Scope) -> Sql:
+        """Return a call whose first parameter has the type of a column."""
+        type = self.near_type(scope, ordered=False)
+        overloads = self.dice.vocabulary.taking(type)
+        return self.call(self.dice.pick(overloads) if overloads else self.overload(Kind.SCALAR), scope, 0)
 
     def overload(self, kind: Kind) -> Overload:
         """Choose a name first, so that one with many overloads does not push the others aside."""
@@ -425,11 +437,9 @@ class Expressions:
 
     def _boolean_call(self, scope: Scope, depth: int) -> Sql:
         """Return a call that takes a column, if there is one."""
-        overloads = [one for one in self.dice.vocabulary.returning(Kind.SCALAR, "bool") if one.name not in COMPARISONS]
-        type = self.near_type(scope)
-        first = ARRAYS if type.endswith("[]") else {type}
-        fitting = [one for one in overloads if first.intersection(one.parameters[:1])]
-        return self.call(self.dice.pick(fitting or overloads), scope, depth, "bool")
+        vocabulary = self.dice.vocabulary
+        fitting = [one for one in vocabulary.taking(self.near_type(scope)) if one.result == "bool"]
+        return self.call(self.dice.pick(fitting or vocabulary.returning(Kind.SCALAR, "bool")), scope, depth, "bool")
 
     def _exists(self, scope: Scope, depth: int) -> Sql:
         query = self._subquery(scope, ["int4"], False)

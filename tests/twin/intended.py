@@ -18,7 +18,8 @@ from tests.twin.sides import Answer
 
 class Entry(NamedTuple):
     rule: str
-    text: str
+    words: str
+    """The words with which the rule describes the difference."""
     covers: Callable[[Case, Difference], bool]
 
 
@@ -47,7 +48,7 @@ def _json_spaces(case: Case, difference: Difference) -> bool:
     return _same_after(case, difference, change)
 
 
-ENTRIES: Final = (Entry("12.7", "a json value differs only in the spaces between its tokens", _json_spaces),)
+ENTRIES: Final = (Entry("12.7", "`json` without its spaces", _json_spaces),)
 
 
 def entry_for(case: Case, difference: Difference) -> Entry | None:

@@ -54,7 +54,7 @@ def summary(results: Results) -> Iterator[str]:
         kinds = len(results.of(verdict))
         yield f"{line}, of {kinds} kinds" if kinds else line
         if verdict is Verdict.INTENDED:
-            yield from (f"{count:>14}  rule {one.rule}: {one.text}" for one, count in results.intended.most_common())
+            yield from (f"{count:>14}  rule {one.rule}: {one.words}" for one, count in results.intended.most_common())
 
 
 def untried(coverage: Coverage, vocabulary: Vocabulary) -> Iterator[str]:

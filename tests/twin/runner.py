@@ -6,6 +6,7 @@ import re
 from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
+from typing import Final
 
 from tests.twin import compare, intended, scenes, shrink, tree
 from tests.twin.compare import Difference, Verdict
@@ -13,6 +14,9 @@ from tests.twin.coverage import Coverage
 from tests.twin.model import Case
 from tests.twin.sides import Outcome, Side
 from tests.twin.vocabulary import Vocabulary
+
+REFUSED_SHARE_MAX: Final = 0.05
+"""KVQL may refuse this share of the statements that PostgreSQL answers."""
 
 
 @dataclass

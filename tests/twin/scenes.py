@@ -112,7 +112,8 @@ class _Maker:
             statement = sql("SELECT ", self._value(Scope()))
         else:
             table = dice.pick(self.schema.stored)
-            value = self._value(Scope([Source(table.name, table.columns)]))
+            scope = Scope([Source(table.name, table.columns)])
+            value = self.expressions.call_on_column(scope) if dice.chance(0.5) else self._value(scope)
             statement = sql("SELECT ", optional("id, "), value, optional(f" FROM {table.name}"))
         dice.types = types
         return Case(statement, "expressions")
@@ -135,8 +136,10 @@ class _Maker:
             scope = Scope([Source(table.name, table.columns)], is_bare=True)
             key = Constant(type=table.columns[0].type, values=("1",), spelling=Spelling.QUOTED, theme="key")
             where = sql("id = ", key) if dice.chance(0.7) else self.expressions.condition(scope, 0)
-            case = Case(sql("SELECT ", self._value(scope), f" FROM {table.name} WHERE ", where), "")
-        odd_one = dice.pick((0, 1, 2, 2, 2, 3))
+            value = self.expressions.call_on_column(scope) if dice.chance(0.6) else self._value(scope)
+            case = Case(sql("SELECT ", value, f" FROM {table.name} WHERE ", where), "")
+        # a server usually prepares a shape at its third execution
+        odd_one = dice.pick((0, 1, 2, 2, 2, 2, 2, 3))
         varied: dict[Sql, Sql | None] = {one: self._varied(one, odd_one) for one in tree.constants(case.sql)}
         return replace(case, sql=tree.rewritten(case.sql, varied), executions=_EXECUTIONS)
 

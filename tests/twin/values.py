@@ -1,6 +1,7 @@
 """Provide the texts of values for each type, and of texts with a meaning, such as formats and zones.
 
 Each type has a few usual values, so that rows often match, and special ones: limits, other spellings and traps.
+The first three of these are drawn more often.
 """
 
 from __future__ import annotations
@@ -156,7 +157,9 @@ def draw(random: Random, type: str, special: float, theme: str = "") -> str:
     if type.endswith("[]") and not theme:
         return _array(random, type[:-2], special)
     pool = THEMES[theme] if theme else POOLS.get(type, _UNKNOWN)
-    return random.choice(pool.special if pool.special and random.random() < special else pool.usual)
+    if not pool.special or random.random() >= special:
+        return random.choice(pool.usual)
+    return random.choice(pool.special[:3] if random.random() < 0.3 else pool.special)
 
 
 def _array(random: Random, item_type: str, special: float) -> str:

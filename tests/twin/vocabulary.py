@@ -32,6 +32,7 @@ FAMILIES: Final = (
 ITEMS: Final = frozenset(("anyelement", "anycompatible", "anynonarray", "anycompatiblenonarray"))
 ARRAYS: Final = frozenset(("anyarray", "anycompatiblearray"))
 _GENERIC: Final = ITEMS | ARRAYS | {"any", "anyenum"}
+_COMPARISONS: Final = frozenset(("=", "<>", "<", "<=", ">", ">="))
 _UNORDERED: Final = frozenset(("json", "jsonpath"))
 _THEMES: Final = (
     (r"date_part|date_trunc|extract", {0: "field", 2: "zone"}),
@@ -120,14 +121,21 @@ class Vocabulary:
     def __post_init__(self) -> None:
         self._names: dict[Kind, list[str]] = defaultdict(list)
         self._by_result: dict[tuple[Kind, str], list[Overload]] = defaultdict(list)
+        self._by_first: dict[str, list[Overload]] = defaultdict(list)
         for name, overloads in self.overloads.items():
             self._names[overloads[0].kind].append(name)
             for one in overloads:
                 result = "anyelement" if one.result in ITEMS else "anyarray" if one.result in ARRAYS else one.result
                 self._by_result[one.kind, result].append(one)
+                if one.kind is Kind.SCALAR and one.parameters and name not in _COMPARISONS:
+                    self._by_first["anyarray" if one.parameters[0] in ARRAYS else one.parameters[0]].append(one)
 
     def names(self, kind: Kind) -> list[str]:
         return self._names[kind]
+
+    def taking(self, type: str) -> list[Overload]:
+        """Return the scalar functions and operators for a first argument of this type, apart from comparisons."""
+        return self._by_first["anyarray" if type.endswith("[]") else type]
 
     def returning(self, kind: Kind, type: str) -> list[Overload]:
         generic = "anyarray" if type.endswith("[]") else "anyelement"

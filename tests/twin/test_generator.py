@@ -1,0 +1,142 @@
+"""The generator is repeatable, follows the records, and its shrinker and comparison do their jobs."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from kvql_server.sql.expressions.library import functions
+from kvql_server.sql.expressions.library.signatures import TEXT, Signature
+
+from kvql.values import Type
+from tests.twin import compare, intended, scenes, shrink, tree, vocabulary
+from tests.twin.compare import Verdict
+from tests.twin.coverage import Coverage
+from tests.twin.model import Case
+from tests.twin.sides import Answer, Outcome
+from tests.twin.tree import Constant, Spelling, Trait, listed, optional, sql
+
+ROOT = Path(__file__).parents[2]
+
+
+def texts(seed, focus=(), count=30):
+    scene = scenes.scene(vocabulary.load(), seed, 0, focus, count)
+    return [text for case in (*scene.setup, *scene.cases) for text in case.texts()]
+
+
+def test_a_seed_gives_the_same_statements():
+    assert texts(1) == texts(1) != texts(2)
+
+
+@pytest.mark.long
+def test_the_statements_do_not_depend_on_the_hashes_of_a_process():
+    code = "from tests.twin.test_generator import texts; print([texts(seed, count=100) for seed in range(4)])"
+    environment = os.environ | {"PYTHONHASHSEED": "1"}
+    done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, env=environment, capture_output=True, check=True)
+    assert done.stdout.decode().strip() == str([texts(seed, count=100) for seed in range(4)])
+
+
+def test_a_new_function_is_tried_without_being_listed(monkeypatch):
+    few = {name: functions.find(name) for name in ("unnest", "generate_series", "rank", "lower")}
+    few |= {name: functions.find(name) for name in ("count", "sum", "min", "max", "avg", "array_agg", "starts_with")}
+    functions.every()
+    monkeypatch.setattr(functions, "_BY_NAME", few)
+    functions.define("shout", [Signature([TEXT], Type.TEXT, str.upper)])
+    assert any("shout(" in text for text in texts(1, ["expressions"]))
+
+
+def test_the_report_names_what_was_not_tried():
+    coverage = Coverage()
+    coverage.add(sql(type="text", label="lower(text)"), "SELECT lower(a) FROM t NATURAL JOIN u")
+    words = vocabulary.load()
+    assert {"lower", "upper"} & set(coverage.unused_names(words)) == {"upper"}
+    assert {"text", "text[]"} & set(coverage.unused_types(words)) == {"text[]"}
+    assert {"join -> join_natural", "join -> join_cross", "begin"} & set(coverage.unused_rules()) == {
+        "join -> join_cross"
+    }
+
+
+def test_the_shrinker_keeps_only_what_a_difference_needs():
+    number = Constant(type="int4", values=("1", "7", "2"), spelling=Spelling.BARE)
+    wrong = sql("wrong(", number, ")", type="int4")
+    items = listed(["a", sql("abs(", sql(wrong, " + b", type="int4"), ")", type="int4"), "c"])
+    case = Case(sql("SELECT ", items, " FROM t", optional(" WHERE d")), "queries", executions=3, is_bound=True)
+    small = shrink.statement(case, lambda one: any("wrong(7)" in text for text in one.texts()))
+    assert small.texts() == ["SELECT wrong(7) FROM t"]
+    assert not small.is_bound
+
+
+def test_the_shrinker_removes_statements_and_rows():
+    rows = listed([f"({number})" for number in range(5)], traits=Trait.ANY_ORDER)
+    history = [Case(sql(f"other {number}"), "writes") for number in range(20)]
+    history[7] = Case(sql("INSERT ", rows), "setup")
+    short = shrink.script(history, lambda cases: any("(3)" in str(one.sql) for one in cases))
+    assert [str(one.sql) for one in short] == ["INSERT (3)"]
+
+
+def test_constants_can_be_bound():
+    twice = Constant(type="date", values=("2024-02-29",))
+    statement = sql(twice, " ", Constant(type="int4", values=("1",), spelling=Spelling.BARE), " ", twice)
+    assert tree.render_bound(statement) == ("$1::date $2 $1::date", [("2024-02-29", ""), ("1", "int4")])
+
+
+def answer(type, *cells):
+    return Answer(tuple((cell,) for cell in cells), (type,), ("x",), f"SELECT {len(cells)}")
+
+
+def difference(expected, found, traits=Trait.NONE, inner_type=""):
+    case = Case(sql(sql(type=inner_type), traits=traits), "queries")
+    return case, compare.difference(case, Outcome([expected], [], []), Outcome([found], [], []))
+
+
+@pytest.mark.parametrize(
+    ("expected", "found", "traits", "verdict"),
+    [
+        (answer("int4", "1", "2"), answer("int4", "2", "1"), Trait.NONE, None),
+        (answer("int4", "1", "2"), answer("int4", "2", "1"), Trait.ORDERED, Verdict.SILENT),
+        (answer("int4", "1", "1", "2"), answer("int4", "1", "2", "2"), Trait.NONE, Verdict.SILENT),
+        (answer("int4", "1"), answer("int8", "1"), Trait.NONE, Verdict.SILENT),
+        (answer("text", None), answer("text", ""), Trait.NONE, Verdict.SILENT),
+        (answer("numeric", "1.0"), answer("numeric", "1.00"), Trait.NONE, Verdict.SILENT),
+        (answer("numeric", "1.0"), answer("numeric", "1.00"), Trait.CHOOSES, None),
+        (answer("text", "1.0"), answer("text", "1.00"), Trait.CHOOSES, Verdict.SILENT),
+        (answer("interval", "1 day"), answer("interval", "24:00:00"), Trait.CHOOSES, None),
+        (answer("interval", "1 day"), answer("interval", "-24:00:00"), Trait.CHOOSES, Verdict.SILENT),
+        (answer("float8", "0.3"), answer("float8", "0.30000000000000004"), Trait.NONE, Verdict.SILENT),
+        (answer("float8", "0.3"), answer("float8", "0.30000000000000004"), Trait.ROUNDS, None),
+        (answer("float8", "0.3"), answer("float8", "0.3001"), Trait.ROUNDS, Verdict.SILENT),
+        (answer("int4"), Answer(error="0A000"), Trait.NONE, Verdict.REFUSES),
+        (Answer(error="22012"), answer("int4"), Trait.NONE, Verdict.ACCEPTS),
+        (Answer(error="22012"), Answer(error="XX000"), Trait.NONE, Verdict.INTERNAL),
+    ],
+)
+def test_verdicts(expected, found, traits, verdict):
+    _, made = difference(expected, found, traits)
+    assert (made and made.verdict) == verdict
+
+
+def test_a_wrong_table_after_a_right_answer_is_a_silent_difference():
+    case = Case(sql("UPDATE"), "writes", probes=("SELECT * FROM t",))
+    expected = Outcome([Answer(tag="UPDATE 1")], [answer("int4", "1")], [])
+    made = compare.difference(case, expected, expected._replace(probes=[answer("int4", "2")]))
+    assert (made.verdict, made.where) == (Verdict.SILENT, "SELECT * FROM t")
+    assert compare.difference(replace(case, probes=()), expected, expected) is None
+
+
+def test_an_intended_difference_hides_no_other_value():
+    expected = answer("json", '{"a" : "b c"}')
+    assert intended.entry_for(*difference(expected, answer("json", '{"a": "b c"}'), inner_type="json"))
+    for found in ('{"a": "bc"}', '{"a": "b d"}', None):
+        assert not intended.entry_for(*difference(expected, answer("json", found), inner_type="json"))
+
+
+@pytest.mark.parametrize("entry", intended.ENTRIES, ids=lambda entry: entry.words)
+def test_each_intended_difference_has_its_rule_in_the_manual(entry):
+    manual = "".join(path.read_text(encoding="utf-8") for path in (ROOT / "docs/reference").glob("*.md"))
+    [rule] = re.findall(rf"^- \*\*\[{re.escape(entry.rule)}\]\*\*.*(?:\n  .*)*", manual, re.MULTILINE)
+    assert entry.words in " ".join(rule.split())
