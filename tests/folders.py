@@ -11,16 +11,10 @@ import os
 from collections.abc import Callable
 from typing import Any
 
-from kvql_server.engines import base
 from kvql_server.engines.disk import program_lock
 from kvql_server.engines.disk.files import Lock, cannot_open
-from kvql_server.engines.disk.os_files import ProgramFiles
-from kvql_server.engines.hashtable import HashTableEngine
-from kvql_server.engines.hashtable import engine as hash_tables
-from kvql_server.engines.hashtable.layers.engine import LayeredEngine
-from kvql_server.engines.hashtable.layers.served import ServedEngine
-from kvql_server.engines.hashtable.shared import SharedEngine
-from kvql_server.engines.hashtable.store import Store
+from kvql_server.engines.hashtable import HashTableEngine, assembly
+from kvql_server.engines.hashtable.saving import merges
 from kvql_server.engines.threads import Threads
 from kvql_server.frontends.local import write_turn
 from kvql_server.system.clock import Clock, SystemClock
@@ -29,16 +23,16 @@ Opener = Callable[..., Any]
 """One of the next three functions."""
 
 
-def as_program(folder: Any, *, clock: Clock | None = None, files: Any = None, sync: Any = "always") -> LayeredEngine:
+def as_program(folder: Any, *, clock: Clock | None = None, files: Any = None, sync: Any = "always") -> HashTableEngine:
     """Open a folder as ``kvql.connect`` does. Only the mode ``always`` lets other programs in."""
     clock = clock or SystemClock()
     if sync != "always":
-        return LayeredEngine.open(folder, clock=clock, files=files or ProgramFiles(), sync=sync)
+        return assembly.for_lone_program(folder, clock=clock, files=files, sync=sync)
     if files is None:
-        return _Program.join(os.path.abspath(folder), clock)
+        return _Program.of(assembly.for_program(os.path.abspath(folder), clock))
     lock: Any = _OnlyProgram(folder, files.lock(folder))
     try:
-        return _Program._join(files, lock, clock)
+        return _Program.of(assembly.join(files, lock, clock))
     except BaseException as e:
         lock.release()
         if isinstance(e, OSError):
@@ -46,15 +40,17 @@ def as_program(folder: Any, *, clock: Clock | None = None, files: Any = None, sy
         raise
 
 
-def as_server(folder: Any, **options: Any) -> ServedEngine:
+def as_server(folder: Any, **options: Any) -> HashTableEngine:
     """Open a folder as ``kvql-server start`` does."""
-    return _Server.open(folder, **options)
+    engine = assembly.for_server(folder, **options)
+    engine._store.threads.__class__ = _LoopThreads
+    return engine
 
 
 def with_checkpoints(folder: Any, **options: Any) -> HashTableEngine:
     """Open a folder with the engine of etcd, which writes the files of old folders. The test needs the mark
     ``checkpoints``."""
-    return HashTableEngine.open(folder, **options)
+    return assembly.with_checkpoints(folder, **options)
 
 
 def add_layer(engine: Any) -> None:
@@ -62,28 +58,57 @@ def add_layer(engine: Any) -> None:
 
     ``engine.checkpoint()`` is VACUUM instead, which merges all layers.
     """
-    if not isinstance(engine, LayeredEngine):
+    if not engine.abilities.has_layers:
         engine.checkpoint()
         return
-    engine._finish_job()
-    engine.save()
-    engine.merge()
-    engine._resident.adopt(engine._stack)
-    engine._resident.tidy()
-    for _ in engine._resident.release():
+    engine._wal.finish_work()
+    save(engine)
+    merge(engine)
+    saver = engine._saver
+    saver.move_tables()
+    saver.resident.tidy()
+    for _ in saver.resident.release():
         pass
 
 
-class _Program(SharedEngine):
+def save(engine: Any) -> None:
+    """Write the log as a layer now."""
+    if engine.abilities.tends_in_caller:
+        engine.runner.save()
+    else:
+        engine._saver.save()
+
+
+def merge(engine: Any) -> bool:
+    """Merge within the budget of one statement. Return whether there is more to do."""
+    if engine.abilities.tends_in_caller:
+        return engine.runner.merge()
+    merges.merge(engine._saver, engine._saver.merger.budget)
+    return merges.next_merge(engine._saver) is not None
+
+
+class _Program(HashTableEngine):
     """Takes the lock for writing before a commit, and releases it when the commit is confirmed."""
 
-    def _reserve(self, size: int, revisions: int) -> None:
-        if not self.holds:
-            self.hold()
-        super()._reserve(size, revisions)
+    @classmethod
+    def of(cls, engine: HashTableEngine) -> HashTableEngine:
+        engine.__class__ = cls
+        engine.install(engine._wal, engine._saver)
+        return engine
+
+    def install(self, wal: Any, saver: Any) -> None:
+        super().install(wal, saver)
+        reserve = wal.reserve
+
+        def hold_and_reserve(size: int, revisions: int) -> None:
+            if not self.sharing.holds:
+                self.sharing.hold()
+            reserve(size, revisions)
+
+        wal.reserve = hold_and_reserve
 
     def sync(self, revision: int) -> None:
-        self.release()
+        self.sharing.release()
         super().sync(revision)
 
     async def synced(self, revision: int) -> None:
@@ -113,26 +138,6 @@ class _OnlyProgram(Lock):
 
     def is_abandoned(self) -> bool:
         return self.words[program_lock.DIRTY] > 0
-
-
-class _Server(ServedEngine):
-    """Works without an event loop, too."""
-
-    @staticmethod
-    def new_store() -> Store:
-        store = ServedEngine.new_store()
-        store.threads.__class__ = _LoopThreads
-        return store
-
-    def checkpoint(self) -> None:
-        """Run VACUUM to its end. A server never calls the inherited method."""
-        pause_s = hash_tables._VACUUM_S
-        hash_tables._VACUUM_S = 0  # ``asyncio.sleep(0)`` only yields
-        try:
-            for _ in self.vacuum(base.at_once).__await__():
-                self._finish_job()
-        finally:
-            hash_tables._VACUUM_S = pause_s
 
 
 class _LoopThreads(Threads):

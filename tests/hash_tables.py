@@ -17,7 +17,7 @@ from kvql_server.tools.backup import Backup, copy_store
 from kvql_server.tools.examine import examine
 from kvql_server.tools.targets import FolderTarget
 
-from tests.folders import Opener, as_program, as_server
+from tests.folders import Opener, as_program, as_server, save
 
 RECORDS = 8
 """The number of commits in the log of ``killed_store``."""
@@ -61,13 +61,13 @@ def abandon(engine: HashTableEngine) -> None:
 def on_a_layer(engine: Any) -> Any:
     """Give a new store a layer with a pair of namespace ``saved``, and return its engine."""
     commit(engine, Put("saved", "k", 0))
-    engine.save()
+    save(engine)
     return engine
 
 
 def close_unsaved(engine: Any) -> None:
     """Close the engine without the layer that would replace a long log."""
-    engine._prepare_close = lambda: None
+    engine.runner.before_close = lambda: None
     engine.close_now()
 
 

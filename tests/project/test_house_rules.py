@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import ast
 import graphlib
+import importlib
+import inspect
 import re
 import tokenize
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import pytest
@@ -212,7 +214,16 @@ def circle_in(top: Path, package: Path) -> list[str]:
 
 @pytest.mark.parametrize(
     "package",
-    ["serving", "frontends", "executor", "statements/prepared", "sql/expressions", "sql/planning", "transaction"],
+    [
+        "serving",
+        "frontends",
+        "executor",
+        "statements/prepared",
+        "sql/expressions",
+        "sql/planning",
+        "transaction",
+        "engines",
+    ],
 )
 def test_no_circle_of_imports_hides_inside_functions(package: str) -> None:
     assert circle_in(_SERVER.parent, _SERVER / package) == []
@@ -223,6 +234,45 @@ def test_a_hidden_circle_is_found(tmp_path: Path) -> None:
     (package / "__init__.py").write_text("def run():\n    from example import part\n")
     (package / "part.py").write_text("from example import run\n")
     assert set(circle_in(tmp_path, package)) == {"example", "example.part"}
+
+
+_METHODS_MAX = 70
+
+
+def overgrown(classes: Iterable[type], ours: str) -> list[str]:
+    """Return the classes that have a grandparent in the package ``ours``, or too many methods with their parents."""
+    found = []
+    for kind in classes:
+        line = [one for one in kind.__mro__ if one.__module__.startswith(ours)]
+        # errors form a tree, so that callers can catch a whole branch
+        if set(line) - {kind, *kind.__bases__} and not issubclass(kind, Exception):
+            found.append(f"{kind.__name__} has a grandparent")
+        members = [member for one in line for member in vars(one).items()]
+        methods = {name for name, member in members if inspect.isroutine(member) or isinstance(member, property)}
+        if len(methods) > _METHODS_MAX:
+            found.append(f"{kind.__name__} has too many methods")
+    return found
+
+
+@pytest.mark.parametrize("package", ["engines/hashtable", "transaction"])
+def test_classes_hold_their_parts_instead_of_inheriting_them(package: str) -> None:
+    classes = []
+    for path in (_SERVER / package).rglob("*.py"):
+        name = ".".join(path.relative_to(_SERVER.parent).with_suffix("").parts).removesuffix(".__init__")
+        members = vars(importlib.import_module(name)).values()
+        classes += [one for one in members if isinstance(one, type) and one.__module__ == name]
+    assert len(classes) > 10
+    assert overgrown(classes, "kvql") == []
+
+
+def test_an_overgrown_class_is_found() -> None:
+    def half(prefix: str) -> dict[str, object]:
+        return {f"{prefix}{number}": lambda self: None for number in range(_METHODS_MAX // 2 + 1)}
+
+    first = type("First", (), half("a"))
+    second = type("Second", (first,), half("b"))
+    third = type("Third", (type("Empty", (first,), {}),), {})
+    assert overgrown([first, second, third], __name__) == ["Second has too many methods", "Third has a grandparent"]
 
 
 _MAY_READ_STEPS = ("sql/costing.py", "sql/expressions/decoding.py", "sql/expressions/encoding.py")

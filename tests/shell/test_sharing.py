@@ -74,10 +74,10 @@ def test_read_only(kvql: Kvql, store: Path) -> None:
 
 SUSPENDED = """
 import os, signal, sys
-from kvql_server.engines.hashtable.shared import SharedEngine
+from kvql_server.engines.hashtable.sharing.writers import Sharing
 from kvql_shell.main import main
-publish = SharedEngine.publish
-SharedEngine.publish = lambda engine: (signal.raise_signal(signal.SIGTSTP), publish(engine))
+publish = Sharing.publish
+Sharing.publish = lambda engine: (signal.raise_signal(signal.SIGTSTP), publish(engine))
 sys.argv[1:] = [sys.argv[1], "-c", "PUT a 1", "-f", "-"]
 main()
 """

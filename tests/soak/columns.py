@@ -21,7 +21,7 @@ from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.engines.hashtable.frame_cache import Frames
 from kvql_server.engines.hashtable.layers import writer
 from kvql_server.engines.hashtable.layers.file import Damaged, Layer
-from kvql_server.engines.hashtable.layers.resident import Resident
+from kvql_server.engines.hashtable.resident import Resident
 from kvql_server.frontends import local
 from kvql_server.sql.operators import batches, sources
 from kvql_server.sql.operators.columnar import evaluation
@@ -29,6 +29,7 @@ from kvql_server.sql.vectors import concatenation, decoding, dictionary, documen
 from kvql_server.sql.vectors.kernels import choice, numbers, searches
 
 import kvql
+from tests.folders import merge, save
 from tests.soak.column_statements import Statements
 
 SMALL: dict[Any, dict[str, Any]] = {
@@ -183,13 +184,13 @@ class InLayers(Comparison):
         self._reopen()
 
     def _reopen(self) -> None:
-        self._store.engine.save()
+        save(self._store.engine)
         self.close()
         if self._random.random() < 0.3:
             self._damage()
         self._one = kvql.connect(self._folder, autocommit=True)
         self._store = local._open[os.path.realpath(self._folder)]
-        self._store.engine._resident.budget = self._random.choice([1 << 16, 1 << 30])
+        self._store.engine._saver.resident.budget = self._random.choice([1 << 16, 1 << 30])
         self._others = [kvql.connect(self._folder, autocommit=False) for _ in range(2)]
         for connection in (self._one, *self._others):
             connection.execute("USE t")
@@ -206,11 +207,11 @@ class InLayers(Comparison):
         if chance < 0.02:
             self._reopen()
         elif chance < 0.04:
-            self._store.engine.merge()
+            merge(self._store.engine)
         elif chance < 0.1:
             for _ in range(self._random.choice([1, 10, 30])):
                 self._write(self._one)
-            self._store.engine.save()
+            save(self._store.engine)
         super()._change()
 
 

@@ -16,7 +16,7 @@ from kvql_server.system.clock import ManualClock
 from kvql_server.tools.examine import examine
 
 from kvql.stepping import step
-from tests.folders import Opener
+from tests.folders import Opener, merge, save
 from tests.openers import both_ways
 from tests.server.engines.fake_disk import MUTATING, Disk
 from tests.server.engines.workload import FOLDER
@@ -54,11 +54,11 @@ def convert(open_folder: Opener, disk: Disk) -> list[Any]:
     engine = opened(open_folder, disk)
     try:
         before = step(content(engine))
-        engine.save()
-        while engine.merge():
+        save(engine)
+        while merge(engine):
             pass
         assert step(content(engine)) == before
-        assert not any(layer.is_old for layer in engine._stack.layers)
+        assert not any(layer.is_old for layer in engine._saver.stack.layers)
     finally:
         engine.close_now()
     found = manifest.read(disk, FOLDER)

@@ -449,7 +449,7 @@ class Abilities(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the engine keeps the pairs itself. Otherwise each read blocks until another program has answered, and
     ``usage`` does not count the pairs."""
     commits_bulk: bool = False
-    """Whether the engine has ``begin_bulk``, as ``bulk.BulkEngine`` describes it."""
+    """Whether the engine has ``commit_bulk``, as ``bulk.BulkEngine`` describes it."""
     commits_many: bool = True
     """Whether an error of ``commit_many`` means that none of its transactions was committed."""
     is_only_server: bool = True
@@ -457,6 +457,14 @@ class Abilities(msgspec.Struct, frozen=True, kw_only=True):
     that is only in the memory of one of them does not reach the clients of the others."""
     waits_for_files: bool = False
     """Whether other requests run while a snapshot reads files. The engine then has ``management.FileReading``."""
+    renews_readers: bool = False
+    """Whether a prepared statement can keep its reader from one call to the next: see ``management.Renewing``."""
+    has_layers: bool = False
+    """Whether pairs are in sorted files that get rewritten: see ``management.Scrubbing`` and ``Sampling``."""
+    tends_in_caller: bool = False
+    """Whether upkeep runs only between the caller's statements: see ``management.Pacing``."""
+    is_shared: bool = False
+    """Whether other programs use the same folder: see ``management.Sharing``."""
 
 
 class Engine(Protocol):

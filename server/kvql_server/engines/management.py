@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
-from typing import Any, Protocol, cast
+from typing import TYPE_CHECKING, Any, Protocol, cast
 
 from kvql_server.engines.base import Commit, Engine, Pause, Write
 from kvql_server.engines.interests import Interest
 from kvql_server.engines.row_layouts import Scrub
+
+if TYPE_CHECKING:
+    from kvql_server.engines.disk.program_lock import Words
+    from kvql_server.engines.hashtable.direct import Direct
 
 
 class History(Protocol):
@@ -108,7 +112,7 @@ class Scrubbing(Protocol):
 
 def scrubbing(engine: Engine) -> Scrubbing | None:
     """Return the engine if it can remove members from stored rows, as that of a folder can."""
-    return cast(Scrubbing, engine) if hasattr(engine, "scrub") else None
+    return cast(Scrubbing, engine) if engine.abilities.has_layers else None
 
 
 class Sampling(Protocol):
@@ -118,7 +122,7 @@ class Sampling(Protocol):
 
 
 def sampling(engine: Engine) -> Sampling | None:
-    return cast(Sampling, engine) if hasattr(engine, "sample_ranges") else None
+    return cast(Sampling, engine) if engine.abilities.has_layers else None
 
 
 class FileReading(Protocol):
@@ -135,7 +139,76 @@ class FileReading(Protocol):
 
 
 def file_reading(engine: Engine) -> FileReading | None:
-    return cast(FileReading, engine) if engine.abilities.waits_for_files else None
+    return cast("_Parts", engine).fetcher if engine.abilities.waits_for_files else None
+
+
+class Renewing(Protocol):
+    def renew(self, direct: Direct, now_s: float) -> bool:
+        """Move ``direct`` to the newest revision, at the monotonic time ``now_s``. Return False if a snapshot must be
+        taken instead."""
+
+
+def renewing(engine: Engine) -> Renewing | None:
+    return cast(Renewing, engine) if engine.abilities.renews_readers else None
+
+
+class Pacing(Protocol):
+    """Tells a program when upkeep cannot wait for its usual turn."""
+
+    on_growth: Callable[[], None] | None
+    """A function that is called if the log has grown so much that ``tick`` should run before the next statement."""
+    has_truncated: bool
+    """Whether the program should call :meth:`finish_truncation` at the end of the statement."""
+
+    def finish_truncation(self) -> None:
+        """Copy the pairs of a large TRUNCATE to the history now, so that no later statement waits for this."""
+
+    def finish_load(self) -> None:
+        """After a call with many statements, save the rest of a large load, so that no later statement waits for it."""
+
+
+def pacing(engine: Engine) -> Pacing | None:
+    return cast("_Parts", engine).runner if engine.abilities.tends_in_caller else None
+
+
+class Sharing(Protocol):
+    """Takes turns with the other programs on a folder. ``hashtable.sharing`` explains the methods."""
+
+    holds: bool
+    on_late_hold: Callable[[], None] | None
+    on_large_layers: Callable[[], None] | None
+
+    @property
+    def read_only(self) -> bool: ...
+    @property
+    def folder_format(self) -> int: ...
+    @property
+    def words(self) -> Words: ...
+    def read_note(self, size: int) -> bytes: ...
+    def write_note(self, data: bytes) -> bool: ...
+    def watch_catalog(self, ranges: Sequence[tuple[str, str | None]], on_change: Callable[[], None]) -> None: ...
+    def allow_writes(self) -> bool: ...
+    def follow(self) -> None: ...
+    def hold(self, pause: Callable[[float], None], began_s: float = 0.0) -> None: ...
+    def try_hold(self) -> bool: ...
+    def publish(self) -> None: ...
+    def release(self) -> None: ...
+    def writing(self) -> AbstractContextManager[bool]: ...
+    def report_layers(self) -> None: ...
+    def holds_removed_layers(self) -> bool: ...
+    def close_removed_layers(self) -> None: ...
+
+
+def sharing(engine: Engine) -> Sharing | None:
+    return cast("_Parts", engine).sharing if engine.abilities.is_shared else None
+
+
+class _Parts(Protocol):
+    """The objects behind some abilities. An engine has each only if it has the ability."""
+
+    fetcher: FileReading
+    runner: Pacing
+    sharing: Sharing
 
 
 class ManagedEngine(Engine, History, Figures, Upkeep, Protocol):

@@ -5,8 +5,6 @@ Each function imports only the engine that it opens, because imports cost start-
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
@@ -38,59 +36,38 @@ class Flushing(Protocol):
     def flush(self) -> None: ...
 
 
-class Sharing(Protocol):
-    """The methods of an engine whose folder other programs use, too. ``hashtable.shared`` explains them."""
-
-    holds: bool
-    catalog: Sequence[tuple[str, str | None]]
-    on_catalog: Callable[[], None] | None
-    on_late_hold: Callable[[], None] | None
-
-    @property
-    def read_only(self) -> bool: ...
-    def allow_writes(self) -> bool: ...
-    def follow(self) -> None: ...
-    def hold(self, pause: Callable[[float], None], began_s: float = 0.0) -> None: ...
-    def try_hold(self) -> bool: ...
-    def publish(self) -> None: ...
-    def release(self) -> None: ...
-    def writing(self) -> AbstractContextManager[bool]: ...
-
-
 def in_memory(clock: Clock) -> LockedEngine:
-    from kvql_server.engines.hashtable.memory import MemoryEngine
+    from kvql_server.engines.hashtable import memory
 
-    return MemoryEngine(clock)
+    return memory.in_memory(clock)
 
 
 def in_folder(path: str, clock: Clock, *, is_brief: bool = False, **options: Any) -> LockedEngine:
-    """Open the store in a folder, or create it. ``options`` and errors are those of ``HashTableEngine.open``.
+    """Open the store in a folder, or create it. ``options`` and errors are those of ``assembly.for_server``.
 
     ``is_brief`` is for programs and shells, which have no event loop.
     """
+    from kvql_server.engines.hashtable import assembly
+
     if is_brief:
-        from kvql_server.engines.disk.os_files import ProgramFiles
-        from kvql_server.engines.hashtable.layers.engine import LayeredEngine
-
-        return LayeredEngine.open(path, clock=clock, files=ProgramFiles(), **options)
-    from kvql_server.engines.hashtable.layers.served import ServedEngine
-
-    return ServedEngine.open(path, clock=clock, **options)
+        return assembly.for_lone_program(path, clock=clock, **options)
+    return assembly.for_server(path, clock=clock, **options)
 
 
 def beside_others(path: str, clock: Clock, *, read_only: bool, wait_s: float) -> ManagedEngine:
     """Open the store in a folder that other programs may use, too. If its file system cannot do this, lock them out."""
     from kvql_server.engines.disk.program_lock import CannotShare
-    from kvql_server.engines.hashtable.shared import SharedEngine
+    from kvql_server.engines.hashtable import assembly
 
     try:
-        return SharedEngine.join(path, clock, read_only=read_only, wait_s=wait_s)
+        return assembly.for_program(path, clock, read_only=read_only, wait_s=wait_s)
     except base.StoreFull as full:
         try:
-            engine = SharedEngine.join(path, clock, read_only=True, wait_s=wait_s)
+            engine = assembly.for_program(path, clock, read_only=True, wait_s=wait_s)
         except (base.EngineError, CannotShare):
             raise full from None
-        engine.is_cramped = True
+        assert engine.sharing is not None
+        engine.sharing.is_cramped = True
         return engine
     except CannotShare:
         if read_only:

@@ -14,11 +14,9 @@ from msgspec import DecodeError, msgpack
 
 from kvql.stepping import step
 from kvql_server.catalog.auth import LOCAL
-from kvql_server.engines import base
+from kvql_server.engines import base, management
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put, Unchanged
 
-_START: Final = 1024
-_BYTES_MAX: Final = 2048
 _FORMAT: Final = 11
 """The first format whose programs all look for postponed counters."""
 _decode: Final = msgpack.Decoder(dict[str, tuple[int, int]]).decode
@@ -27,17 +25,17 @@ _decode: Final = msgpack.Decoder(dict[str, tuple[int, int]]).decode
 class Postponed:
     """The counters in the page of a shared engine. Each has the revision of its stored pair, and its new number."""
 
-    def __init__(self, engine: Any, size_at: int) -> None:
+    def __init__(self, engine: base.Engine, size_at: int) -> None:
         self._size_at = size_at
         """The word of the page that has the size of the encoded counters."""
         self._engine = engine
+        self._sharing = management.sharing(engine)
         self._is_committed = False
 
     def _read(self) -> dict[str, tuple[int, int]]:
-        words = self._engine.lock.words
-        if size := words[self._size_at]:
+        if self._sharing is not None and (size := self._sharing.words[self._size_at]):
             with suppress(DecodeError):  # their program was killed while it wrote them
-                return _decode(words.cast("B")[_START : _START + size])
+                return _decode(self._sharing.read_note(size))
         return {}
 
     def last(self, counter: str, stored: base.Entry) -> Any:
@@ -47,14 +45,12 @@ class Postponed:
     def add(self, guard: Unchanged, write: Put) -> bool:
         """Note a counter, or return False if the caller must commit it."""
         self.forget()
-        words = self._engine.lock.words
-        if not isinstance(words, memoryview) or self._engine.folder_format < _FORMAT:
+        if self._sharing is None or self._sharing.folder_format < _FORMAT:
             return False
         data = msgpack.encode(self._read() | {write.key: (guard.revision, write.value)})
-        if len(data) > _BYTES_MAX:
+        if not self._sharing.write_note(data):
             return False
-        words.cast("B")[_START : _START + len(data)] = data
-        words[self._size_at] = len(data)
+        self._sharing.words[self._size_at] = len(data)
         return True
 
     def commit(self) -> None:
@@ -70,8 +66,8 @@ class Postponed:
 
     def forget(self) -> None:
         """Remove the committed counters from the page, once they are durable."""
-        if self._is_committed:
+        if self._is_committed and self._sharing is not None:
             self._is_committed = False
-            self._engine.publish()
+            self._sharing.publish()
             if self._engine.failed is None:
-                self._engine.lock.words[self._size_at] = 0
+                self._sharing.words[self._size_at] = 0

@@ -16,7 +16,7 @@ from kvql.result import Result
 from kvql.stepping import step
 from kvql.values.intervals import with_plain_intervals
 from kvql_server.catalog.auth import LOCAL
-from kvql_server.engines import base
+from kvql_server.engines import base, management
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.executor.executor import Executor
 from kvql_server.request.context import Lane, Work
@@ -26,7 +26,7 @@ from kvql_server.transaction.statement_writes import StatementWrites
 
 if TYPE_CHECKING:
     from kvql.compiler.templates import Template
-    from kvql_server.engines.opening import Sharing
+    from kvql_server.engines.management import Sharing
     from kvql_server.statements.prepared.kept import Statement
     from kvql_server.transaction.direct import Reader, TransactionReader
 
@@ -39,8 +39,9 @@ class Newest:
     def __init__(self, executor: Executor, kind: type[Reader] | None = None) -> None:
         self._executor = executor
         self._kind = kind
-        self._renew: Callable[[Any, float], bool] = getattr(executor.engine, "renew", lambda direct, now_s: False)
-        self._has_pairs = hasattr(executor.engine, "renew")
+        renewing = management.renewing(executor.engine)
+        self._renew: Callable[[Any, float], bool] = renewing.renew if renewing else lambda direct, now_s: False
+        self._has_pairs = renewing is not None
         self._io: Reader | None = None
         self._checked_at = -1
         self.catalog_revision = -1

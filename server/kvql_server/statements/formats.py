@@ -15,6 +15,8 @@ from kvql.values.intervals import is_folded, spelt_interval
 from kvql.values.sql_types import named
 from kvql.values.times import INFINITIES
 from kvql_server.catalog.records import Field
+from kvql_server.engines import management
+from kvql_server.engines.base import Engine
 
 CONSTRAINTS: Final = 9
 """The first format of a folder with constraints, sequences and views."""
@@ -28,19 +30,20 @@ INDEX_CLAUSES: Final = 11
 """The first format of a folder whose indexes can have NULLS NOT DISTINCT, or a condition that computes."""
 
 
-def has(engine: object, needed: int) -> bool:
+def has(engine: Engine, needed: int) -> bool:
     """Return whether only releases that know this format can use the store."""
-    return getattr(engine, "folder_format", needed) >= needed
+    sharing = management.sharing(engine)
+    return sharing is None or sharing.folder_format >= needed
 
 
-def require(engine: object, needed: int) -> None:
+def require(engine: Engine, needed: int) -> None:
     """Raise 55006 if a release that does not know this format can write to the store."""
     if not has(engine, needed):
         hint = "close all programs that use the folder, and open it again"
         raise errors.error("55006", "the store still has the format of an older release", hint=hint)
 
 
-def check_row(engine: object, fields: Sequence[Field], row: Json) -> Json:
+def check_row(engine: Engine, fields: Sequence[Field], row: Json) -> Json:
     """Return a row, or raise 55006 if an older release that can use the store would misread one of its members."""
     members = {} if has(engine, ROW_VALUES) else row.load()
     for field in fields if members else ():

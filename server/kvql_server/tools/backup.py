@@ -31,11 +31,11 @@ from kvql_server.engines.disk.published import View
 from kvql_server.engines.disk.record import SEGMENT_HEADER_BYTES
 from kvql_server.engines.hashtable import checkpoint_file
 from kvql_server.engines.hashtable.archive.reading import Archive
-from kvql_server.engines.hashtable.checkpoint_job import Job
 from kvql_server.engines.hashtable.layers.file import Layer
-from kvql_server.engines.hashtable.layers.resident import Resident
 from kvql_server.engines.hashtable.layers.stack import Stack
 from kvql_server.engines.hashtable.recovery import not_a_crash
+from kvql_server.engines.hashtable.resident import Resident
+from kvql_server.engines.hashtable.saving.checkpoint_job import Job
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.tools.copying import copy_file
 from kvql_server.tools.examine import examine

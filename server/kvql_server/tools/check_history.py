@@ -13,7 +13,7 @@ from kvql_server.engines import base
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import Reader
 from kvql_server.engines.disk.manifest import History, Manifest
-from kvql_server.engines.hashtable.archive.reading import MAGIC
+from kvql_server.engines.hashtable.archive import MAGIC
 from kvql_server.engines.hashtable.archive.volume import GivenUp, Volume
 from kvql_server.engines.hashtable.layers.file import Damaged
 from kvql_server.tools.findings import Effect, FileLine, Finding, refusal

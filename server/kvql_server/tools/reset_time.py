@@ -23,13 +23,13 @@ from kvql_server.engines.disk.files import Files, Lock, Reader
 from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.entries import ChangedEntry, Entry
-from kvql_server.engines.hashtable import HashTableEngine, recovery
+from kvql_server.engines.hashtable import assembly, recovery
 from kvql_server.engines.hashtable.archive.keeper import Keeper
 from kvql_server.engines.hashtable.archive.reading import Archive
 from kvql_server.engines.hashtable.layers.file import Section
 from kvql_server.engines.hashtable.layers.output import Output
-from kvql_server.engines.hashtable.layers.saving import Changes
 from kvql_server.engines.hashtable.layers.stack import BEFORE_ALL, Stack
+from kvql_server.engines.hashtable.saving.changes import Changes
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.journal import Journal
 from kvql_server.engines.journal_records import steps_in
@@ -62,7 +62,7 @@ def reset(files: Files, folder: str, now: int) -> list[str]:
     copies of the old files."""
     # Open and close the store first, so that the log contains its newest revision. Otherwise, a power failure could
     # leave a layer that is newer than the log, and the store could not be opened.
-    HashTableEngine.open(folder, files=files, clock=ManualClock(now)).close_now()
+    assembly.with_checkpoints(folder, files=files, clock=ManualClock(now)).close_now()
     lock = files.lock(folder)
     try:
         return _replace(files, read(files, folder, now))

@@ -13,8 +13,8 @@ from kvql_server.engines.disk import manifest, record
 from kvql_server.engines.disk.files import Reader, missing
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.hashtable import checkpoint_file
-from kvql_server.engines.hashtable.layers.room import ERASURE_WAITS
 from kvql_server.engines.hashtable.layers.stack import Stack
+from kvql_server.engines.hashtable.saving.room import ERASURE_WAITS
 from kvql_server.tools.examine import NoStore
 
 AGAIN: Final = 20

@@ -7,10 +7,10 @@ from functools import partial
 from typing import Any
 
 import pytest
+from kvql_server.engines.hashtable import HashTableEngine, assembly
 from kvql_server.engines.hashtable.archive import draft, encoding, searching
 from kvql_server.engines.hashtable.layers import draft as map_draft
 from kvql_server.engines.hashtable.layers import merging, output, writer
-from kvql_server.engines.hashtable.layers.served import ServedEngine
 from kvql_server.system.budget import BUDGET_VARIABLE
 
 from tests.folders import add_layer
@@ -47,11 +47,13 @@ def restless(engine: Any) -> Any:
     return engine
 
 
-class Interleaved(ServedEngine):
+class Interleaved(HashTableEngine):
     """Its worker stops before each use of a layer or of MANIFEST, until ``advance`` lets it go on."""
 
-    def __init__(self, *arguments: Any) -> None:
-        super().__init__(*arguments)
+    @classmethod
+    def open(cls, folder: str, **options: Any) -> Any:
+        self = assembly.for_server(folder, **options)
+        self.__class__ = cls
         disk: Any = self._folder.files
         on_call = disk.on_call
 
@@ -61,25 +63,28 @@ class Interleaved(ServedEngine):
             return on_call(name, path)
 
         disk.on_call = stop
+        return self
 
     def ask(self, *, erases: bool) -> None:
         """Let the next job write a layer, and perhaps begin to merge all."""
-        self._save_at, self._requested = 0, self._begun + erases
+        worker = self.runner._worker
+        self.runner._save_at = 0
+        worker._requested = worker._begun + erases
 
     def advance(self, calls: int) -> None:
         threads = self._store.threads
         for _ in range(calls):
-            self._drive_checkpoints()
+            self.runner._drive()
             while threads.is_busy and not threads._calls:
                 time.sleep(0)
-            next(self._resident.release(), None)
+            next(self._saver.resident.release(), None)
 
 
 class Busy(Interleaved):
     """Its checkpoint only begins a save, which goes on between the next commits."""
 
     def checkpoint(self) -> None:
-        self._expire_all(self._clock.now())
+        self._wal.expire_all(self._clock.now())
         self.flush()
         self.ask(erases=self._store.revision % 3 == 0)
 

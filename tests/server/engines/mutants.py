@@ -83,8 +83,8 @@ MUTANTS: Final = (
         "                self.synced_revision = batches[-1].revision if batches else self.synced_revision",
     ),
     Mutant(
-        "watches get changes before the sync", "hashtable.engine", "HashTableEngine._after_append",
-        "self._mode != \"always\"", "True",
+        "watches get changes before the sync", "hashtable.wal", "WriteAheadLog._after_append",
+        "not self._syncs_always", "True",
     ),
     Mutant(
         "a new segment's header is not synced", "disk.folder", "Folder.new_segment",
@@ -99,7 +99,7 @@ MUTANTS: Final = (
         "(*found.segments, listed)", "found.segments",
     ),
     Mutant(
-        "the closing vouches for what goes with it", "hashtable.engine", "HashTableEngine.close_now",
+        "the closing vouches for what goes with it", "hashtable.wal", "WriteAheadLog.close",
         "log.drain()", "log.stop(); log.synced_revision = revision",
         "tests",
     ),
@@ -136,18 +136,18 @@ MUTANTS: Final = (
     Mutant("the checkpoint is not synced", "hashtable.checkpoint_file", "Writer.finish", "self._file.sync()", "pass",
            "etcd"),
     Mutant(
-        "the folder is not synced after the checkpoint's rename", "hashtable.checkpoint_job", "Job.write",
+        "the folder is not synced after the checkpoint's rename", "hashtable.saving.checkpoint_job", "Job.write",
         "files.rename(beside, path)\n            files.sync_folder(folder.path)",
         "files.rename(beside, path)",
         "etcd",
     ),
     Mutant(
-        "the log is not flushed before a checkpoint", "hashtable.engine", "HashTableEngine._rotate", "log.flush()",
+        "the log is not flushed before a checkpoint", "hashtable.wal", "WriteAheadLog.rotate", "log.flush()",
         "pass",
         "checkpoint",
     ),
     Mutant(
-        "old files go before MANIFEST is written", "hashtable.checkpoint_job", "Job.write",
+        "old files go before MANIFEST is written", "hashtable.saving.checkpoint_job", "Job.write",
         "        folder.write(",
         "        for each in before.segments:\n            if each not in kept:\n"
         "                files.remove(os.path.join(folder.path, each.file))\n        files.sync_folder(folder.path)\n"
@@ -155,7 +155,7 @@ MUTANTS: Final = (
         "etcd",
     ),
     Mutant(
-        "MANIFEST is written before the checkpoint", "hashtable.checkpoint_job", "Job.write",
+        "MANIFEST is written before the checkpoint", "hashtable.saving.checkpoint_job", "Job.write",
         "            written = self._write_file(beside)\n",
         "            folder.write(msgspec.structs.replace(folder.manifest, checkpoint="
         "manifest.Checkpoint(os.path.basename(path), revision), segments=tuple("
@@ -164,13 +164,13 @@ MUTANTS: Final = (
         "etcd",
     ),
     Mutant(
-        "the folder is not synced after old files went", "hashtable.checkpoint_job", "Job.write",
+        "the folder is not synced after old files went", "hashtable.saving.checkpoint_job", "Job.write",
         "                files.remove(os.path.join(folder.path, name))\n        files.sync_folder(folder.path)",
         "                files.remove(os.path.join(folder.path, name))", "etcd",
         equivalent="what MANIFEST does not name is removed at the next opening, whether or not it came back",
     ),
     Mutant(
-        "a checkpoint is not read back", "hashtable.checkpoint_job", "Job.write",
+        "a checkpoint is not read back", "hashtable.saving.checkpoint_job", "Job.write",
         "length = checkpoint_file.verify(files, beside)", "length = written",
         "etcd",
     ),
@@ -271,17 +271,17 @@ MUTANTS: Final = (
     ),
     # ── revisions ─────────────────────────────────────────────────────────────────────────────────────────────────
     Mutant(
-        "no revisions are reserved", "hashtable.engine", "HashTableEngine._reserve",
+        "no revisions are reserved", "hashtable.wal", "WriteAheadLog._reserve",
         "self._reserve_revisions(revisions)", "pass", "checkpoint",
     ),
     Mutant(
-        "a reservation is not synced", "hashtable.engine", "HashTableEngine._reserve_revisions", "self._log.flush()",
+        "a reservation is not synced", "hashtable.wal", "WriteAheadLog._reserve_revisions", "self.log.flush()",
         "pass",
         "checkpoint",
     ),
     Mutant(
-        "a reservation is not repeated at a checkpoint", "hashtable.engine", "HashTableEngine._reserve_again",
-        "self._append(record.RESERVE, payload, self._clock.now())", "pass",
+        "a reservation is not repeated at a checkpoint", "hashtable.wal", "WriteAheadLog._reserve_again",
+        "self.append(record.RESERVE, payload, self.clock.now())", "pass",
         "checkpoint",
     ),
     Mutant(
@@ -295,7 +295,7 @@ MUTANTS: Final = (
         "tests",
     ),
     Mutant(
-        "a checkpoint leaves out history", "hashtable.checkpoint_job", "Job._write_history",
+        "a checkpoint leaves out history", "hashtable.saving.checkpoint_job", "Job._write_history",
         "writer.add_payload(checkpoint_file.HISTORY, payload, steps)", "pass",
         "etcd",
     ),
@@ -344,7 +344,7 @@ MUTANTS: Final = (
         "etcd",
     ),
     Mutant(
-        "a checkpoint leaves out users, namespaces and outcomes", "hashtable.checkpoint_job", "Job.__init__",
+        "a checkpoint leaves out users, namespaces and outcomes", "hashtable.saving.checkpoint_job", "Job.__init__",
         "sorted(store.tables)", "sorted(name for name in store.tables if name != '$system')",
         "etcd",
     ),
@@ -354,45 +354,48 @@ MUTANTS: Final = (
         "etcd",
     ),
     Mutant(
-        "a checkpoint leaves out what is due", "hashtable.engine", "HashTableEngine._write_checkpoint",
-        "self._expire_all(clock.now())", "None", "etcd",
+        "a checkpoint leaves out what is due", "hashtable.saving.checkpoints", "CheckpointSaver.save",
+        "wal.expire_all(wal.clock.now())", "None", "etcd",
         equivalent="a pair that is due is in the checkpoint too, so its expiry can come after it",
     ),
     # ── several programs ──────────────────────────────────────────────────────────────────────────────────────────
     Mutant(
-        "a reader shows what a killed writer has not synced", "hashtable.shared", "SharedEngine._load",
+        "a reader shows what a killed writer has not synced", "hashtable.sharing.following", "load",
         "file.sync()", "pass", "shared",
     ),
     Mutant(
-        "the next writer does not sync what a killed one has left", "hashtable.shared", "SharedEngine._repair",
+        "the next writer does not sync what a killed one has left", "hashtable.sharing.writers", "Sharing._repair",
         "segment.file.sync()", "pass", "shared",
     ),
     Mutant(
-        "the next writer goes on in a segment that a power loss can drop", "hashtable.shared", "SharedEngine._repair",
+        "the next writer goes on in a segment that a power loss can drop", "hashtable.sharing.writers",
+        "Sharing._repair",
         "folder.files.sync_folder(folder.path)", "pass", "shared",
     ),
     Mutant(
-        "spare log files go before MANIFEST is durable", "hashtable.shared", "SharedEngine._leave",
+        "spare log files go before MANIFEST is durable", "hashtable.sharing.writers", "Sharing._leave",
         "folder.files.sync_folder(folder.path)", "pass", "shared",
     ),
     Mutant(
-        "a reader beside a killed writer shows what is not synced", "hashtable.shared", "SharedEngine._salvage",
+        "a reader beside a killed writer shows what is not synced", "hashtable.sharing.writers",
+        "Sharing._read_unpublished",
         "segment.file.sync()", "pass", "shared",
     ),
     Mutant(
-        "room is made before MANIFEST is durable", "hashtable.layers.room", "remove_unneeded",
+        "room is made before MANIFEST is durable", "hashtable.saving.room", "remove_unneeded",
         "files.sync_folder(folder)", "pass", "shared",
     ),
     Mutant(
-        "a reader shows a bulk commit that a power loss can drop", "hashtable.shared", "SharedEngine._load",
+        "a reader shows a bulk commit that a power loss can drop", "hashtable.sharing.following", "load",
         "files.sync_folder(lock.folder)", "pass", "bulk",
     ),
     Mutant(
-        "a reader beside a killed writer shows such a bulk commit", "hashtable.shared", "SharedEngine._salvage",
-        "self._folder.files.sync_folder(self._folder.path)", "pass", "bulk",
+        "a reader beside a killed writer shows such a bulk commit", "hashtable.sharing.writers",
+        "Sharing._read_unpublished",
+        "folder.files.sync_folder(folder.path)", "pass", "bulk",
     ),
     Mutant(
-        "other programs follow the log past a bulk commit", "hashtable.shared", "SharedEngine._commit_layer",
+        "other programs follow the log past a bulk commit", "hashtable.sharing.bulk", "ProgramHost.switch",
         "next_number=found.next_number + 1", "next_number=found.next_number", "bulk",
     ),
     # ── layers ────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -401,16 +404,16 @@ MUTANTS: Final = (
            "self.flush()", "layers"),
     Mutant("the name of a layer is not synced", "hashtable.layers.output", "Output.finish",
            "self._files.sync_folder(self._folder)", "pass", "layers"),
-    Mutant("the removal of merged layers is not synced", "hashtable.layers.engine", "LayeredEngine._remove_unlisted",
+    Mutant("the removal of merged layers is not synced", "hashtable.saving.layers", "LayerSaver.remove_unlisted",
            "folder.files.sync_folder(folder.path)", "pass", "layers"),
-    Mutant("merged layers go before MANIFEST is written", "hashtable.layers.engine", "LayeredEngine._publish_files",
-           "folder.write(new)", "folder.manifest = new; self._remove_unlisted(keeps_log=False); folder.write(new)",
+    Mutant("merged layers go before MANIFEST is written", "hashtable.saving.layers", "LayerSaver.publish",
+           "folder.write(new)", "folder.manifest = new; self.remove_unlisted(keeps_log=False); folder.write(new)",
            "layers"),
-    Mutant("a layer forgets TRUNCATE", "hashtable.layers.saving", "_TableChanges.__init__", "or table.born > after",
+    Mutant("a layer forgets TRUNCATE", "hashtable.saving.changes", "_TableChanges.__init__", "or table.born > after",
            "", "layers"),
-    Mutant("a save has commits that came while it was written", "hashtable.layers.saving", "_TableChanges._pages",
+    Mutant("a save has commits that came while it was written", "hashtable.saving.changes", "_TableChanges._pages",
            "table.changed > revision", "0", "served"),
-    Mutant("a layer lacks the new keys of a load", "hashtable.layers.saving", "_TableChanges.write",
+    Mutant("a layer lacks the new keys of a load", "hashtable.saving.changes", "_TableChanges.write",
            "for run in self._runs:", "for run in ():", "layers"),
     Mutant("a pair of a layer never expires", "hashtable.layers.writer", "_OpenPart.add", "if may_expire:", "if 0:",
            "layers"),
@@ -429,14 +432,14 @@ MUTANTS: Final = (
     Mutant("a save leaves out history", "hashtable.archive.editing", "Edit._steps_of", "yield record", "pass"),
     Mutant("with each save history begins anew", "hashtable.archive.keeper", "Keeper.unsaved",
            "if journal.keep_us:", "if 0:"),
-    Mutant("a layer leaves out users, namespaces and outcomes", "hashtable.layers.saving", "Changes.__init__",
+    Mutant("a layer leaves out users, namespaces and outcomes", "hashtable.saving.changes", "Changes.__init__",
            "if table.is_needed", "if table.is_needed and table._table.name != base.SYSTEM_NAMESPACE"),
-    Mutant("a layer leaves out removals", "hashtable.layers.saving", "_TableChanges.write",
+    Mutant("a layer leaves out removals", "hashtable.saving.changes", "_TableChanges.write",
            "if section.is_whole else", "if True else", "layers"),
-    Mutant("a save drops the log file that is in use", "hashtable.layers.engine", "LayeredEngine._save_changes",
-           "segment.number >= self._log", "segment.number > self._log"),
-    Mutant("a server saves commits that the log does not have on the disk", "hashtable.layers.served",
-           "ServedEngine._changes", "self._rotate(super()._changes)", "super()._changes()", "interval"),
+    Mutant("a save drops the log file that is in use", "hashtable.saving.layers", "LayerSaver._save_changes",
+           "segment.number >= current", "segment.number > current"),
+    Mutant("a server saves commits that the log does not have on the disk", "hashtable.saving.layers",
+           "LayerSaver._rotate_and_take", "self.wal.rotate(self._take_changes)", "self._take_changes()", "interval"),
     # ── merging layers ────────────────────────────────────────────────────────────────────────────────────────────
     Mutant("a merge of volumes leaves out history", "hashtable.archive.editing", "Edit.save",
            "chain(steps, ", "chain(", "layers"),
@@ -472,7 +475,7 @@ MUTANTS: Final = (
            "why is not None", "0", "layers"),
     Mutant("the clock is not moved to the time of the layers", "hashtable.recovery", "_read_saved",
            "stack.time", "0"),
-    Mutant("an opening forgets when the pairs of layers expire", "hashtable.layers.resident", "Resident.attach",
+    Mutant("an opening forgets when the pairs of layers expire", "hashtable.resident", "Resident.attach",
            "store.wheel.follow(StoredExpiry(stack))", "pass"),
     Mutant("a file of history is not synced", "hashtable.archive.draft", "Draft._write_file", "file.sync()", "pass"),
     Mutant("the name of a file of history is not synced", "hashtable.archive.draft", "Draft.finish",

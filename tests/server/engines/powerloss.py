@@ -182,7 +182,7 @@ class Explorer:
             raise Violation(f"recovery refuses what a crash can leave: {e}") from e
         self.counts.layered += bool(engine._folder.manifest.layers)
         if engine._folder.manifest.layers:
-            self.counts.merging += any(usage.cut > HEADER_BYTES for usage in engine._stack.usage.values())
+            self.counts.merging += any(usage.cut > HEADER_BYTES for usage in engine._saver.stack.usage.values())
         revision, pairs = engine.status()["revision"], picture(engine)
         if revision < photo.given_out:
             raise Violation(f"revision {photo.given_out} was given out, and the store begins again at {revision}")

@@ -12,7 +12,7 @@ from kvql_server.engines.etcd.cluster import Cluster
 from kvql_server.engines.etcd.files import EtcdFiles
 from kvql_server.engines.etcd.members import EtcdMember, Member
 from kvql_server.engines.hashtable import HashTableEngine
-from kvql_server.engines.hashtable.memory import MemoryEngine
+from kvql_server.engines.hashtable.memory import in_memory
 from kvql_server.system.clock import ManualClock
 
 from tests.cluster.members import EtcdCluster
@@ -41,8 +41,8 @@ class TestOracle(Suite):
 
 @pytest.mark.long
 class TestMemory(Suite):
-    async def make(self, clock: ManualClock, tmp_path: Any) -> MemoryEngine:
-        return MemoryEngine(clock)
+    async def make(self, clock: ManualClock, tmp_path: Any) -> Any:
+        return in_memory(clock)
 
 
 async def reopened(open_folder: Opener, clock: ManualClock) -> Any:

@@ -18,8 +18,8 @@ from tests.openers import ALL
 ROOT = Path(__file__).parents[3]
 
 
-def product_class(engine: object) -> type:
-    return next(each for each in type(engine).__mro__ if each.__module__.startswith("kvql_server."))
+def parts(engine) -> tuple:
+    return engine.abilities, type(engine.runner), type(engine._saver), type(engine._folder.files)
 
 
 @pytest.mark.parametrize("sync", ["always", "interval"])
@@ -32,7 +32,7 @@ def test_the_openers_choose_the_engines_of_the_product(sync: str, tmp_path: Path
     ours = [as_program(tmp_path / "as program", sync=sync), as_server(tmp_path / "as server", sync=sync)]
     for engine in (*real, *ours):
         engine.close_now()
-    assert [product_class(engine) for engine in ours] == [type(engine) for engine in real]
+    assert [parts(engine) for engine in ours] == [parts(engine) for engine in real]
 
 
 @pytest.mark.parametrize("open_folder", ALL)
@@ -51,7 +51,7 @@ def test_a_checkpoint_without_the_mark_is_noticed(
 
 def test_only_tests_of_etcd_open_its_engine() -> None:
     """This also covers the programs that tests start, and stores that are closed before their first checkpoint."""
-    opens = re.compile(r"HashTableEngine(\.open\(| as )")
+    opens = re.compile(r"assembly\.with_checkpoints\(|assembly i[m]port .*with_checkpoints")
     paths = [path for folder in ("tests", "tools", "bench") for path in (ROOT / folder).rglob("*.py")]
     found = [path for path in paths if path.parent.name != "etcd" and opens.search(path.read_text(encoding="utf-8"))]
     assert found == [ROOT / "tests" / "folders.py"]

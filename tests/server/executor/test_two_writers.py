@@ -2,7 +2,7 @@
 
 import pytest
 from kvql_server.catalog.auth import LOCAL, Principal
-from kvql_server.engines.hashtable.memory import MemoryEngine
+from kvql_server.engines.hashtable.memory import in_memory
 from kvql_server.executor import Executor, Lane, step
 
 from kvql.errors import Error
@@ -56,7 +56,7 @@ class Servers:
         return list(self.other(command(text)).rows)
 
 
-@pytest.fixture(params=[MemoryEngine, Oracle])
+@pytest.fixture(params=[in_memory, Oracle])
 def servers(request):
     servers = Servers(request.param())
     # the second server runs inside the commit of the first, and so inside its group of records

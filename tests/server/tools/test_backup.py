@@ -19,7 +19,6 @@ from kvql_server.engines.base import Put, Transaction
 from kvql_server.engines.disk import manifest, record
 from kvql_server.engines.disk.os_files import OsFiles, OsReader
 from kvql_server.engines.hashtable import HashTableEngine, recovery
-from kvql_server.engines.hashtable.layers.served import ServedEngine
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.tools import backup as module
 from kvql_server.tools.examine import NoStore, examine
@@ -196,9 +195,7 @@ def a_checkpoint_in_steps(engine: HashTableEngine) -> Iterator[None]:
     threads = engine._store.threads
     threads.rest = 0
     for _ in range(2):
-        threads.start(
-            engine._erasure(everything=True) if isinstance(engine, ServedEngine) else engine._write_checkpoint
-        )
+        threads.start(engine.runner._erasure(everything=True) if engine.abilities.has_layers else engine._saver.save)
         while threads.is_busy:
             if threads._calls:
                 commit(engine, Put("a", "hot", 1))

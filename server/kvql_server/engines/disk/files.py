@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import errno
 import math
+import threading
 from abc import ABC, abstractmethod
 from typing import Final, NamedTuple, Protocol
 
@@ -115,8 +116,20 @@ class MeasuredFiles(ABC):
 class SparingFiles:
     """Files whose logs and layers leave some space on the disk, so that values can still be removed when it is full."""
 
-    uses_spare = False
-    """Whether they may take this space now."""
+    def __init__(self) -> None:
+        self._spare_users: set[int] = set()
+
+    @property
+    def uses_spare(self) -> bool:
+        """Whether the calling thread may take this space now. While a server's worker erases, its clients must not."""
+        return threading.get_ident() in self._spare_users
+
+    @uses_spare.setter
+    def uses_spare(self, is_allowed: bool) -> None:
+        if is_allowed:
+            self._spare_users.add(threading.get_ident())
+        else:
+            self._spare_users.discard(threading.get_ident())
 
 
 def write_all(file: File, data: bytes, offset: int) -> None:

@@ -39,7 +39,7 @@ class Folder:
             try:
                 segment.reserve(ALLOCATE_MIN)
             except base.StoreFull:
-                if not isinstance(self.files, SparingFiles):  # a program needs the file to free space
+                if not isinstance(self.files, SparingFiles):  # the store needs the file to free space
                     raise
             file.sync()
             self.files.sync_folder(self.path)

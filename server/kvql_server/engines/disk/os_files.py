@@ -21,7 +21,7 @@ from kvql_server.engines.disk.files import Lock, MeasuredFiles, Space, SparingFi
 T = TypeVar("T")
 
 SPARE_BYTES = 64 << 20
-"""The space that programs, and the upkeep of a server, leave on a disk. On a small one, they leave an eighth."""
+"""The space that a store leaves on its disk, so that it can still remove values. On a small disk, it is an eighth."""
 _FEW_FILES: Final = 32
 _ZEROS_MAX: Final = 1 << 20
 _NO_FULL_SYNC: Final = (errno.ENOTSUP, errno.EINVAL, errno.ENOTTY)
@@ -392,8 +392,8 @@ class OsFiles(MeasuredFiles):
             os.close(fd)
 
 
-class ProgramFiles(OsFiles, SparingFiles):
-    """The files of a program. It has no operator who frees space when the store has filled the disk."""
+class StoreFiles(OsFiles, SparingFiles):
+    """The files of a program or a server. Tools use ``OsFiles``, and may fill the disk."""
 
     def create(self, path: str) -> OsFile:
         return _SparingFile(_create(path), path, self)

@@ -27,7 +27,7 @@ from kvql_server.engines.etcd.leadership import Leader
 from kvql_server.engines.etcd.members import member_state
 from kvql_server.engines.etcd.new_store import NewStore
 from kvql_server.engines.etcd.presence import Standby
-from kvql_server.engines.hashtable import HashTableEngine
+from kvql_server.engines.hashtable import HashTableEngine, assembly
 from kvql_server.engines.hashtable.follower import Follower
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.system.clock import Clock
@@ -53,7 +53,7 @@ def open_store(
     on_follow: Callable[[tuple[int, float]], None] = lambda followed: None,
     **options: Any,
 ) -> HashTableEngine:
-    """Open the store at this address, or create it. ``options`` are those of ``HashTableEngine.open``.
+    """Open the store at this address, or create it. ``options`` are those of ``assembly.with_checkpoints``.
 
     If another server has opened it, stand by: follow its commits, and take over as soon as it has ended.
     Meanwhile, call ``on_leader`` each time another server leads, has announced its URL, or has first shown that it
@@ -68,7 +68,7 @@ def open_store(
         while True:
             try:
                 if not files.is_locked():
-                    return HashTableEngine.open(address.name, follower=follower, clock=clock, **options)
+                    return assembly.with_checkpoints(address.name, follower=follower, clock=clock, **options)
                 _stand_by(files, follower, clock, on_leader, own_url, keep_history, on_follow)
             except base.Locked:
                 pass  # another server was faster

@@ -19,7 +19,8 @@ from kvql.result import Notice
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Clear, Conflict, Entry, Order, Page, Unchanged
 from kvql_server.engines.foreign import EXPIRES_AT, PARTS, VALUE, ForeignStore
-from kvql_server.engines.hashtable.memory import MemoryEngine
+from kvql_server.engines.hashtable.engine import HashTableEngine
+from kvql_server.engines.hashtable.memory import MemoryRunner, new_log
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.system.clock import Clock
 
@@ -102,15 +103,15 @@ class ForeignSnapshot(base.Snapshot):
         self._own.close()
 
 
-class ForeignEngine(MemoryEngine):
-    """Reads and writes the pairs of a foreign store."""
-
-    abilities = base.Abilities(
-        sorts_keys=False, has_snapshots=False, has_history=False, is_near=False, commits_many=False
-    )
+class ForeignEngine(HashTableEngine):
+    """Reads and writes the pairs of a foreign store. Its own tables, in memory, have only the catalog."""
 
     def __init__(self, store: ForeignStore, clock: Clock) -> None:
-        super().__init__(clock)
+        abilities = base.Abilities(
+            sorts_keys=False, has_snapshots=False, has_history=False, is_near=False, commits_many=False
+        )
+        wal = new_log(clock)
+        super().__init__(abilities, wal, None, MemoryRunner(wal))
         self.store = store
 
     def snapshot(

@@ -1,22 +1,27 @@
-"""The default engine: hash tables in memory, with a log and layers on disk. ``docs/format/`` describes the files.
+"""The default engine: hash tables in memory, a write-ahead log, and an LSM tree on disk. ``docs/architecture.md`` has a
+picture, and ``docs/format/`` describes the files.
 
-These are its modules, in the order in which a commit passes through them:
+``engine.HashTableEngine`` is the only engine class. It owns these parts, and none inherits from another:
 
-- ``engine`` has the methods that every engine must have (``engines/base.py``). ``large`` prepares large commits.
-- ``disk.record`` encodes the commit; ``disk.log`` reserves space for it, and later writes and syncs many commits at
-  once.
-- ``store`` checks the commit's conditions (``guards``) and changes the ``table`` of each namespace. A table has the
-  ``entries`` of the pairs, and their keys in ``order``. ``backlog`` holds the part of a large commit that is not in the
-  tables yet, ``expiry`` the pairs that will expire.
-- ``snapshots`` reads the newest state, ``past`` an earlier one, and ``history`` all states that are kept.
-- ``layers`` has the files of a store in a folder, which keeps only a part of its pairs in memory. A server writes and
-  reads them in ``engines.threads``.
-- A store in etcd has all pairs in memory, and ``checkpoint_job`` writes them as a checkpoint. ``checkpoint_file``,
-  ``checkpoint_history`` and ``checkpoint_columns`` define its bytes.
+- ``store``: the tables and the guards. It touches no file but to read layers.
+- ``wal``: the write-ahead log. Its docstring shows where a commit becomes durable.
+- ``saving``: a way to save, as layers in a folder or as checkpoints in etcd.
+- ``upkeep``: ``upkeep.rules`` decides when to save, merge and erase, and a runner does it.
+- ``sharing``: several programs on one folder. Its docstring shows how one learns of another's write.
+- ``fetching``: reads ahead of a server's commits.
 
-When a store is opened, ``recovery`` reads MANIFEST and the log, and repairs what a crash left behind. All
-access to the disk goes through ``disk.files``. ``memory`` is the same engine without files, and
-``shared`` the one for a folder that several programs use.
+``assembly`` opens a store with ``recovery``, and chooses the parts. ``memory`` does the same without files.
+
+The tables have several versions of a pair (MVCC). Suppose that ``a`` is 1 since revision 5, and a snapshot is opened at
+revision 7. Revision 8 puts ``a = 2``. The ``table`` then has an entry of revision 8, which points to that of revision
+5. The snapshot follows the chain to the first entry that is not newer than 7, and reads 1. If its transaction writes
+``a``, the commit has the guard "``a`` is still of revision 5", and ``guards`` refuses it. The old entry is freed after
+the last such snapshot.
+
+Beside the tables, ``order`` sorts their keys, ``expiry`` has the pairs that will expire, and ``backlog`` the part of a
+``large`` commit that is not applied yet. ``resident`` decides which pairs stay in memory; the others are in ``layers``.
+``snapshots`` reads the newest state, ``past`` an earlier one, and ``history`` all that the ``archive`` keeps.
+``checkpoint_file``, ``checkpoint_history`` and ``checkpoint_columns`` define the bytes of a checkpoint.
 """
 
 from kvql_server.engines.hashtable.engine import HashTableEngine

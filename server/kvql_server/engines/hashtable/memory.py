@@ -1,4 +1,4 @@
-"""The store ``:memory:``: the same hash tables, with a log that keeps nothing and without checkpoints.
+"""The store ``:memory:``: the same hash tables, with a log that keeps nothing and without a way to save.
 
 It uses no file and starts no thread, so it also works on Windows and in a forked process.
 """
@@ -6,6 +6,7 @@ It uses no file and starts no thread, so it also works on Windows and in a forke
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator, Sequence
 from typing import Final, cast
 
 from kvql_server.engines import base
@@ -16,6 +17,8 @@ from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.hashtable.engine import HashTableEngine
 from kvql_server.engines.hashtable.recovery import Recovered
 from kvql_server.engines.hashtable.store import Store
+from kvql_server.engines.hashtable.upkeep import is_working, tend_tables
+from kvql_server.engines.hashtable.wal import WriteAheadLog
 from kvql_server.system.clock import Clock, SystemClock
 
 FREE_EVERY_US: Final = 300_000_000
@@ -36,28 +39,59 @@ class _NoLog(Log):
     def close(self, final: bytes, revision: int) -> None: ...
 
 
-class MemoryEngine(HashTableEngine):
-    """A store whose pairs are lost when it is closed."""
+class MemoryRunner:
+    """Implements ``upkeep.Runner`` for a store without files. It only frees memory."""
 
-    def __init__(self, clock: Clock | None = None) -> None:
-        store, lock, found = Store(), Lock(), Manifest(store=os.urandom(8).hex())
-        store.start(0)
-        # only the log and the checkpoints use files
-        log = _NoLog(Segment(cast(File, None), "", 0, 0), 0, 0, 0, "always", lock, store.watchers.durable)
-        folder = Folder(cast(Files, None), "", found, lock)
-        super().__init__(folder, store, log, clock or SystemClock(), 0, Recovered(found))
-        self._freed = self._clock.steady()
+    def __init__(self, wal: WriteAheadLog) -> None:
+        self._wal = wal
+        self._freed_at = wal.clock.steady()
 
-    def _drive_checkpoints(self) -> None:
-        if self._clock.steady() >= self._freed + FREE_EVERY_US:
-            self.checkpoint()
+    def steps(self) -> Iterator[None]:
+        wal = self._wal
+        if not is_working(wal):
+            return
+        yield from tend_tables(wal, wal.clock.now)
+        if not wal.is_closed and wal.clock.steady() >= self._freed_at + FREE_EVERY_US:
+            self.rewrite()
 
-    def checkpoint(self) -> None:
+    def rewrite(self) -> None:
         """Free the changes that were kept only for watchers, and the namespaces that cannot be restored."""
-        with self._store.mutex:
-            if self._store.backlog is None:
-                self._freed = self._clock.steady()
-                self._store.forget_unkept(self._store.revision)
+        store = self._wal.store
+        with store.mutex:
+            if store.backlog is None:
+                self._freed_at = self._wal.clock.steady()
+                store.forget_unkept(store.revision)
 
     async def vacuum(self, pause: base.Pause) -> None:
-        self.checkpoint()
+        self.rewrite()
+
+    def erase_purged(self) -> None:
+        self.rewrite()
+
+    def before_commit(self, transactions: Sequence[base.Transaction]) -> Sequence[base.Transaction]:
+        return transactions
+
+    def bulk_host(self) -> None:
+        return None
+
+    def check_purge(self) -> None: ...
+
+    def before_close(self) -> None: ...
+
+
+def new_log(clock: Clock) -> WriteAheadLog:
+    """Return empty tables, with a log that drops its records."""
+    store = Store()
+    store.start(0)
+    lock = Lock()
+    found = Manifest(store=os.urandom(8).hex())
+    # only a real log and a saver use files
+    log = _NoLog(Segment(cast(File, None), "", 0, 0), 0, 0, 0, "always", lock, store.watchers.durable)
+    folder = Folder(cast(Files, None), "", found, lock)
+    return WriteAheadLog(folder, store, log, clock, Recovered(found))
+
+
+def in_memory(clock: Clock | None = None) -> HashTableEngine:
+    """Return a new store whose pairs are lost when it is closed."""
+    wal = new_log(clock or SystemClock())
+    return HashTableEngine(base.Abilities(renews_readers=True), wal, None, MemoryRunner(wal))

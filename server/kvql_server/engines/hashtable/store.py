@@ -24,8 +24,8 @@ from kvql_server.engines.hashtable.frame_cache import Frames
 from kvql_server.engines.hashtable.guards import Guards
 from kvql_server.engines.hashtable.indexed_pairs import IndexedPairs
 from kvql_server.engines.hashtable.layers.file import Damaged, Expiry
-from kvql_server.engines.hashtable.layers.resident import Resident
 from kvql_server.engines.hashtable.layers.stack import LOOK_UP_PAIRS
+from kvql_server.engines.hashtable.resident import Resident
 from kvql_server.engines.hashtable.snapshots import Readers, Snapshot
 from kvql_server.engines.hashtable.table import ALWAYS, Table
 from kvql_server.engines.indexes import Indexes

@@ -1,6 +1,6 @@
 """The pairs of one namespace in memory: a dict with the value and metadata of each key, and the keys in order.
 
-In a folder, the other pairs may be in layers (``layers.resident``).
+In a folder, the other pairs may be in layers (``resident``).
 """
 
 from __future__ import annotations

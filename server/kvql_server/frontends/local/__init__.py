@@ -2,7 +2,7 @@
 
 If a program opens the same folder several times, all its stores share one storage engine, which is closed with the last
 store. Several threads may use one store, but each needs a session of its own.
-Other programs can open the same folder: see ``engines.hashtable.shared``.
+Other programs can open the same folder: see ``engines.hashtable.sharing``.
 
 This module imports little: the code that carries out statements is loaded with the first session. So the first prompt
 of the shell appears sooner.
@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvql import errors
 from kvql_server.engines import base, opening
-from kvql_server.engines.management import ManagedEngine
+from kvql_server.engines.management import ManagedEngine, Sharing
 from kvql_server.frontends.local.shared import Shared, settings
 from kvql_server.request.errors import engine_error
 from kvql_server.system import budget
@@ -125,7 +125,7 @@ def open_folder(
             raise errors.error(errors.CANNOT_CONNECT, message, hint="pass the same sync to all its connections")
         found.users += 1
         if found.users == 1 and found.sharing is not None:
-            _watch_layers(found)
+            _watch_layers(found, found.sharing)
     store = LocalStore(found, key, given)
     store.reopen = partial(
         open_folder, place, read_only=read_only, sync=sync, timeout=max(timeout, 10.0), limits=limits
@@ -133,20 +133,19 @@ def open_folder(
     return store
 
 
-def _watch_layers(shared: Shared) -> None:
+def _watch_layers(shared: Shared, sharing: Sharing) -> None:
     """As soon as the store is large, let a thread close its removed layers."""
-    engine: Any = shared.engine
     store = weakref.ref(shared)
 
     def start() -> None:
-        engine.on_large_layers = None
+        sharing.on_large_layers = None
         with suppress(ImportError):  # Python is exiting
             from kvql_server.frontends.local import idle
 
             idle.start(store)
 
-    engine.on_large_layers = start
-    engine.report_layers()
+    sharing.on_large_layers = start
+    sharing.report_layers()
 
 
 def _open_engine(place: str, clock: SystemClock, read_only: bool, sync: str, timeout: float) -> ManagedEngine:

@@ -9,7 +9,6 @@ import threading
 import time
 import weakref
 from contextlib import suppress
-from typing import Any
 
 from kvql import errors
 from kvql_server.engines import base
@@ -34,9 +33,9 @@ def _look(shared: Shared | None) -> bool:
     """Return whether the store is still open."""
     if shared is None or not shared.users:
         return False
-    engine: Any = shared.engine
+    assert shared.sharing is not None
     with suppress(OSError, base.EngineError, errors.Error):  # the next statement reports these
-        if not shared.lock.takers and engine.holds_removed_layers():
+        if not shared.lock.takers and shared.sharing.holds_removed_layers():
             with shared.lock:
-                engine.close_removed_layers()
+                shared.sharing.close_removed_layers()
     return True

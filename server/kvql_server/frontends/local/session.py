@@ -25,7 +25,7 @@ from kvql.values.intervals import with_plain_intervals
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.catalog.records import NAMESPACE
 from kvql_server.engines import base
-from kvql_server.engines.opening import Sharing
+from kvql_server.engines.management import Sharing
 from kvql_server.executor import Lane, Pages, Work, engine_error, step
 from kvql_server.executor.direct import NO_SHIELD, InProcess
 from kvql_server.frontends.local.shared import START_NAMESPACE, Shared

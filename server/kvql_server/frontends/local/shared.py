@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvql import errors
 from kvql.stepping import step
-from kvql_server.engines import base, opening
+from kvql_server.engines import base, management, opening
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.request.errors import engine_error
 from kvql_server.system import budget
@@ -21,7 +21,6 @@ from kvql_server.system.clock import SystemClock
 from kvql_server.system.settings import MEBIBYTE, Settings
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.layers.engine import LayeredEngine
     from kvql_server.executor import Executor, Lane, Work
     from kvql_server.executor.counters import Postponed
     from kvql_server.frontends.local.write_turn import WriteTurn
@@ -95,8 +94,8 @@ class Shared:
         self.lock = StoreLock()
         self.users = 0
         self.statements = 0
-        self.sharing = cast(opening.Sharing, engine) if hasattr(engine, "follow") else None
-        """The same engine if other programs can use its folder, otherwise None."""
+        self.sharing = management.sharing(engine)
+        """None unless other programs can use the folder."""
         self.repeating: Lane | None = None
         """The lane whose repeated transaction keeps other programs from writing until it ends, or None."""
         self.has_turn = self.has_counters = False
@@ -104,9 +103,9 @@ class Shared:
         self.is_inherited = False
         """Whether this is a forked child's copy of its parent's store."""
         self._clock = clock
-        self._layered = cast("LayeredEngine", engine) if hasattr(engine, "on_growth") else None
-        if self._layered is not None:
-            self._layered.on_growth = partial(setattr, self, "statements", 0)  # the next statement begins with ``tick``
+        self._pacing = management.pacing(engine)
+        if self._pacing is not None:
+            self._pacing.on_growth = partial(setattr, self, "statements", 0)  # the next statement begins with ``tick``
 
     @cached
     def executor(self) -> Executor:
@@ -121,7 +120,7 @@ class Shared:
                 step(retention.begin(self.engine, executor.catalog, again=True))
                 executor.watches.look_again_for(None)
 
-            self.sharing.catalog, self.sharing.on_catalog = retention.RANGES, on_catalog
+            self.sharing.watch_catalog(retention.RANGES, on_catalog)
         if executor.settings.history and not (self.sharing is not None and self.sharing.read_only):
             try:
                 step(retention.choose(self.engine, executor.catalog, executor.settings.history))
@@ -188,15 +187,15 @@ class Shared:
         """End a statement: let other programs write, and other threads use the store."""
         try:
             self.release()
-            if self._layered is not None and self._layered.has_truncated:
-                self._layered.finish_truncation()
+            if self._pacing is not None and self._pacing.has_truncated:
+                self._pacing.finish_truncation()
         finally:
             self.lock.release()
 
     def finish_load(self) -> None:
-        if self._layered is not None and not self.is_inherited:
+        if self._pacing is not None and not self.is_inherited:
             with self.lock:
-                self._layered.finish_load()
+                self._pacing.finish_load()
 
     def tick(self) -> None:
         """Run the store's maintenance, such as the removal of expired pairs. The caller must hold the lock."""

@@ -11,12 +11,13 @@ import os
 from collections.abc import Callable
 from threading import get_ident
 from time import monotonic, monotonic_ns
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Final
 
 from kvql import errors
-from kvql_server.engines.opening import Sharing
+from kvql_server.engines.management import Sharing
 
 if TYPE_CHECKING:
+    from kvql_server.engines.disk.program_lock import Words
     from kvql_server.request.context import Lane, Work
 
 HOLDER, HELD_UNTIL, NEXT, NEXT_UNTIL, LAST, POSTPONED = range(16, 22)
@@ -50,9 +51,8 @@ class WriteTurn:
         self.is_firm = False
 
     @property
-    def _words(self) -> list[int]:
-        words: list[int] = self._own_words if self._sharing is None else cast("Any", self._sharing).lock.words
-        return words
+    def _words(self) -> Words | list[int]:
+        return self._own_words if self._sharing is None else self._sharing.words
 
     @property
     def has_postponed(self) -> bool:

@@ -23,7 +23,7 @@ from kvql_server.engines.etcd.cluster import Cluster, put
 from kvql_server.engines.etcd.files import EtcdFiles
 from kvql_server.engines.etcd.members import NoAnswer
 from kvql_server.engines.etcd.metrics import read_status
-from kvql_server.engines.hashtable import HashTableEngine
+from kvql_server.engines.hashtable import HashTableEngine, assembly
 from kvql_server.engines.hashtable.follower import Follower
 from kvql_server.serving.store import open_engine
 from kvql_server.sql.history import retention
@@ -41,7 +41,7 @@ def files(etcd: FakeEtcd, lease_s: int = 60) -> EtcdFiles:
 
 
 def opened(etcd: FakeEtcd, lease_s: int = 60) -> HashTableEngine:
-    return HashTableEngine.open("etcd://fake/store", files=files(etcd, lease_s), clock=ManualClock())
+    return assembly.with_checkpoints("etcd://fake/store", files=files(etcd, lease_s), clock=ManualClock())
 
 
 async def write(engine: HashTableEngine, key: str, value: Any) -> None:
@@ -170,7 +170,7 @@ async def test_a_new_leader_does_not_believe_a_member_with_old_data(monkeypatch:
 
     monkeypatch.setattr(paused, "call", call)
     both = EtcdFiles(Cluster([paused, etcd.member()]), b"store/", lease_s=60, quota_bytes=0)
-    new = HashTableEngine.open("etcd://fake/store", files=both, clock=ManualClock())
+    new = assembly.with_checkpoints("etcd://fake/store", files=both, clock=ManualClock())
     assert await read(new, "k") == 2
     await new.close()
 
@@ -214,7 +214,7 @@ async def test_a_server_takes_over_a_log_that_ends_in_half_a_commit() -> None:
     del etcd.keys[extents[-1][1]]  # as if the leader had been killed between two writes
     forget_leader(etcd)
     for again in (False, True):
-        new = HashTableEngine.open("store", follower=follower, clock=ManualClock()) if not again else opened(etcd)
+        new = assembly.with_checkpoints("store", follower=follower, clock=ManualClock()) if not again else opened(etcd)
         assert await read(new, "k") == 1
         assert await read(new, "large") is None
         await write(new, f"k{again}", 1)
@@ -229,7 +229,7 @@ def test_a_standby_keeps_as_much_history_as_the_leader(monkeypatch: pytest.Monke
     fake, week = FakeEtcd(), Namespace("ann", {"history": 7 * 24 * 3_600_000})
     clock: Any = ManualClock()
     monkeypatch.setattr(files_module, "EtcdMember", lambda place, address: fake.member())
-    old = HashTableEngine.open("etcd://fake/store", files=files(fake), clock=clock)
+    old = assembly.with_checkpoints("etcd://fake/store", files=files(fake), clock=clock)
     old.keep_history("a", *retention.of(week, old.history_defaults))
     commit(old, Put(SYSTEM_NAMESPACE, NAMESPACE + "a", encode(week)), Put("a", "k", 1), Put("purged", "k", 1))
     clock.advance(3 * 3600)
@@ -260,7 +260,7 @@ async def test_taking_over_needs_few_calls_however_long_the_log_is() -> None:
         await write(old, "last", commits)
         await old.close()
         before = etcd.calls
-        new = HashTableEngine.open("store", follower=follower, clock=ManualClock())
+        new = assembly.with_checkpoints("store", follower=follower, clock=ManualClock())
         calls.append(etcd.calls - before)
         assert await read(new, "last") == commits
         await new.close()
@@ -277,7 +277,7 @@ async def test_a_new_leader_counts_only_files_that_exist() -> None:
         old.checkpoint()
         assert follower._load()
     await old.close()
-    new = HashTableEngine.open("store", follower=follower, clock=ManualClock())
+    new = assembly.with_checkpoints("store", follower=follower, clock=ManualClock())
     assert set(other.space.sizes) == {key.split(b"/")[2] for key in etcd.keys if key.startswith(b"store/extents/")}
     await new.close()
 

@@ -19,7 +19,7 @@ from kvql_server.engines.etcd import etcd_pb2 as pb
 from kvql_server.engines.etcd.cluster import Cluster
 from kvql_server.engines.etcd.files import EtcdFiles
 from kvql_server.engines.etcd.members import ANSWERS, EtcdMember
-from kvql_server.engines.hashtable import HashTableEngine
+from kvql_server.engines.hashtable import HashTableEngine, assembly
 from kvql_server.main import main
 from kvql_server.system.clock import ManualClock
 
@@ -75,7 +75,7 @@ def connected(found: address.Address) -> closing[Cluster]:
 
 def opened(found: address.Address) -> tuple[HashTableEngine, EtcdFiles]:
     files = EtcdFiles.at(found)
-    return HashTableEngine.open(found.name, files=files, clock=ManualClock()), files
+    return assembly.with_checkpoints(found.name, files=files, clock=ManualClock()), files
 
 
 @pytest.mark.quick(5)

@@ -19,7 +19,7 @@ from kvql_server.engines.disk.os_files import OsFiles
 from kvql_server.engines.etcd import address, advice, open_store
 from kvql_server.engines.etcd import etcd_pb2 as pb
 from kvql_server.engines.etcd.leadership import Leadership
-from kvql_server.engines.hashtable import HashTableEngine, checkpoint_file
+from kvql_server.engines.hashtable import assembly, checkpoint_file
 from kvql_server.engines.hashtable.follower import Follower
 from kvql_server.system import exits
 from kvql_server.system.clock import ManualClock
@@ -157,7 +157,7 @@ def test_every_server_knows_how_much_space_the_log_needs(etcd: FakeEtcd) -> None
     abandon(engine)
     forget_leader(etcd)
     place = files(etcd)
-    again = HashTableEngine.open("store", files=place, clock=ManualClock())
+    again = assembly.with_checkpoints("store", files=place, clock=ManualClock())
     saved = place.space.saved
     assert len(saved) == 1
     for file, count in saved.items():

@@ -267,7 +267,7 @@ def test_a_store_opens_on_a_disk_that_its_history_has_filled(
     if open_folder is as_program:
         engine = opening.beside_others(str(tmp_path), clock, read_only=False, wait_s=1)
         assert oldest(engine) == 0, "reading needs no space"
-        assert engine.allow_writes()
+        assert engine.sharing.allow_writes()
     else:
         engine = opened(open_folder, tmp_path, clock)
     assert not examine(OsReader(), str(tmp_path)).findings

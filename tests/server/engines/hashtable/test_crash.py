@@ -17,7 +17,7 @@ from kvql_server.engines.disk import record
 from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.system.clock import ManualClock
 
-from tests.folders import Opener, add_layer
+from tests.folders import Opener, add_layer, save
 from tests.hash_tables import abandon, commit, ends, on_a_layer, state_of, step
 from tests.openers import ALL, both_ways, only_checkpoints, seeds
 from tests.server.engines.fake_disk import Disk, PowerLoss
@@ -393,7 +393,7 @@ def test_a_layer_is_read_back(open_folder: Opener, job: str) -> None:
     engine = open_folder("/store", files=disk)
     for number in range(4):
         commit(engine, *[Put("a", f"k{n}", n) for n in range(number + 1)])
-        engine.save()
+        save(engine)
     commit(engine, Put("a", "k4", 4))
     before = set(disk.names_now)
 

@@ -268,7 +268,9 @@ async def test_a_checkpoint_of_the_release_before(
     revision = await commit(engine, Put("a", "k", 2))
     with monkeypatch.context() as older:
         older.setattr(checkpoint_file, "_PLAIN", 1)
-        older.setattr("kvql_server.engines.hashtable.checkpoint_job.Job._write_history", lambda self, writer: None)
+        older.setattr(
+            "kvql_server.engines.hashtable.saving.checkpoint_job.Job._write_history", lambda self, writer: None
+        )
         engine.checkpoint()
     engine = reopen(open_folder, engine, clock, tmp_path)
     assert (await engine.find_oldest("a"))[0] == (await engine.find_oldest("unknown"))[0] == revision

@@ -23,8 +23,8 @@ from kvql_server.engines.base import (
     Transaction,
     Unchanged,
 )
-from kvql_server.engines.hashtable import engine as hash_tables
 from kvql_server.engines.hashtable import store as tables
+from kvql_server.engines.hashtable import wal
 from kvql_server.engines.index_entries import Definition, Search, entries_of
 from kvql_server.system.clock import ManualClock
 
@@ -236,7 +236,7 @@ def disagree(open_folder: Opener, seed: int, *, unique: bool = False) -> None:
         await again.close()
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(hash_tables, "PAGE_WRITES", 2)
+        patch.setattr(wal, "PAGE_WRITES", 2)
         if seed % 4 in (1, 2):
             patch.setattr(tables, "SWEEP_PAIRS", 5)
         asyncio.run(run(Both(open_folder, random.Random(seed))))
@@ -254,7 +254,7 @@ def test_a_unique_index_meanwhile(open_folder: Opener, seed: int) -> None:
 
 
 async def test_cancelling_never_leaves_a_part(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(hash_tables, "PAGE_WRITES", 2)
+    monkeypatch.setattr(wal, "PAGE_WRITES", 2)
     engine = as_server("/store", files=Disk())
     writes = [Put("a", key, 1) for key in KEYS]
     commit = asyncio.ensure_future(engine.commit_large(Transaction((), ()), in_pages(writes, 7), others))
@@ -300,7 +300,7 @@ async def test_an_expired_pair_breaks_no_guard() -> None:
 
 async def test_a_later_change_breaks_guards_while_a_large_commit_is_applied() -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(hash_tables, "PAGE_WRITES", 2)
+        patch.setattr(wal, "PAGE_WRITES", 2)
         engine = as_server("/store", files=Disk())
         writes = [Put("a", key, 1) for key in KEYS]
         large = asyncio.ensure_future(engine.commit_large(Transaction((), ()), in_pages(writes, 7), others))
@@ -317,7 +317,7 @@ async def test_a_later_change_breaks_guards_while_a_large_commit_is_applied() ->
 async def test_an_index_has_the_changes_that_were_made_while_a_large_commit_was_applied() -> None:
     """A snapshot of the large commit must find a pair as it was before a later commit changed it."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(hash_tables, "PAGE_WRITES", 2)
+        patch.setattr(wal, "PAGE_WRITES", 2)
         engine = as_server("/store", files=Disk())
         engine.indexes.declare("a", [Definition("small", False, small, "small", str)])
         await engine.commit_many([Transaction((), [Put("a", "other", 1)])])

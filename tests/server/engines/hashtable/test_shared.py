@@ -19,13 +19,13 @@ from kvql_server.engines import base
 from kvql_server.engines.base import Put, Transaction
 from kvql_server.engines.bulk import Bulk, SortedWrites
 from kvql_server.engines.disk import log
-from kvql_server.engines.hashtable import HashTableEngine
-from kvql_server.engines.hashtable.shared import SharedEngine
+from kvql_server.engines.hashtable import HashTableEngine, assembly
+from kvql_server.engines.hashtable.sharing.writers import Sharing
 from kvql_server.system.clock import ManualClock
 from kvql_server.system.temporary import Quota, TemporaryFile
 
 from kvql.values import Json
-from tests.folders import as_server
+from tests.folders import as_server, merge, save
 from tests.hash_tables import step
 from tests.server.engines.fake_disk import MUTATING, Disk, PowerLoss
 from tests.server.engines.layers import tiny_layers
@@ -53,12 +53,12 @@ class Programs:
     def __init__(self, folder: Path, seed: int) -> None:
         folder.mkdir()
         self.folder, self.disk, self.rng = str(folder), Disk(), random.Random(seed)
-        self.engines: list[SharedEngine | None] = [self.join(0), None, None, None]
+        self.engines: list[HashTableEngine | None] = [self.join(0), None, None, None]
         self.shown: set[str] = set()
         self.commits = self.faults = 0
 
-    def join(self, number: int) -> SharedEngine:
-        return SharedEngine.join(self.folder, ManualClock(), files=self.disk, read_only=number == 3)
+    def join(self, number: int) -> HashTableEngine:
+        return assembly.for_program(self.folder, ManualClock(), files=self.disk, read_only=number == 3)
 
     def run(self, steps: int) -> None:
         """Take so many steps, and up to as many again if they have met too few faults."""
@@ -78,7 +78,7 @@ class Programs:
             self.engines[number] = self.join(number)
             return
         if number == 3 or choice < 0.2:
-            engine.follow()
+            engine.sharing.follow()
             assert self.shown <= keys(engine), "a stale read"
             self.shown = keys(engine)
             return
@@ -91,10 +91,10 @@ class Programs:
             elif choice < 0.7:
                 self.commit_bulk(engine)
             elif choice < 0.8:
-                engine.save()
+                save(engine)
                 engine.tick()
             elif choice < 0.87:
-                engine.merge()
+                merge(engine)
             elif choice < 0.9:
                 engine.checkpoint()
             else:
@@ -107,21 +107,21 @@ class Programs:
                 self.engines[number] = None
         self.disk.heal()
 
-    def commit(self, engine: SharedEngine) -> None:
+    def commit(self, engine: HashTableEngine) -> None:
         new = [f"k{self.commits}-{n}" for n in range(self.rng.randint(1, 3))]
         self.commits += 1
-        engine.hold()
+        engine.sharing.hold()
         try:
             assert self.shown <= keys(engine), "a write from a stale state"
             step(engine.commit_many([Transaction((), [Put("a", key, "x" * self.rng.randrange(700))]) for key in new]))
         finally:
-            engine.release()
+            engine.sharing.release()
         self.shown |= {*new}
 
-    def commit_bulk(self, engine: SharedEngine) -> None:
+    def commit_bulk(self, engine: HashTableEngine) -> None:
         new = [f"b{self.commits}-{n}" for n in range(BULK_KEYS)]
         self.commits += 1
-        engine.hold()
+        engine.sharing.hold()
         try:
             assert self.shown <= keys(engine), "a write from a stale state"
             pages = [(sorted(new), [Put("a", key, Json('{"n": 1}')) for key in sorted(new)])]
@@ -131,15 +131,15 @@ class Programs:
                 return
             engine.sync(revision)
         finally:
-            engine.release()
+            engine.sharing.release()
         self.shown |= {*new}
 
-    def plan_fault(self, engine: SharedEngine) -> None:
+    def plan_fault(self, engine: HashTableEngine) -> None:
         """Let one of the next changes of the disk fail, or kill the program there, perhaps in the middle of a write."""
         left, kind = self.rng.choice([0, 1, 2, self.rng.randrange(24)]), self.rng.choice(["kill", "torn", "error"])
         self.fail_after(left, kind, engine)
 
-    def fail_after(self, left: int, kind: str, engine: SharedEngine) -> None:
+    def fail_after(self, left: int, kind: str, engine: HashTableEngine) -> None:
         def on_call(name: str, path: str) -> int | None:
             nonlocal left
             if self.is_dead(engine):
@@ -159,7 +159,7 @@ class Programs:
 
         self.disk.on_call = on_call
 
-    def is_dead(self, engine: SharedEngine) -> bool:
+    def is_dead(self, engine: HashTableEngine) -> bool:
         return isinstance(engine.lock.words, list)
 
     def kill(self, number: int) -> None:
@@ -185,11 +185,11 @@ def test_kills_failures_and_power_losses(seed: int, tmp_path: Path) -> None:
     assert programs.faults > 3 and len(programs.shown) > 20
 
 
-def take_over(programs: Programs, heir: SharedEngine) -> None:
+def take_over(programs: Programs, heir: HashTableEngine) -> None:
     """Go on after a killed writer. The power may fail before each change of the disk."""
     programs.disk.on_call = lambda name, _: programs.check(times=4) if name in MUTATING else None
-    heir.hold()
-    heir.release()
+    heir.sharing.hold()
+    heir.sharing.release()
     programs.shown = keys(heir)
     programs.check(times=8)
     programs.commit(heir)
@@ -197,36 +197,36 @@ def take_over(programs: Programs, heir: SharedEngine) -> None:
     programs.commit(heir)
 
 
-def read_alone(programs: Programs, heir: SharedEngine) -> None:
+def read_alone(programs: Programs, heir: HashTableEngine) -> None:
     heir.lock.release()
     programs.engines[1] = reader = programs.join(3)
     programs.shown = keys(reader)
 
 
-def leave(programs: Programs, heir: SharedEngine) -> None:
+def leave(programs: Programs, heir: HashTableEngine) -> None:
     """Close the last program, which removes the files that the killed one has left."""
     programs.disk.on_call = lambda name, _: programs.check(times=4) if name in MUTATING else None
     heir.close_now()
 
 
-def read_beside(programs: Programs, heir: SharedEngine) -> None:
+def read_beside(programs: Programs, heir: HashTableEngine) -> None:
     """Read without the right to repair. The repair must then keep exactly what was shown."""
     reader = programs.join(3)
     try:
-        reader.follow()
+        reader.sharing.follow()
         programs.shown = keys(reader)
         programs.check(times=8)
-        heir.follow()
-        reader.follow()
+        heir.sharing.follow()
+        reader.sharing.follow()
         assert keys(heir) == keys(reader) == programs.shown
     finally:
         reader.lock.release()
 
 
-def make_room(programs: Programs, heir: SharedEngine) -> None:
+def make_room(programs: Programs, heir: HashTableEngine) -> None:
     programs.disk.on_call = lambda name, _: programs.check(times=4) if name in MUTATING else None
-    with heir._changing(saves=False, waits=True):
-        heir._make_room()
+    with heir.runner._access.changing(saves=False, waits=True):
+        heir._saver.make_room()
 
 
 AFTERWARDS = (take_over, read_alone, read_beside, leave, make_room)
@@ -287,23 +287,24 @@ def test_a_program_that_joins_after_a_checkpoint_continues_the_checksums(tmp_pat
     first.checkpoint()
     store, second = first._store, programs.join(1)
     programs.commit(second)
-    first.follow()
+    first.sharing.follow()
     assert first._store is store and keys(first) == programs.shown
     first.close_now()
     second.close_now()
 
 
-def _publish_unsynced(engine: SharedEngine) -> None:
-    engine._log.flush(sync=False)
-    engine._publish()
+def _publish_unsynced(sharing: Sharing) -> None:
+    sharing._following.wal.log.flush(sync=False)
+    sharing._following.publish_end()
 
 
 @pytest.mark.parametrize(
-    ("name", "fault"), [("publish", _publish_unsynced), ("_repair", lambda _: None), ("_follow", lambda _: None)]
+    ("name", "fault"),
+    [("publish", _publish_unsynced), ("_repair", lambda _: None), ("apply_published", lambda _: None)],
 )
 @pytest.mark.long
 def test_planted_faults_are_caught(name: str, fault: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(SharedEngine, name, fault)
+    monkeypatch.setattr(Sharing, name, fault)
     with pytest.raises((AssertionError, base.Corrupted)):
         for seed in range(30):
             Programs(tmp_path / str(seed), seed).run(150)

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 from kvql_server.engines.base import Clear, Delete, Put, PutRun, Transaction
-from kvql_server.engines.hashtable.layers import engine as layered
 from kvql_server.engines.hashtable.layers import writer
 from kvql_server.engines.hashtable.store import EXPIRE_STEP, FEW_STEPS, FORGET_STEP, FREE_STEP, UPKEEP_STEPS
+from kvql_server.engines.hashtable.upkeep import rules
 from kvql_server.engines.journal_records import Puts
 from kvql_server.system.clock import ManualClock
 
@@ -109,7 +109,7 @@ async def test_truncated_pairs(untidy: Untidy) -> None:
 def test_a_store_that_is_only_opened_for_short_times_stays_small(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(layered, "LOG_FILES", 5)
+    monkeypatch.setattr(rules, "LOG_FILES", 5)
     for number in range(20):
         with kvql.connect(tmp_path / "store", autocommit=True) as connection:
             revision = connection.execute("UPSERT k ?", [number]).revision

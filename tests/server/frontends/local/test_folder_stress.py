@@ -23,8 +23,8 @@ import pytest
 from click.testing import CliRunner
 from kvql_server.engines import base
 from kvql_server.engines.disk import log, os_files, program_lock
-from kvql_server.engines.hashtable import shared
 from kvql_server.engines.hashtable.layers.file import Layer
+from kvql_server.engines.hashtable.sharing import following, writers
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.tools.commands import verify
 
@@ -64,7 +64,7 @@ def test_an_idle_program_keeps_history_by_the_new_size(program: Program, is_new:
     idle.execute("PUT a 1")
     limit = "ALTER NAMESPACE docs SET" if not is_new else "CREATE NAMESPACE docs WITH"
     writer.execute(f"{limit} (history_bytes = 1000000000, history = '30d')")
-    engine(writer).on_growth = None  # a layer would let the idle program open the store again
+    engine(writer).runner.on_growth = None  # a layer would let the idle program open the store again
     writer.execute("INSERT INTO docs SELECT 'k' || n, repeat('x', 20000) FROM generate_series(1, 100) AS n")
     before = one(writer, "SELECT max(key.revision) FROM docs")
     writer.execute("DELETE FROM docs")
@@ -94,7 +94,7 @@ def die_before_publishing(connection: kvql.Connection, statement: str) -> None:
     if not (child := os.fork()):
         try:
             connection.execute("COUNT")
-            setattr(shared.SharedEngine, "_publish", lambda _: os._exit(0))  # noqa: B010 - a method
+            setattr(following.Following, "publish_end", lambda _: os._exit(0))  # noqa: B010 - a method
             connection.execute(statement)
         finally:
             os._exit(1)
@@ -120,10 +120,10 @@ def test_what_a_read_shows_after_a_death_is_final(program: Program, read_only: b
 def test_a_read_during_the_repair_shows_the_commit_of_the_dead(
     program: Program, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    writer, reader, seen, repair = program(), program(), [], shared.SharedEngine._repair
+    writer, reader, seen, repair = program(), program(), [], writers.Sharing._repair
     writer.execute("PUT n 0")
     die_before_publishing(writer, "UPDATE n 1")
-    monkeypatch.setattr(shared.SharedEngine, "_repair", lambda self: (seen.append(reader.get("n")), repair(self)))
+    monkeypatch.setattr(writers.Sharing, "_repair", lambda self: (seen.append(reader.get("n")), repair(self)))
     writer.execute("PUT a 1")
     reader.execute("UPDATE n (value + 1)")
     assert (seen, writer.get("n")) == ([1], 2)
@@ -303,10 +303,10 @@ def test_root_does_not_lock_the_owner_out() -> None:
 def test_a_dict_opens_while_another_program_writes(
     program: Program, folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(shared, "WAIT_S", 0)
+    monkeypatch.setattr(writers, "WAIT_S", 0)
     writer = program()
     writer.execute("PUT a 1")
-    engine(writer).hold()
+    engine(writer).sharing.hold()
     with kvql.open(folder) as store:
         assert store["a"] == 1
 
@@ -340,19 +340,19 @@ def test_tasks_run_while_a_write_waits(program: Program, folder: Path, monkeypat
             with pytest.raises(kvql.Error, match="cancel"):
                 await connection.execute("PUT never 1", timeout=0.02)
             with monkeypatch.context() as patch, pytest.raises(kvql.Error, match="holds it"):
-                patch.setattr(shared, "WAIT_S", 0.02)
+                patch.setattr(writers, "WAIT_S", 0.02)
                 await connection.execute("PUT never 1")
             rows = [(n,) for n in range(50)]
             many = connection.executemany("UPDATE main SET value = ? WHERE key = 'n'", rows)
             writes = asyncio.gather(many, connection.execute("PUT a 1"), in_transaction(connection))
             await asyncio.sleep(0.02)
             assert await connection.get("n") == -1
-            engine(other).release()
+            engine(other).sharing.release()
             await writes
 
     other = program()
     other.execute("PUT n -1")
-    engine(other).hold()
+    engine(other).sharing.hold()
     asyncio.run(main())
     assert other.execute("SHOW DATA").fetchall() == [("a", 1), ("n", 49), ("t", 1)]
 
@@ -361,14 +361,14 @@ def test_tasks_run_while_a_write_waits(program: Program, folder: Path, monkeypat
 def test_a_read_does_not_wait_for_a_pair_that_expired_before_the_write(
     program: Program, in_layer: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(shared, "EXTEND_S", WAIT_S)
+    monkeypatch.setattr(writers, "EXTEND_S", WAIT_S)
     writer = program()
     for statement in ("PUT a 1", "PUT b 1 TTL 1h", "PUT c 1 TTL 9h", "VACUUM" if in_layer else "COUNT"):
         writer.execute(statement)
     reader = program()
     later(writer, 2)
     later(reader, 3)
-    engine(writer).hold()
+    engine(writer).sharing.hold()
     monkeypatch.setattr(program_lock.time, "sleep", time_limit)
     assert reader.execute("SHOW KEYS").fetchall() == [("a",), ("c",)]
 
@@ -390,7 +390,7 @@ def test_the_history_has_a_pair_that_has_expired_but_is_not_removed(program: Pro
 def test_a_removed_folder_does_not_come_back(
     folder: Path, options: dict[str, Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(shared, "CHECK_S", 0)
+    monkeypatch.setattr(writers, "CHECK_S", 0)
     with kvql.open(folder) as store:
         store["old"] = 1
     with kvql.open(folder, **options) as old:

@@ -18,9 +18,9 @@ from tests.servers import WAIT_S
 
 APPLICATION = """
 import os, flask, kvql
-from kvql_server.engines.hashtable.layers import engine
+from kvql_server.engines.hashtable.upkeep import rules
 
-engine.RUNNING = (16, 1 << 20)  # so that workers write and merge layers
+rules.PROGRAM = rules.Limits(commits=16, bytes=1 << 20)  # so that workers write and merge layers
 app, con = flask.Flask(__name__), kvql.connect("store", autocommit=True)
 
 @app.post("/<name>")

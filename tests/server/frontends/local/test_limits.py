@@ -72,7 +72,7 @@ def test_the_budget_reaches_the_store(tmp_path: Path, monkeypatch: pytest.Monkey
     for limits, budget in (({"memory_bytes": "2MB"}, 2 << 20), (None, 3 << 20)):
         with local.open_folder(str(tmp_path), limits=limits) as store:
             engine: Any = store._shared.engine
-            assert engine._resident.budget == budget
+            assert engine._saver.resident.budget == budget
 
 
 def test_the_option_of_the_shell(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:

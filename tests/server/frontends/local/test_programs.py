@@ -20,13 +20,13 @@ import pytest
 from click.testing import CliRunner
 from kvql_server.engines import base
 from kvql_server.engines.disk import program_lock
-from kvql_server.engines.hashtable import shared
+from kvql_server.engines.hashtable.sharing import following, writers
 from kvql_server.frontends import local
 from kvql_server.tools.commands import verify
 
 import kvql
 from tests.checkout import ROOT
-from tests.folders import as_server
+from tests.folders import as_server, merge, save
 from tests.hash_tables import commit, on_a_layer
 from tests.isolation.append_clients import Client, History, IndexedClient, in_turns
 from tests.isolation.appends import check
@@ -170,10 +170,13 @@ def test_a_watch_gets_the_commits_of_others(program: Program, text: str, read_on
 def test_a_purge_fails_if_it_cannot_rewrite_the_files(
     program: Program, folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(shared, "WAIT_S", 0.05)
+    monkeypatch.setattr(writers, "WAIT_S", 0.05)
     one, other = program(), program()
     one.execute("INSERT INTO cards VALUES ('ann', 'a secret')")
-    with engine(other)._changing(saves=False), pytest.raises(kvql.Error, match="still in the files") as caught:
+    with (
+        engine(other).runner._access.changing(saves=False),
+        pytest.raises(kvql.Error, match="still in the files") as caught,
+    ):
         one.execute("DROP NAMESPACE cards PURGE")
     assert caught.value.sqlstate == "55P03" and str(os.getpid()) in str(caught.value)
     one.execute("VACUUM")
@@ -183,26 +186,26 @@ def test_a_purge_fails_if_it_cannot_rewrite_the_files(
 def test_a_read_waits_for_a_write_that_extends_the_time_to_live(
     program: Program, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(shared, "EXTEND_S", WAIT_S)
+    monkeypatch.setattr(writers, "EXTEND_S", WAIT_S)
     writer, reader = program(), program()
     writer.execute("PUT a 1 TTL 1h")
     assert reader.get("a") == 1
     extending, clock = engine(writer), engine(reader)._clock
-    extending.hold()
+    extending.sharing.hold()
     commit(extending, base.Put("main", "a", 1), sync=False)
     clock.advance_to(clock.now() + 2 * base.HISTORY_US)
-    monkeypatch.setattr(program_lock.time, "sleep", lambda _: extending.release())
+    monkeypatch.setattr(program_lock.time, "sleep", lambda _: extending.sharing.release())
     assert reader.get("a") == 1
 
 
 def test_a_stopped_writer_blocks_only_writers(program: Program, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("kvql_server.frontends.local.write_turn.WAIT_S", 0.05)
-    monkeypatch.setattr(shared, "WAIT_S", 0.05)
+    monkeypatch.setattr(writers, "WAIT_S", 0.05)
     one = program()
     one.execute("PUT a 'old'")
     one.execute("VACUUM")
     if not (child := os.fork()):
-        setattr(shared.SharedEngine, "_publish", lambda _: os.kill(os.getpid(), signal.SIGSTOP))  # noqa: B010 - a method
+        setattr(following.Following, "publish_end", lambda _: os.kill(os.getpid(), signal.SIGSTOP))  # noqa: B010 - a method
         try:
             one.execute("UPDATE a 'new'")
         finally:
@@ -227,19 +230,19 @@ def test_other_threads_read_while_one_waits_to_write(program: Program) -> None:
     one, other = program(), program()
     one.execute("PUT a 1")
     reader = kvql.Connection(one._client.sibling(), autocommit=True)
-    engine(other).hold()
+    engine(other).sharing.hold()
     thread = threading.Thread(target=one.execute, args=["UPDATE a 2"])
     thread.start()
     wait_until(lambda: engine(other).lock.words[program_lock.WANTED])
     assert reader.get("a") == 1
-    engine(other).release()
+    engine(other).sharing.release()
     thread.join()
     assert other.get("a") == 2
     reader.close()
 
 
 def test_a_repeated_transaction_cannot_lose_again(program: Program, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(shared, "WAIT_S", 0)
+    monkeypatch.setattr(writers, "WAIT_S", 0)
     one, other, refused = program(), program(), []
     one.execute("PUT n 0")
     for attempt in one.transaction(retries=1):
@@ -275,13 +278,13 @@ def test_the_checkpoint_of_another_program_does_not_bring_purged_values_back(pro
 def test_an_idle_program_follows_the_log_that_layers_have_replaced(program: Program, folder: Path) -> None:
     one, other = program(), program()
     one.execute("PUT a 0")
-    engine(one).save()
+    save(engine(one))
     assert other.get("a") == 0
     store = engine(other)._store
     for _ in range(3):
         one.execute("UPDATE a (value + 1)")
-        engine(one).save()
-    assert not engine(one).merge() and engine(one)._stack.depth == 1
+        save(engine(one))
+    assert not merge(engine(one)) and engine(one)._saver.stack.depth == 1
     assert other.get("a") == 3 and engine(other)._store is store
     assert program().get("a") == 3
 

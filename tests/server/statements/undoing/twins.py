@@ -6,7 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from kvql_server.engines.hashtable.memory import MemoryEngine
+from kvql_server.engines.hashtable.memory import in_memory
 from kvql_server.executor import Executor, step
 
 from tests.server.timed import TimedStore
@@ -43,7 +43,7 @@ class Store(TimedStore):
         if self.kind == "hashtable":
             super().open()
             return
-        self.engine = MemoryEngine(clock=self.clock)
+        self.engine = in_memory(clock=self.clock)
         self.executor = Executor(self.engine, self.clock, start_namespace="main")
         step(self.executor.start())
         self.first = self.session()

@@ -266,11 +266,11 @@ def test_other_members_keep_their_stored_form(monkeypatch):
 
 @pytest.mark.long
 def test_an_import_keeps_few_pairs_in_memory_and_finds_keys_that_exist(tmp_path, monkeypatch):
-    from kvql_server.engines.hashtable.layers import engine
+    from kvql_server.engines.hashtable.upkeep import program, rules
     from kvql_server.frontends import local
 
-    monkeypatch.setattr(engine, "LOAD_BYTES", 1 << 20)
-    monkeypatch.setattr(engine, "IMPORT_PAIRS", 100)
+    monkeypatch.setattr(rules, "LOAD_BYTES", 1 << 20)
+    monkeypatch.setattr(program, "IMPORT_PAIRS", 100)
     monkeypatch.setattr(stack, "_IMPORT_HASHES", 0)
     rows = [{"id": f"k{n * 7919 % 20_000}", "text": "x" * 200} for n in range(20_000)]
     (tmp_path / "rows.jsonl").write_text("\n".join(map(json.dumps, [*rows, rows[7]])))

@@ -4,9 +4,18 @@ A *volume* has some successive steps of one namespace, sorted by key, with a lis
 enough to be written from memory, so a large commit fills several. MANIFEST lists the volumes. A journal has the steps
 after them.
 
+Suppose that revision 8 replaces ``a = 1`` with ``a = 2``. The journal gets a step with the old value. The next save
+writes ``a = 2`` to a layer, and the step to a volume. A read of ``a`` as of revision 7 finds the first step after 7,
+and returns its old value. When the history has ended, the volume is removed, and no layer has to change for this.
+
 - ``volume`` reads one volume, and ``encoding`` makes one.
 - ``reading`` has the list of the volumes, and ``searching`` finds steps and commits in those of a namespace.
 - ``draft`` writes new volumes to files, and ``space`` gives files up when the disk is full.
 - ``keeper`` decides what is saved and what has ended, and ``editing`` changes the volumes.
 - ``conversion`` reads the history that layers had before format 11.
 """
+
+from typing import Final
+
+MAGIC: Final = b"KVQLhis\n"
+"""The beginning of each file. A file that has nothing else was given up."""

@@ -16,6 +16,7 @@ from kvql_server.engines import base
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import Reader
 from kvql_server.engines.disk.manifest import History
+from kvql_server.engines.hashtable.archive import MAGIC
 from kvql_server.engines.hashtable.layers.file import Damaged
 
 if TYPE_CHECKING:
@@ -26,8 +27,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-MAGIC: Final = b"KVQLhis\n"
-"""The beginning of each file. A file that has nothing else was given up."""
 _DIRECTORIES: Final = 512
 """The number of volumes whose directories stay in memory. One needs at most about 30 KB."""
 

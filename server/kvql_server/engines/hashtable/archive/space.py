@@ -15,8 +15,9 @@ from typing import TYPE_CHECKING, Final
 
 from kvql_server.engines import base
 from kvql_server.engines.disk import manifest
-from kvql_server.engines.disk.files import MeasuredFiles, Reader, SparingFiles
-from kvql_server.engines.hashtable.archive.reading import MAGIC, Archive
+from kvql_server.engines.disk.files import Reader
+from kvql_server.engines.hashtable.archive import MAGIC
+from kvql_server.engines.hashtable.archive.reading import Archive
 from kvql_server.system.logs import logger
 
 if TYPE_CHECKING:
@@ -36,15 +37,6 @@ class Space:
         """Hold it to change the volumes of a draft."""
         self._archive = archive
         self._reported: set[str] = set()
-
-    @property
-    def room(self) -> int:
-        """The size that a new file of history may have. In a server, too, it leaves the spare space to merges."""
-        files = self._archive.files
-        if isinstance(files, SparingFiles) or not isinstance(files, MeasuredFiles):
-            return self.allowed()
-        space = files.space(self._archive.folder)
-        return self.allowed() if space is None else space.free - space.spare
 
     def _volumes(self) -> dict[str, Sequence[manifest.Volume]]:
         volumes: dict[str, Sequence[manifest.Volume]] = {

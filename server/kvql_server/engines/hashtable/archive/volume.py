@@ -22,7 +22,7 @@ from kvql_server.engines import base
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import Reader
 from kvql_server.engines.entries import Meta
-from kvql_server.engines.hashtable.archive.reading import MAGIC
+from kvql_server.engines.hashtable.archive import MAGIC
 from kvql_server.engines.hashtable.checkpoint_columns import UNREADABLE, decode_state, decode_states, numbers_of
 from kvql_server.engines.hashtable.checkpoint_history import StateColumns
 from kvql_server.engines.hashtable.layers.file import Damaged, span

@@ -1,15 +1,16 @@
-"""Keep the pairs of a store in files, and only a part of them in memory. ``docs/format/layer.md`` and ``map.md`` have
-the format.
+"""Read and write the files of a folder's LSM tree. ``docs/format/layer.md`` and ``map.md`` have the format. ``saving``
+names these files in MANIFEST, and ``upkeep`` decides when.
 
-A *layer* is a file of bounded size with sorted pairs. It never changes. The *map* records which of their rows count. A
-table has the changes after the newest layer, and asks the layers for all other keys.
+A *layer* is a file of bounded size with sorted pairs: an SSTable. It never changes. The *map* records which of their
+rows count. A table has the changes after the newest layer, and asks the layers for all other keys.
+
+Suppose that the lower level has ``a`` to ``m`` in layer 1, and ``n`` to ``z`` in layer 2. The upper level has a
+tombstone for ``c`` and a new ``p``, in layer 3. A look-up of ``c`` ends at the tombstone. One of ``q`` misses in layer
+3, and then reads one block of layer 2. A scan merges both levels, and takes the upper row if two have the same key.
 
 - ``file`` reads a layer, and ``writer`` writes one. ``output`` divides pairs among new layers.
 - ``stack`` reads the map and the saves since. ``levels`` reads one namespace or index from many layers.
 - ``stored_index`` reads and writes the entries of indexes.
-- ``resident`` decides what stays in memory, and moves the tables onto newer layers.
-- ``saving`` writes the changes of a store as layers, and ``bulk`` those of one large commit.
-- ``merger`` runs merges: ``choosing`` and ``erasure`` find the work, ``merging`` makes a step, ``draft`` edits the map.
-- ``room`` keeps all of this out of the disk space that writes need.
-- ``engine`` decides when these things happen, and changes MANIFEST. ``served`` does the same in a server.
+- ``bulk`` writes one large commit as layers.
+- ``choosing`` and ``erasure`` find the layers to merge, ``merging`` makes a step, and ``draft`` edits the map.
 """

@@ -16,7 +16,6 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 from kvql_server.engines import base
-from kvql_server.engines.hashtable.layers.served import ServedEngine
 from kvql_server.frontends import local
 from kvql_server.request.errors import engine_error
 from kvql_server.system.clock import ManualClock
@@ -269,7 +268,7 @@ class Life:
             with shared.lock:
                 shared.tick()
                 for _ in range(TICKS):
-                    if self.engine._has_erasure:
+                    if self.engine._saver.is_erasing:
                         shared.tick()
 
     def reopen(self):
@@ -277,7 +276,7 @@ class Life:
         self.open()
 
     def vacuum(self):
-        if not isinstance(self.engine, ServedEngine):
+        if self.engine.abilities.tends_in_caller:
             self.con.execute("VACUUM")
             return
         try:  # its statement needs an event loop

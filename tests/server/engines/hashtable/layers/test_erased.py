@@ -68,8 +68,8 @@ def test_purged_values_are_gone_when_the_statement_returns(folder: Path, stateme
 @pytest.mark.long
 def test_a_program_that_is_killed_before_its_checkpoint(folder: Path) -> None:
     code = (
-        "import kvql, os, sys; from kvql_server.engines.hashtable.shared import SharedEngine\n"
-        "con = kvql.connect(sys.argv[1]); SharedEngine.checkpoint = lambda *_, **__: os._exit(0)\n"
+        "import kvql, os, sys; from kvql_server.engines.hashtable import HashTableEngine\n"
+        "con = kvql.connect(sys.argv[1]); HashTableEngine.shorten_log = lambda *_, **__: os._exit(0)\n"
         "con.execute('DROP NAMESPACE cards PURGE'); con.execute('DROP NAMESPACE more PURGE'); con.commit()"
     )
     subprocess.run([sys.executable, "-c", code, folder], check=True)

@@ -19,12 +19,12 @@ from kvql_server.engines import base
 from kvql_server.engines.base import Clear, Delete, Put, PutRun, Transaction
 from kvql_server.engines.disk import log, manifest
 from kvql_server.engines.disk.os_files import OsFiles, OsReader
+from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.engines.hashtable.layers import writer
 from kvql_server.engines.hashtable.layers.choosing import FAN
-from kvql_server.engines.hashtable.layers.engine import LayeredEngine
 from kvql_server.engines.hashtable.layers.file import Layer
 from kvql_server.engines.hashtable.layers.stack import Stack
-from kvql_server.engines.hashtable.memory import MemoryEngine
+from kvql_server.engines.hashtable.memory import in_memory
 from kvql_server.engines.hashtable.replay import Replay
 from kvql_server.system.budget import BUDGET_VARIABLE
 from kvql_server.system.clock import ManualClock
@@ -36,7 +36,7 @@ from kvql_server.tools.stored_pairs import contents
 from kvql_server.tools.targets import FolderTarget
 
 import kvql
-from tests.folders import Opener, add_layer, as_program, as_server, with_checkpoints
+from tests.folders import Opener, add_layer, as_program, as_server, merge, save, with_checkpoints
 from tests.hash_tables import back_up, commit, step
 from tests.openers import BOTH, both_ways, case, seeds
 from tests.server.engines import crash_states
@@ -57,7 +57,7 @@ def with_tiny_layers(test: Callable[[], None]) -> None:
         test()
 
 
-def opened(disk: Disk, clock: ManualClock | None = None) -> LayeredEngine:
+def opened(disk: Disk, clock: ManualClock | None = None) -> HashTableEngine:
     return as_program("/store", files=disk, clock=clock or ManualClock())
 
 
@@ -99,7 +99,7 @@ async def answers(engine: Any, snapshot: Any, seed: float) -> list[Any]:
 def compare_with_memory(open_folder: Opener = as_program, seed: int = 0, steps: int = 250) -> None:
     """Make random commits. Between them, write and merge layers, load and unload tables, and open the store again."""
     rng, disk, clock = random.Random(seed), Disk(), ManualClock()
-    engines: list[Any] = [MemoryEngine(clock), open_folder("/store", files=disk, clock=clock)]
+    engines: list[Any] = [in_memory(clock), open_folder("/store", files=disk, clock=clock)]
     old: list[Any] = []
     for number in range(steps):
         roll, namespace = rng.random(), rng.choice("ab")
@@ -121,9 +121,9 @@ def compare_with_memory(open_folder: Opener = as_program, seed: int = 0, steps: 
                 for delete in sorted(engine._store.due(clock.now(), 10**6) + rest_due(engine, clock), key=repr):
                     entry = engine._store.current(delete.namespace, delete.key)
                     if entry is not None and entry.expires_at:  # two calls of due can name the same pair
-                        engine._expire_page([delete], clock.now())
+                        engine._wal._expire_page([delete], clock.now())
         elif roll < 0.85:
-            engines[1]._resident.budget = rng.choice([0, 0, 10**9])
+            engines[1]._saver.resident.budget = rng.choice([0, 0, 10**9])
             add_layer(engines[1])
         elif roll < 0.92 or old:
             for snapshot in old:
@@ -156,14 +156,14 @@ def test_the_answers_are_those_of_a_store_in_memory(open_folder: Opener, seed: i
     with_tiny_layers(lambda: compare_with_memory(open_folder, seed))
 
 
-def filled(disk: Disk) -> LayeredEngine:
+def filled(disk: Disk) -> HashTableEngine:
     """Return a store with a large layer and four small ones, which change and remove its pairs."""
     engine = opened(disk)
     commit(engine, *(Put("a", key, "old" * 40) for key in KEYS), Put("b", "large", "x" * 40_000))
     for number in range(4):
-        engine.save()
+        save(engine)
         commit(engine, *(Put("a", key, number) for key in KEYS[number:30:5]), Delete("a", KEYS[40 + number]))
-    engine.save()
+    save(engine)
     return engine
 
 
@@ -172,11 +172,11 @@ def lose_power_during_merges() -> None:
     engine = filled(disk)
     expected = pairs(engine)
     disk.on_call = lambda name, _: photos.append(disk.photo()) if name in MUTATING else None
-    engine.save()
-    while engine.merge():
+    save(engine)
+    while merge(engine):
         engine.close_now()
         engine = opened(disk)  # another program goes on
-    assert engine._stack.depth < FAN and len(photos) > 30
+    assert engine._saver.stack.depth < FAN and len(photos) > 30
     disk.heal()
     for photo in photos:
         for names in crash_states.of_folder(photo, rng):
@@ -184,12 +184,12 @@ def lose_power_during_merges() -> None:
     for photo in photos:
         for crashed in (crash_states.worst(photo), photo.crashed(rng), photo.crashed(rng)):
             heir = rng.choice(BOTH)("/store", files=crashed, clock=ManualClock())
-            while heir.merge():
+            while merge(heir):
                 pass
-            assert pairs(heir) == expected and heir._stack.depth < FAN
+            assert pairs(heir) == expected and heir._saver.stack.depth < FAN
     engine.checkpoint()
     left = {name for name in crash_states.worst(disk).names("/store") if name.startswith("layer-")}
-    assert left == {layer.name for layer in engine._stack.layers} and engine._stack.depth == 1
+    assert left == {layer.name for layer in engine._saver.stack.layers} and engine._saver.stack.depth == 1
 
 
 @pytest.mark.long
@@ -206,7 +206,7 @@ def test_a_merge_of_new_layers_keeps_a_truncation(open_folder: Opener) -> None:
     for write in (Put("a", "early", 1), Clear("a"), Put("a", "late", 2), Put("a", "last", 3)):
         commit(engine, write)
         add_layer(engine)
-    assert any(layer.directory.map for layer in engine._stack.layers)
+    assert any(layer.directory.map for layer in engine._saver.stack.layers)
     engine.close_now()
     assert [key for key, _ in pairs(open_folder("/store", files=disk))] == ["last", "late"]
 
@@ -226,7 +226,7 @@ def test_a_layer_of_another_store_is_refused(open_folder: Opener) -> None:
     disk = Disk()
     engine = filled(disk)
     engine.close_now()
-    layer = engine._stack.layers[0]
+    layer = engine._saver.stack.layers[0]
     disk.open(layer.path).write_at(layer.header._replace(store=bytes(8)).encode(), 0)
     with pytest.raises(base.Corrupted, match="is not the layer that MANIFEST names: it belongs to store 0000"):
         open_folder("/store", files=disk)
@@ -237,7 +237,7 @@ def test_a_layer_with_an_impossible_time_is_refused(open_folder: Opener) -> None
     disk = Disk()
     engine = filled(disk)
     engine.close_now()
-    layer = engine._stack.layers[-1]
+    layer = engine._saver.stack.layers[-1]
     again = writer.Writer(disk.open(layer.path), layer.path, layer.header.salt, layer.size)
     again.finish(msgspec.structs.replace(layer.directory, time=2**63))
     assert examine(disk, "/store").effect is Effect.REFUSED
@@ -249,9 +249,9 @@ def test_a_server_that_refuses_a_damaged_catalog_changes_no_file() -> None:
     disk = Disk()
     engine = as_server("/store", files=disk)
     commit(engine, Put(base.SYSTEM_NAMESPACE, "user", "ann"))
-    engine.save()
+    save(engine)
     engine.close_now()
-    disk.names_now[engine._stack.layers[0].path].data[50] ^= 1
+    disk.names_now[engine._saver.stack.layers[0].path].data[50] ^= 1
     before = {path: bytes(inode.data) for path, inode in disk.names_now.items()}
     with pytest.raises(base.Corrupted, match=r"\.kvt is damaged at offset 32"):
         as_server("/store", files=disk)
@@ -261,12 +261,12 @@ def test_a_server_that_refuses_a_damaged_catalog_changes_no_file() -> None:
 def damage_bytes(open_folder: Opener = as_program, count: int = 120) -> None:
     rng, disk, errors = random.Random(0), Disk(), 0
     engine = filled(disk)
-    engine.merge()
+    merge(engine)
     expected = dict(pairs(engine))
     engine.close_now()
     for _ in range(count):
         files = {path: bytes(inode.data) for path, inode in disk.names_now.items()}
-        path = rng.choice([layer.path for layer in engine._stack.layers])
+        path = rng.choice([layer.path for layer in engine._saver.stack.layers])
         at = rng.randrange(len(files[path]))
         files[path] = files[path][:at] + bytes([files[path][at] ^ 1 << rng.randrange(8)]) + files[path][at + 1 :]
         assert os.path.basename(path) in [finding.file for finding in examine(Disk.holding(files), "/store").findings]
@@ -381,11 +381,11 @@ def test_an_interrupted_conversion_loses_nothing(made: Path, tmp_path: Path) -> 
     rng, photos = random.Random(0), []
     engine = as_program("/store", files=disk)
     disk.on_call = lambda name, _: photos.append(disk.photo()) if name in MUTATING else None
-    engine.save()
-    while engine.merge():
+    save(engine)
+    while merge(engine):
         pass
     engine.close_now()
-    assert engine._stack.layers and not any(layer.is_old for layer in engine._stack.layers)
+    assert engine._saver.stack.layers and not any(layer.is_old for layer in engine._saver.stack.layers)
     for number, photo in enumerate([*photos[::2], disk]):
         (place := tmp_path / str(number)).mkdir()
         for path, inode in photo.crashed(rng).names_now.items():

@@ -20,7 +20,7 @@ from kvql_server.system.clock import ManualClock
 from kvql_server.tools.examine import examine
 
 import kvql
-from tests.folders import add_layer, as_program
+from tests.folders import add_layer, as_program, merge, save
 from tests.hash_tables import commit
 from tests.openers import both_ways, seeds
 from tests.server.engines.fake_disk import Disk
@@ -56,7 +56,7 @@ class Aging:
         add_layer(self.engine)
 
     def settle(self):
-        assert any(not self.engine.merge() for _ in range(200)), "merging never ends"
+        assert any(not merge(self.engine) for _ in range(200)), "merging never ends"
 
     def wait(self, seconds):
         self.clock.advance(seconds)
@@ -80,7 +80,7 @@ def test_layers_are_bounded_and_the_catalog_is_apart(open_folder):
     store = Aging(open_folder)
     for _ in range(2):
         assert len(store.layers) > 10 and max(store.layers.values()) < 1.5 * FILE_BYTES
-        assert all(len(usage.namespaces) == 1 for usage in store.engine._stack.usage.values())
+        assert all(len(usage.namespaces) == 1 for usage in store.engine._saver.stack.usage.values())
         store.engine.checkpoint()
 
 
@@ -88,7 +88,7 @@ def test_layers_are_bounded_and_the_catalog_is_apart(open_folder):
 def test_a_small_namespace_joins_no_large_layer(count):
     store = Aging(as_program, [])
     store.change(*[Put("a", key, "x" * 400) for key in KEYS[:count]], Put("b", "counter", 1))
-    [layer] = [layer for layer, usage in store.engine._stack.usage.items() if "b" in usage.namespaces]
+    [layer] = [layer for layer, usage in store.engine._saver.stack.usage.items() if "b" in usage.namespaces]
     assert layer.size < FILE_BYTES // 3
 
 
@@ -111,7 +111,7 @@ def test_a_layer_is_rewritten_once_in_a_period(open_folder):
     for key in KEYS[:24]:
         store.change(Put("a", key, "new"))
         store.wait(300)
-        large.add(store.engine._stack.parts("a")[-1].slice_of("k0050").layer.name)
+        large.add(store.engine._saver.stack.parts("a")[-1].slice_of("k0050").layer.name)
     assert len(large) == 3
 
 
@@ -120,7 +120,7 @@ def test_a_value_that_a_merge_has_moved_leaves_its_old_layer_too():
     store.change(Put("a", "k0001", "new"))
     store.change(Put("a", "k0001x", "moved secret"), Put("a", "k0198x", "stays"))
     store.wait(HOUR_S)
-    assert store.engine._stack.parts("a")[0].slices[0].first == "k0198x"
+    assert store.engine._saver.stack.parts("a")[0].slices[0].first == "k0198x"
     store.change(Delete("a", "k0001x"))
     store.wait(HOUR_S)
     assert not store.contains("moved secret")
@@ -131,7 +131,7 @@ def test_closing_erases_what_has_ended_since_an_erasure_began():
     store.change(*[Put("a", key, "new") for key in KEYS[:1000:100]])
     store.clock.advance(HOUR_S)
     store.engine.tick()
-    assert store.engine._has_erasure
+    assert store.engine._saver.is_erasing
     commit(store.engine, Put("a", "k1900", "new"))
     store.clock.advance(2 * HOUR_S)
     store.engine.close_now()
@@ -143,14 +143,14 @@ def test_steps_are_bounded_and_keep_up_with_scattered_changes():
     size, written = sum(store.layers.values()), 0
     for _ in range(60):
         commit(store.engine, *[Put("a", key, "x" * 400) for key in rng.sample(KEYS, 40)])
-        store.engine.save()
+        save(store.engine)
         has_more = True
         while has_more:
             before = store.layers
-            has_more = store.engine.merge()
+            has_more = merge(store.engine)
             assert store.written_since(before) < 1.6 * FILE_BYTES
             written += store.written_since(before)
-        assert store.engine._stack.depth < 9 and sum(store.layers.values()) < 1.6 * size
+        assert store.engine._saver.stack.depth < 9 and sum(store.layers.values()) < 1.6 * size
     assert written < 8 * 60 * 40 * 400
 
 
@@ -159,7 +159,7 @@ def test_a_scan_does_not_pass_over_a_deleted_range(open_folder):
     store = Aging(open_folder)
     before = store.layers
     store.change(*[Delete("a", key) for key in KEYS[:1950]])
-    keys, entries, _ = merged(sources_of(store.engine._stack.parts("a")), "", None, 1)
+    keys, entries, _ = merged(sources_of(store.engine._saver.stack.parts("a")), "", None, 1)
     assert keys[0] == "k1950" and GONE not in entries
     assert store.written_since(before) < 2000 and len(store.layers) < 5
 
@@ -190,7 +190,7 @@ def age_and_compare(open_folder=as_program, seed=0, rounds=60):
         store.clock.advance(rng.choice([1, 1, 400, 1200]))
         if rng.random() < 0.3:
             store.wait(0)
-            while store.engine._merger.is_erasing:
+            while store.engine._saver.merger.is_erasing:
                 store.engine.tick()
             store.engine.close_now()
             due = store.clock.now() - (HOUR_S + 320) * 10**6

@@ -13,16 +13,17 @@ from click.testing import CliRunner
 from kvql_server.engines import base, opening
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.os_files import OsFiles, OsReader
-from kvql_server.engines.hashtable.layers import room
 from kvql_server.engines.hashtable.layers.file import Directory, Section
 from kvql_server.engines.hashtable.layers.stack import Stack, stored_pages
 from kvql_server.engines.hashtable.layers.writer import Writer
+from kvql_server.engines.hashtable.saving import room
 from kvql_server.frontends import local
 from kvql_server.system.clock import ManualClock
 from kvql_server.tools import commands
 
 import kvql
 from kvql.stepping import step
+from tests.folders import save
 from tests.server.engines.hashtable.layers import small_disk
 from tests.server.engines.hashtable.layers.small_disk import SmallDisk
 from tests.servers import Server, wait_until
@@ -64,7 +65,7 @@ class HalfFull:
         make_old(folder)
         self.open()
         self.commit(base.Put("small", "a", "new"))
-        self.engine.save()
+        save(self.engine)
         self.clock.advance(7200)
         disk.size, disk.peak, disk.written = 20 * MIB, 0, 0
 
@@ -75,7 +76,7 @@ class HalfFull:
             self.engine = opening.beside_others(str(self.folder), self.clock, read_only=False, wait_s=1)
 
     def commit(self, *writes):
-        with nullcontext() if self.kind == "server" else self.engine.writing():
+        with nullcontext() if self.kind == "server" else self.engine.sharing.writing():
             step(self.engine.commit_many([base.Transaction((), writes)]))
             self.engine.flush()
 
@@ -93,7 +94,7 @@ class HalfFull:
     def convert(self):
         size, self.disk.size = self.disk.size, 100 * MIB
         self.tend(20)
-        assert not has_secret(self.folder) and max(layer.size for layer in self.engine._stack.layers) < 3 * MIB
+        assert not has_secret(self.folder) and max(layer.size for layer in self.engine._saver.stack.layers) < 3 * MIB
         self.disk.size, self.disk.written = size, 0
 
     @property
@@ -164,7 +165,7 @@ def test_a_conversion_does_not_begin_beyond_a_quota(half):
 def test_a_failed_step_removes_its_files(half):
     half.convert()
     half.commit(base.Put("large", "k50", VALUE))
-    half.engine.save()
+    save(half.engine)
     half.clock.advance(7200)
     half.disk.is_quota, half.disk.size = True, half.disk.used + MIB // 2
     half.tend(3)
@@ -196,11 +197,11 @@ def test_history_leaves_room_for_merges(half):
     for _ in range(40):
         half.commit(*[base.Put("large", key, rng.randbytes(len(VALUE))) for key in rng.sample(half.keys, 4)])
         half.tend(4)
-    assert half.engine._stack.bytes < 14 * MIB
+    assert half.engine._saver.stack.bytes < 14 * MIB
 
 
 def test_a_store_that_an_interrupted_merge_has_filled_opens(half, monkeypatch):
-    monkeypatch.setattr(half.engine, "_prepare_close", lambda: None)
+    monkeypatch.setattr(half.engine.runner, "before_close", lambda: None)
     half.engine.close_now()
     (half.folder / f"layer-{1:016}-00000000.kvt").write_bytes(bytes(5 * MIB))
     half.disk.size = half.disk.used
@@ -231,8 +232,8 @@ def test_the_estimate_is_near_the_size_and_not_far_above(change, history, tmp_pa
         con.execute("VACUUM")
         con.execute(change)
         engine = local._open[str(tmp_path.resolve())].engine
-        engine._save_and_merge(0)
-        needed = [usage.live for usage in engine._stack.usage.values()]
+        engine.runner._save_and_merge(0)
+        needed = [usage.live for usage in engine._saver.stack.usage.values()]
         con.execute("VACUUM")
     size = sum(path.stat().st_size for path in tmp_path.glob("*.kvt"))
     assert 0.6 * size - 2000 < sum(needed)

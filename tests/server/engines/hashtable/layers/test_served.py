@@ -15,13 +15,15 @@ from kvql_server.engines import base
 from kvql_server.engines.base import Clear, Delete, Put, Transaction
 from kvql_server.engines.disk import log, manifest
 from kvql_server.engines.errors import Unusual
-from kvql_server.engines.hashtable.layers.served import ServedEngine
+from kvql_server.engines.hashtable import HashTableEngine, assembly
 from kvql_server.engines.hashtable.layers.stack import look_up
-from kvql_server.engines.hashtable.memory import MemoryEngine
+from kvql_server.engines.hashtable.memory import in_memory
+from kvql_server.engines.hashtable.saving import merges
 from kvql_server.engines.index_entries import Definition, Search, entries_of
 from kvql_server.system.clock import ManualClock
 from kvql_server.tools.examine import examine
 
+from tests.folders import save
 from tests.hash_tables import commit
 from tests.server.engines.fake_disk import Disk, DiskFile
 from tests.server.engines.hashtable.layers.test_layers import KEYS, read
@@ -37,18 +39,20 @@ def _tiny(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log, "ALLOCATE_MIN", 1024)
 
 
-def opened(disk: Disk, clock: ManualClock, kind: Any = Interleaved) -> Any:
-    engine = kind.open("/store", files=disk, clock=clock)
+def opened(disk: Disk, clock: ManualClock, open_folder: Any = Interleaved.open) -> Any:
+    engine = open_folder("/store", files=disk, clock=clock)
     engine.indexes.declare("a", [REST])
     return engine
 
 
-def rest(engine: ServedEngine) -> None:
+def rest(engine: HashTableEngine) -> None:
     """Run upkeep until the worker has nothing more to do."""
     for _ in range(1000):
         engine._store.threads.finish()
         engine.tick()
-        if not engine._store.threads.is_busy and engine._next_merge() is None and engine._ended == engine._begun:
+        worker = engine.runner._worker
+        is_idle = not engine._store.threads.is_busy and worker._ended == worker._begun
+        if is_idle and merges.next_merge(engine._saver) is None:
             engine.tick()
             return
     raise AssertionError("the worker never ends")
@@ -76,7 +80,7 @@ async def answers(engine: Any, snapshot: Any, seed: float) -> list[Any]:
 @pytest.mark.sampled(2)
 async def test_answers_are_right_beside_saves_merges_and_loads(seed: int) -> None:
     rng, disk, clock = random.Random(seed), Disk(), ManualClock()
-    model, engine = MemoryEngine(clock), opened(disk, clock)
+    model, engine = in_memory(clock), opened(disk, clock)
     model.indexes.declare("a", [REST])
     reading: list[tuple[Any, asyncio.Task[list[Any]], list[Any]]] = []
     states = set()
@@ -92,11 +96,11 @@ async def test_answers_are_right_beside_saves_merges_and_loads(seed: int) -> Non
         if roll < 0.45:
             keys = rng.sample(KEYS, rng.choice([1, 3, 20]))
             writes = [Put(namespace, key, number) if rng.random() < 0.7 else Delete(namespace, key) for key in keys]
-            await engine.fetch(writes)
+            await engine.fetcher.fetch(writes)
             for each in (model, engine):
                 commit(each, *[Clear(namespace)] * (roll < 0.01), *writes)
         elif roll < 0.6:
-            engine._resident.budget = rng.choice([0, 0, 10**9])
+            engine._saver.resident.budget = rng.choice([0, 0, 10**9])
             engine.ask(erases=roll < 0.47)
             list(engine.indexes.complete("a", "rest"))
         elif roll < 0.8:
@@ -120,16 +124,18 @@ async def test_answers_are_right_beside_saves_merges_and_loads(seed: int) -> Non
 
 
 def test_a_layer_lacks_the_commits_that_came_while_it_was_written() -> None:
-    class Overtaken(ServedEngine):
-        def _changes(self) -> Any:
-            changes = super()._changes()
-            commit(self, Put("b", "changed", "later"), Delete("b", "deleted"))
-            return changes
+    engine = opened(Disk(), ManualClock(), assembly.for_server)
+    take = engine._saver._rotate_and_take
 
-    engine = opened(Disk(), ManualClock(), Overtaken)
+    def take_and_commit() -> Any:
+        changes = take()
+        commit(engine, Put("b", "changed", "later"), Delete("b", "deleted"))
+        return changes
+
+    engine._saver._rotate_and_take = take_and_commit
     commit(engine, Put("b", "changed", "saved"), Put("b", "deleted", "saved"))
-    engine.save()
-    saved = [look_up(engine._stack.parts("b"), key) for key in ("changed", "deleted")]
+    save(engine)
+    saved = [look_up(engine._saver.stack.parts("b"), key) for key in ("changed", "deleted")]
     engine.close_now()
     assert [entry and entry.value for entry in saved] == ["saved", "saved"]
 
@@ -138,14 +144,14 @@ def test_a_layer_lacks_the_commits_that_came_while_it_was_written() -> None:
 def stored() -> Iterator[tuple[Any, Disk, ManualClock]]:
     """An engine that has just been opened, with pairs, history and an index in layers."""
     disk, clock = Disk(), ManualClock()
-    engine = opened(disk, clock, ServedEngine)
+    engine = opened(disk, clock, assembly.for_server)
     list(engine.indexes.complete("a", "rest"))
     for value in (1, 2):
         commit(engine, *[Put("a", key, value) for key in KEYS], Put("b", "k", f"secret {value}"))
-        engine.save()
+        save(engine)
         clock.advance(1)
     engine.close_now()
-    engine = opened(disk, clock, ServedEngine)
+    engine = opened(disk, clock, assembly.for_server)
     yield engine, disk, clock
     disk.heal()
     engine.close_now()
@@ -165,10 +171,10 @@ async def test_the_event_loop_touches_no_layer(stored: tuple[Any, Disk, ManualCl
     snapshot.close()
     index = await engine.indexes.build("a", REST._replace(name="new", form="new"), base.at_once)
     assert index.keys("r2") == KEYS
-    await engine.fetch(writes := [Put("a", "k09", 3)])
+    await engine.fetcher.fetch(writes := [Put("a", "k09", 3)])
     commit(engine, *writes)
     await engine.vacuum(base.at_once)
-    assert engine._stack.depth == 1
+    assert engine._saver.stack.depth == 1
     assert users and threading.current_thread() not in users
 
 
@@ -197,7 +203,7 @@ async def test_a_look_up_needs_a_thread_only_for_the_disk(
 async def test_a_repeated_vacuum_rewrites_only_overdue_layers(stored: tuple[Any, Disk, ManualClock]) -> None:
     async def vacuum() -> set[str]:
         await engine.vacuum(base.at_once)
-        return {layer.name for layer in engine._stack.layers if "a" in layer.sections}
+        return {layer.name for layer in engine._saver.stack.layers if "a" in layer.sections}
 
     engine, disk, clock = stored
     engine.keep_history("b", 100_000_000, 1 << 20)
@@ -215,7 +221,7 @@ async def test_a_repeated_vacuum_rewrites_only_overdue_layers(stored: tuple[Any,
 
 async def test_a_namespace_is_loaded_when_it_is_used(stored: tuple[Any, Disk, ManualClock]) -> None:
     engine, disk, _ = stored
-    engine._resident.budget, tables = 10**9, engine._store.tables
+    engine._saver.resident.budget, tables = 10**9, engine._store.tables
     assert tables["a"].in_layers is not None
     snapshot = engine.snapshot()
     await snapshot.get("a", "k07")
@@ -247,7 +253,7 @@ def test_old_records_of_the_server_leave_the_disk_too(stored: tuple[Any, Disk, M
     engine, disk, clock = stored
     for value in ("old key", "new key"):
         commit(engine, Put(base.SYSTEM_NAMESPACE, "signing", value))
-        engine.save()
+        save(engine)
     clock.advance(300)
     rest(engine)
     assert not any(b"old key" in inode.data for inode in disk.names_now.values())
@@ -287,8 +293,8 @@ async def test_only_bulk_writes_wait_for_a_save_that_is_behind(stored: tuple[Any
     engine = stored[0]
     commit(engine, Put("new", "large", "x" * (5 << 20)))
     engine.tick()
-    bulk = asyncio.create_task(engine.fetch_run("new", KEYS, KEYS))
-    await engine.fetch([Put("new", "k", 1)])
+    bulk = asyncio.create_task(engine.fetcher.fetch_run("new", KEYS, KEYS))
+    await engine.fetcher.fetch([Put("new", "k", 1)])
     await asyncio.sleep(0)  # a task that need not wait ends at its first step
     assert not bulk.done()
     rest(engine)

@@ -111,7 +111,7 @@ async def test_scans_on_columns_see_its_revision():
     """The revision of a row tells which columns its table had."""
     engine = filled(Disk(), ManualClock())
     revision = await commit_bulk(engine, lambda: commit(engine, Put("b", "other", 2)))
-    segments = [PartRows(one, Cache()) for one in slices_of(engine._stack.parts("a"))]
+    segments = [PartRows(one, Cache()) for one in slices_of(engine._saver.stack.parts("a"))]
     assert {number for one in segments for number in one.numbers("revision").tolist()} == {revision}
     engine.close_now()
 
@@ -138,7 +138,7 @@ async def test_it_leaves_nothing_if_another_commit_is_in_its_way(namespace, kind
     outcome = await commit_bulk(engine, lambda: commit(engine, Put(namespace, "k00", 0)), [base.Absent("c", "k00")])
     assert type(outcome) is kind
     assert await values(engine.snapshot()) == BEFORE
-    assert not engine._unlisted()
+    assert not engine._saver.unlisted()
     engine.close_now()
 
 
@@ -148,7 +148,7 @@ async def test_it_can_be_cancelled():
     with pytest.raises(asyncio.CancelledError):
         await task
     assert await values(engine.snapshot()) == BEFORE
-    assert not engine._unlisted()
+    assert not engine._saver.unlisted()
     assert type(await commit_bulk(engine, lambda: None)) is int
     engine.close_now()
 

@@ -14,7 +14,7 @@ from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.engines.hashtable.layers.file import INDEX, Layer
 from kvql_server.engines.hashtable.layers.stack import Stack
-from kvql_server.engines.hashtable.memory import MemoryEngine
+from kvql_server.engines.hashtable.memory import in_memory
 from kvql_server.engines.index_entries import Definition, Search
 from kvql_server.sql.expressions import index_terms
 from kvql_server.system.budget import BUDGET_VARIABLE
@@ -48,7 +48,7 @@ def found(engine: Any, seed: float) -> list[Any]:
 def compare_with_memory(seed: int = 0, steps: int = 300) -> None:
     """Make random commits. Between them, write and merge layers, drop an index, and open the store again."""
     rng, disk, clock = random.Random(seed), Disk(), ManualClock()
-    engines: list[Any] = [MemoryEngine(clock), opened(disk, clock)]
+    engines: list[Any] = [in_memory(clock), opened(disk, clock)]
     declared, old, stored, refused = [UNIQUE, PLAIN], None, 0, 0
     for number in range(steps):
         roll = rng.random()
@@ -67,7 +67,7 @@ def compare_with_memory(seed: int = 0, steps: int = 300) -> None:
             assert first == second, number
             refused += type(first) is Duplicate
         elif roll < 0.85:
-            engines[1]._resident.budget = rng.choice([0, 0, 0, 10**9])
+            engines[1]._saver.resident.budget = rng.choice([0, 0, 0, 10**9])
             add_layer(engines[1])
         elif roll < 0.88:
             declared = [UNIQUE, PLAIN][: 3 - len(declared)]

@@ -1,6 +1,8 @@
 """Keep upkeep out of the disk space that writes need.
 
-A step of a merge writes about one layer, and then frees at least as much. So it may use the spare space of the disk.
+Programs and servers have one rule: only work that removes values may use the spare space of the disk. This is erasure,
+and a commit that adds no value (``WriteAheadLog.using_spare``). Saves and merges may borrow a part, because they free
+about as much as they write.
 """
 
 from __future__ import annotations
@@ -64,21 +66,20 @@ class Room:
 
     def allowed(self, written: int = 0) -> int:
         """Return the size that a new file may reach, if so many of its bytes are on the disk already."""
-        files = self._folder.files
         if (space := self._space()) is None:
             return UNLIMITED
-        free = space.free + written
-        if isinstance(files, SparingFiles):
-            return free if files.uses_spare else max(0, free - space.spare)
-        # the writes of a server may fill its disk, and it must then still be able to free space
-        return free - min(space.spare, free // 2)
+        return max(0, space.free + written - self._reserved(space))
 
     def for_saves(self, written: int) -> int:
-        """Return the same for a save. A program lends it half of the spare space, because it frees the log."""
+        """Return the same for a save. It may borrow half of the spare space, because it frees the log."""
+        if (space := self._space()) is None:
+            return UNLIMITED
+        return max(0, space.free + written - self._reserved(space) // 2)
+
+    def _reserved(self, space: Space) -> int:
+        """Return the number of bytes that the caller must leave free."""
         files = self._folder.files
-        if isinstance(files, SparingFiles) and (space := self._space()) is not None and not files.uses_spare:
-            return max(0, space.free + written - space.spare // 2)
-        return self.allowed(written)
+        return 0 if isinstance(files, SparingFiles) and files.uses_spare else space.spare
 
     def _space(self) -> Space | None:
         files = self._folder.files

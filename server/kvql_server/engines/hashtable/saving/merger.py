@@ -15,8 +15,8 @@ from kvql_server.engines.hashtable.layers.file import Damaged, Layer
 from kvql_server.engines.hashtable.layers.levels import slices_of
 from kvql_server.engines.hashtable.layers.merging import Job, Merge
 from kvql_server.engines.hashtable.layers.output import Output
-from kvql_server.engines.hashtable.layers.room import NoRoom, Room
 from kvql_server.engines.hashtable.layers.stack import Stack
+from kvql_server.engines.hashtable.saving.room import NoRoom, Room
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.store import Store

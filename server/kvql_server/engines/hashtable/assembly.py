@@ -1,0 +1,237 @@
+"""Open a store, and give its engine the parts that it needs.
+
+Each function imports only its own parts, because imports cost start-up time. They raise :class:`base.Locked`,
+:class:`base.Corrupted`, :class:`base.StoreFull` or another ``EngineError``.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Sequence
+from time import monotonic
+from typing import TYPE_CHECKING, Any
+
+from kvql_server.engines import base
+from kvql_server.engines.disk import manifest
+from kvql_server.engines.disk.files import Files, Lock, Reader, cannot_open
+from kvql_server.engines.disk.folder import Folder
+from kvql_server.engines.disk.log import Log, SyncMode
+from kvql_server.engines.disk.os_files import OsFiles, OsReader, StoreFiles
+from kvql_server.engines.disk.program_lock import DIRTY, OPEN_S, OPENED, ProgramLock
+from kvql_server.engines.hashtable import heap, recovery
+from kvql_server.engines.hashtable.archive.space import give_way_to_opening
+from kvql_server.engines.hashtable.engine import HashTableEngine
+from kvql_server.engines.hashtable.follower import Follower
+from kvql_server.engines.hashtable.resident import default_budget
+from kvql_server.engines.hashtable.saving import room
+from kvql_server.engines.hashtable.saving.layers import LayerSaver
+from kvql_server.engines.hashtable.store import Store
+from kvql_server.engines.hashtable.wal import WriteAheadLog
+from kvql_server.engines.threads import Threads
+from kvql_server.system.clock import Clock, SystemClock
+
+if TYPE_CHECKING:
+    from kvql_server.engines.hashtable.upkeep.bulk import Host
+
+Remedy = Callable[[Files, str], object]
+"""Frees disk space in a folder that cannot be opened without it."""
+
+_SERVER = base.Abilities(renews_readers=True, has_layers=True, commits_bulk=True, waits_for_files=True)
+_LONE_PROGRAM = base.Abilities(renews_readers=True, has_layers=True, tends_in_caller=True)
+_PROGRAM = base.Abilities(renews_readers=True, has_layers=True, tends_in_caller=True, commits_bulk=True, is_shared=True)
+
+
+def for_server(
+    folder: str | os.PathLike[str],
+    *,
+    clock: Clock | None = None,
+    files: Files | None = None,
+    sync: SyncMode = "always",
+    checkpoint_interval_s: float = 300.0,
+) -> HashTableEngine:
+    """Open the store in ``folder``, or create it. Its files are those of the operating system, unless ``files`` is
+    given; ``folder`` is then only a name."""
+    from kvql_server.engines.hashtable.fetching import Fetcher
+    from kvql_server.engines.hashtable.upkeep.server import ServerRunner
+
+    def new_store() -> Store:
+        return Store(default_budget(share=2), Threads(is_on=True))
+
+    def assemble(wal: WriteAheadLog) -> HashTableEngine:
+        saver = LayerSaver(wal, _micros(checkpoint_interval_s), is_served=True)
+        runner = ServerRunner(saver)
+        return HashTableEngine(_SERVER, wal, saver, runner, fetcher=Fetcher(wal.store, runner.is_overrun))
+
+    source = _source(folder, files or StoreFiles(), new_store)
+    return _open(source, clock, sync, (room.remove_unneeded, give_way_to_opening), assemble)
+
+
+def for_lone_program(
+    folder: str | os.PathLike[str],
+    *,
+    clock: Clock | None = None,
+    files: Files | None = None,
+    sync: SyncMode = "always",
+    checkpoint_interval_s: float = 300.0,
+) -> HashTableEngine:
+    """Do the same for a program that locks all others out."""
+    from kvql_server.engines.hashtable.upkeep.program import Alone, ProgramRunner
+
+    def assemble(wal: WriteAheadLog) -> HashTableEngine:
+        saver = LayerSaver(wal, _micros(checkpoint_interval_s))
+        return HashTableEngine(_LONE_PROGRAM, wal, saver, ProgramRunner(saver, Alone(saver)))
+
+    source = _source(folder, files or StoreFiles(), _program_store)
+    return _open(source, clock, sync, (room.remove_unneeded, give_way_to_opening), assemble)
+
+
+def with_checkpoints(
+    folder: str | os.PathLike[str],
+    *,
+    clock: Clock | None = None,
+    files: Files | None = None,
+    follower: Follower | None = None,
+    sync: SyncMode = "always",
+    checkpoint_interval_s: float = 300.0,
+) -> HashTableEngine:
+    """Do the same for a store with all pairs in memory, as in etcd. A ``follower`` has read the store already, and has
+    its files."""
+    from kvql_server.engines.hashtable.saving.checkpoints import CheckpointSaver
+    from kvql_server.engines.hashtable.upkeep.checkpoints import CheckpointRunner
+
+    def assemble(wal: WriteAheadLog) -> HashTableEngine:
+        saver = CheckpointSaver(wal)
+        runner = CheckpointRunner(saver, _micros(checkpoint_interval_s))
+        return HashTableEngine(base.Abilities(renews_readers=True), wal, saver, runner)
+
+    source = follower or _source(folder, files or OsFiles(), Store)
+    return _open(source, clock, sync, (), assemble)
+
+
+def for_program(
+    path: str, clock: Clock, *, read_only: bool = False, files: Files | None = None, wait_s: float = OPEN_S
+) -> HashTableEngine:
+    """Open the store at the absolute ``path`` beside other programs, or create it. This may also raise ``CannotShare``.
+    ``files`` replaces all files but the locks."""
+    reader: Any = files or (OsReader() if read_only else StoreFiles())
+    try:
+        if not read_only:
+            manifest.refuse_nested(path)
+            reader.make_folder(path)
+        elif not _has_store(reader, path):
+            raise base.Unusable(f"there is no store in {path}")
+        lock = ProgramLock(path, read_only=read_only, wait_s=wait_s)
+        try:
+            return join(reader, lock, clock)
+        except BaseException:
+            lock.release()
+            raise
+    except OSError as e:
+        raise cannot_open(path, e) from None
+
+
+def join(files: Files, lock: ProgramLock, clock: Clock) -> HashTableEngine:
+    """Open a folder whose ``lock`` this program has just taken."""
+    from kvql_server.engines.hashtable.sharing.access import SharedAccess
+    from kvql_server.engines.hashtable.sharing.following import Following, Loaded, load
+    from kvql_server.engines.hashtable.sharing.writers import Sharing
+    from kvql_server.engines.hashtable.upkeep.program import ProgramRunner
+
+    if lock.read_only or not lock.is_alone:
+        following = Following(load(files, lock, clock, is_new=True), lock)
+    else:
+        # The first program recovers the store. It can read on a full disk, so history gives way only for a write.
+        with heap.without_collector():
+            wal = _recover(Follower(files, lock.folder, _program_store), lock, clock, "always", (room.remove_unneeded,))
+        following = Following(Loaded(wal), lock)
+        lock.words[OPENED] = wal.store.revision
+        lock.words[DIRTY] = 0
+        following.publish_end()
+        lock.admit()
+
+    def new_bulk_host() -> Host:
+        from kvql_server.engines.hashtable.sharing.bulk import ProgramHost
+
+        return ProgramHost(following, sharing, access, runner.optional)
+
+    sharing = Sharing(following, lambda: for_program(lock.folder, clock, wait_s=lock.wait_s).close_now)
+    access = SharedAccess(following, sharing)
+    runner = ProgramRunner(following.saver, access)
+    runner.new_bulk_host = new_bulk_host
+    engine = HashTableEngine(_PROGRAM, following.wal, following.saver, runner, sharing=sharing)
+    following.on_reload.append(runner.install)
+    following.on_reload.append(lambda saver: engine.install(saver.wal, saver))
+    return engine
+
+
+def _program_store() -> Store:
+    return Store(default_budget())
+
+
+def _micros(seconds: float) -> int:
+    return round(seconds * 1_000_000)
+
+
+def _has_store(reader: Reader, path: str) -> bool:
+    return os.path.isdir(path) and manifest.NAME in reader.names(path)
+
+
+def _source(folder: str | os.PathLike[str], files: Files, new_store: Callable[[], Store]) -> Follower:
+    path = os.fspath(folder)
+    if isinstance(files, OsFiles):
+        path = os.path.abspath(path)
+        manifest.refuse_nested(path)
+    return Follower(files, path, new_store)
+
+
+def _open(
+    source: Follower,
+    clock: Clock | None,
+    sync: SyncMode,
+    remedies: Sequence[Remedy],
+    assemble: Callable[[WriteAheadLog], HashTableEngine],
+) -> HashTableEngine:
+    """Lock all other processes out of a folder, and recover its store."""
+    path = source.folder
+    try:
+        source.files.make_folder(path)
+        lock = source.files.lock(path)
+    except OSError as e:
+        raise cannot_open(path, e) from None
+    try:
+        with heap.without_collector():
+            return assemble(_recover(source, lock, clock or SystemClock(), sync, remedies))
+    except OSError as e:
+        lock.release()
+        raise cannot_open(path, e) from None
+    except BaseException:
+        lock.release()
+        raise
+
+
+def _recover(source: Follower, lock: Lock, clock: Clock, sync: SyncMode, remedies: Sequence[Remedy]) -> WriteAheadLog:
+    """Recover a store. If the disk is full, try it again after each of the ``remedies``."""
+    for remedy in remedies:
+        try:
+            return _recover_once(source, lock, clock, sync)
+        except (OSError, base.StoreFull) as e:
+            # recovery writes only after it has found that the unlisted files have no newer commits
+            if not (room.is_full(e) and manifest.NAME in source.files.names(source.folder)):
+                raise
+            remedy(source.files, source.folder)
+    return _recover_once(source, lock, clock, sync)
+
+
+def _recover_once(source: Follower, lock: Lock, clock: Clock, sync: SyncMode) -> WriteAheadLog:
+    begun_s = monotonic()
+    state = source.recover()
+    store = source.store
+    clock.advance_to(state.time)
+    store.start(state.revision)
+    folder = Folder(source.files, source.folder, manifest.opened_again(state.manifest), lock)
+    segment = folder.new_segment()
+    recovery.remove_leftovers(source.files, [path for path in state.leftovers if path != segment.path])
+    log = Log(segment, folder.manifest.epoch, state.crc, state.revision, sync, lock, store.watchers.durable)
+    if monotonic() - begun_s > 0.05:  # a shorter recovery has not used much memory
+        heap.give_back()
+    return WriteAheadLog(folder, store, log, clock, state)

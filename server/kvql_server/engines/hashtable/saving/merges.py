@@ -1,0 +1,84 @@
+"""Merge layers in steps. ``upkeep.rules`` decides when, and ``layers.choosing`` which layers. The rule for locks in
+``saving.layers`` applies."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+if TYPE_CHECKING:
+    from kvql_server.engines.disk.manifest import Volume
+    from kvql_server.engines.hashtable.layers.merging import Job
+    from kvql_server.engines.hashtable.saving.layers import LayerSaver
+
+MANY_LEVELS: Final = 16
+"""From this number of levels on, merging is far behind, and keeps pace even with a bulk load."""
+
+
+def next_merge(saver: LayerSaver) -> Job | None:
+    """Return the most useful merge, or None if none is worth its cost."""
+    if not saver.is_converted:
+        return None
+    return saver.merger.next_job(saver.stack, saver.history_time())
+
+
+def merge(saver: LayerSaver, size: int) -> None:
+    """Make steps until they have written about ``size`` bytes."""
+    least = min(size, saver.merger.budget) // 2  # a short step would leave a small file
+    while size > least and (written := step(saver, next_merge(saver), size)):
+        size -= written
+
+
+def step(saver: LayerSaver, job: Job | None, size: int) -> int:
+    """Make a step of about ``size`` bytes at most, if there is a job. Return the bytes written."""
+    if job is None:
+        return 0
+    saver.check_whole()
+    layers, written = saver.merger.step(saver.stack, job, saver.history_time(), size)
+    saver.publish(replace(saver.folder.manifest, layers=layers), keeps_log=job.erases_at is None)
+    saver.release_replaced()
+    return written
+
+
+def save_and_merge(saver: LayerSaver, budget: int) -> None:
+    """Save, and merge with what is left of a budget of bytes."""
+    bytes_before = saver.stack.bytes
+    volumes_before = _volumes(saver)
+    saver.save()
+    archived = sum(volume.length for volume in _volumes(saver) - volumes_before)
+    merge_after(saver, saver.stack.bytes - bytes_before, budget, archived)
+
+
+def _volumes(saver: LayerSaver) -> set[Volume]:
+    return {volume for history in saver.folder.manifest.history or () for volume in history.volumes}
+
+
+def merge_after(saver: LayerSaver, saved: int, budget: int, archived: int = 0) -> None:
+    """Merge after ``saved`` bytes of new layers and ``archived`` bytes of history."""
+    left = budget - max(0, archived - saved)  # a save writes about as much history, unless it also merges volumes
+    saver.release_replaced()
+    is_far_behind = saver.stack.depth >= MANY_LEVELS or saver.stack.is_mostly_dead
+    if is_far_behind and (saved > budget or not budget):
+        merge(saver, 4 * saved)  # a large write pays for its share, whatever the budget is
+    elif is_far_behind:
+        merge(saver, max(left - saved // 2, budget // 4))
+    elif left > budget // 2:
+        merge(saver, max(left - 2 * saved, budget // 4))
+    else:
+        step(saver, saver.merger.counting_job(saver.stack), 0)
+    keep_room(saver)
+
+
+def keep_room(saver: LayerSaver) -> None:
+    """Let history give way to merges. Without them, dead rows would fill the disk."""
+    if (missing := saver.merger.missing_bytes(saver.stack)) > 0:
+        saver.keeper.space.give_way(missing)
+
+
+def free_space(saver: LayerSaver, size: int) -> None:
+    """Remove unneeded files and dead rows, because a write needs ``size`` bytes of disk space."""
+    saver.make_room()
+    while saver.is_converted and saver.room.allowed() < size + saver.merger.budget:
+        if not step(saver, saver.merger.freeing_job(saver.stack), saver.merger.budget):
+            break

@@ -1,0 +1,76 @@
+"""Decide when a store saves, merges and erases, and run that work.
+
+``observing`` describes the store as plain values. ``rules.next_job`` chooses a job from them, and touches no file. A
+*runner* carries the job out with the functions of ``saving``:
+
+- ``program`` runs it between two statements, within a budget of bytes.
+- ``server`` runs it in the ``worker``, a thread beside the event loop. So does ``checkpoints``, for etcd.
+
+Suppose that 3,000 small commits are only in the log, and the writes have paused:
+
+1. The state has ``log.commits == 3000``, and the limit is 2,048. So the job is ``SAVE``.
+2. At a later call the log is short, and the job is ``MERGE``. The runner asks ``layers.choosing`` for layers that are
+   worth merging. If there are none, it does nothing.
+3. When the history of a replaced value has ended, the state has ``is_overdue``. The job is then ``ERASE``.
+
+A bulk commit writes layers, too. ``bulk`` has its steps, and each runner has a *host* that makes room for them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import TYPE_CHECKING, Protocol
+
+from kvql_server.engines import base
+from kvql_server.engines.hashtable.store import UPKEEP_STEPS
+
+if TYPE_CHECKING:
+    from kvql_server.engines.hashtable.upkeep.bulk import Host
+    from kvql_server.engines.hashtable.wal import WriteAheadLog
+
+
+class Runner(Protocol):
+    """Runs the upkeep of one engine."""
+
+    def steps(self) -> Iterator[None]:
+        """Do the work that is due. Other requests may run at each ``yield``."""
+
+    def before_commit(self, transactions: Sequence[base.Transaction]) -> Sequence[base.Transaction]:
+        """Read what these commits need from the files, and return the transactions to commit."""
+
+    def bulk_host(self) -> Host | None:
+        """Return the host for a bulk commit, or None if this engine makes none."""
+
+    def rewrite(self) -> None:
+        """Rewrite all files, and block the thread meanwhile. Raises :class:`base.EngineError`."""
+
+    async def vacuum(self, pause: base.Pause) -> None:
+        """Do the same, but let other requests run if that is possible."""
+
+    def erase_purged(self) -> None:
+        """Remove the values of purged namespaces from the files now."""
+
+    def check_purge(self) -> None:
+        """See ``management.Rewriting``."""
+
+    def before_close(self) -> None:
+        """Do the work that should not wait for the next opening."""
+
+
+def is_working(wal: WriteAheadLog) -> bool:
+    """Return whether upkeep may go on: the store is open, has not failed, and still has its lock."""
+    wal.check_lock()
+    return not wal.is_closed and wal.failed is None
+
+
+def tend_tables(wal: WriteAheadLog, history_time: Callable[[], int]) -> Iterator[None]:
+    """Remove expired pairs and free memory, in a store that no other program uses."""
+    yield from wal.store.in_steps(wal.expire_due, UPKEEP_STEPS)
+    yield from wal.store.tidy(history_time())
+    write_queue(wal)
+
+
+def write_queue(wal: WriteAheadLog) -> None:
+    """Let the log write the commits for which no client waits, such as the removal of expired pairs."""
+    if not wal.is_closed and wal.log.mode == "always" and wal.log.has_queued:
+        wal.log.poke()

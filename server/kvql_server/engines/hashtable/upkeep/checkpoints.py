@@ -1,0 +1,81 @@
+"""Run the upkeep of a store with checkpoints. Its only job is to save, which also erases all that has ended."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+
+from kvql_server.engines import base
+from kvql_server.engines.hashtable.saving.checkpoints import CheckpointSaver
+from kvql_server.engines.hashtable.upkeep import is_working, rules, tend_tables
+from kvql_server.engines.hashtable.upkeep.rules import Job, LogSize, State
+from kvql_server.engines.hashtable.upkeep.worker import Work, Worker
+
+
+class CheckpointRunner:
+    """Implements ``Runner``."""
+
+    def __init__(self, saver: CheckpointSaver, interval_us: int) -> None:
+        self._saver = saver
+        self._wal = saver.wal
+        self._interval_us = interval_us
+        self._worker = Worker(saver.wal, saver.attempts, interval_us, self._next_work)
+
+    def steps(self) -> Iterator[None]:
+        if not is_working(self._wal):
+            return
+        yield from tend_tables(self._wal, self._wal.clock.now)
+        if not self._wal.is_closed:
+            self._worker.drive()
+
+    def _next_work(self) -> Work | None:
+        if rules.next_job(self._observe(), rules.SERVER) not in (Job.VACUUM, Job.SAVE):
+            return None
+        self._worker.begin_rewrite()
+        return self._save
+
+    def _observe(self) -> State:
+        saver = self._saver
+        clock = self._wal.clock
+        is_time = clock.steady() >= saver.began_steady + self._interval_us
+        # values whose history has ended must also leave a store that is never open for a whole interval
+        is_late = saver.has_ended_values and clock.now() >= saver.began + self._interval_us
+        return State(
+            log=LogSize(commits=0 if saver.is_current else 1),  # a checkpoint costs the same for any number
+            is_interval_over=is_time or is_late,
+            must_wait=clock.steady() < saver.attempts.retry_at,
+            is_vacuum_asked=self._worker.is_asked,
+        )
+
+    def _save(self) -> None:
+        self._saver.save()
+        self._worker.end_rewrite()
+
+    def rewrite(self) -> None:
+        wal = self._wal
+        wal.check()
+        wal.finish_work()
+        with wal.store.mutex:
+            wal.expire_all(wal.clock.now())
+        if not (self._saver.is_current or self._worker.attempt(self._save)):
+            wal.check()
+            raise base.EngineError(f"the checkpoint failed: {self._saver.attempts.error}")
+
+    async def vacuum(self, pause: base.Pause) -> None:
+        await self._worker.vacuum(self._worker.drive, pause)
+
+    def erase_purged(self) -> None:
+        with suppress(base.EngineError):  # the reason was logged, and the next checkpoint erases them
+            self.rewrite()
+
+    def before_commit(self, transactions: Sequence[base.Transaction]) -> Sequence[base.Transaction]:
+        return transactions
+
+    def bulk_host(self) -> None:
+        return None
+
+    def check_purge(self) -> None:
+        """Do nothing: the size of the next checkpoint is not known."""
+
+    def before_close(self) -> None:
+        """Do nothing: another server must be able to take over at once."""

@@ -1,0 +1,51 @@
+"""Describe a store with layers for ``rules``. Each runner adds what only it knows, such as its timers."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from kvql_server.engines.hashtable.layers import stored_index
+from kvql_server.engines.hashtable.saving import erasing
+from kvql_server.engines.hashtable.upkeep.rules import LogSize, State
+
+if TYPE_CHECKING:
+    from kvql_server.engines.hashtable.saving.layers import LayerSaver
+
+LOOK_US: Final = 1_000_000
+"""The interval at which runners look for ended history and overdue values. This is too costly for each call."""
+NEW_INDEX_PAIRS: Final = 1024
+"""From this size of a namespace on, a new index is worth a save."""
+
+
+def observe(saver: LayerSaver, *, with_history: bool, with_deadlines: bool) -> State:
+    found = saver.folder.manifest
+    return State(
+        log=log_size(saver),
+        has_failed=saver.attempts.error is not None,
+        is_history_due=with_history and saver.keeper.is_due(saver.history_time()),
+        is_overdue=with_deadlines and erasing.is_overdue(saver),
+        is_erasing=saver.is_erasing,
+        has_new_index=_has_new_index(saver),
+        lacks_indexes=bool(saver.stack.indexes) and not saver.store.indexes.are_declared,
+        is_unconverted=not saver.is_converted and bool(found.saved),
+        has_checkpoint=found.checkpoint is not None,
+    )
+
+
+def log_size(saver: LayerSaver) -> LogSize:
+    return LogSize(
+        commits=saver.store.revision - saver.revision,
+        expiries=saver.store.wheel.taken,
+        bytes=saver.log_bytes,
+        files=len(saver.folder.manifest.segments),
+        has_large_sweep=saver.keeper.has_large_sweep,
+    )
+
+
+def _has_new_index(saver: LayerSaver) -> bool:
+    return any(
+        name not in saver.stack.indexes.get(table.name, ())
+        for table in saver.store.tables.values()
+        if table.indexes and table.live >= NEW_INDEX_PAIRS
+        for name in stored_index.storable(table, (), builds=False)
+    )

@@ -1,0 +1,271 @@
+"""Run the upkeep of a server on a folder. Its worker saves, merges and loads while the event loop answers requests.
+
+Once the store is open, only the worker and the last step of a bulk commit change MANIFEST.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+from typing import Final
+
+from msgspec.structs import replace
+
+from kvql_server.engines import base
+from kvql_server.engines.hashtable.layers import choosing
+from kvql_server.engines.hashtable.saving import erasing, merges
+from kvql_server.engines.hashtable.saving.layers import LayerSaver
+from kvql_server.engines.hashtable.upkeep import is_working, rules, tend_tables
+from kvql_server.engines.hashtable.upkeep.observing import LOOK_US, log_size, observe
+from kvql_server.engines.hashtable.upkeep.rules import Job, State
+from kvql_server.engines.hashtable.upkeep.server_bulk import ServerHost
+from kvql_server.engines.hashtable.upkeep.worker import Work, Worker
+
+BEHIND: Final = 2
+"""If the log is so many times as long as a save needs, the worker no longer rests. At twice this length, bulk writes
+wait for it."""
+REST: Final = 3
+"""The worker sleeps so many times as long as it computes, unless it is behind or VACUUM waits for it."""
+BULK_REST: Final = 0.25
+"""The same during a bulk commit, for which the writers of its tables wait."""
+_HISTORY_JOB_BYTES: Final = 16 << 20
+
+
+class ServerRunner:
+    """Implements ``Runner``."""
+
+    def __init__(self, saver: LayerSaver) -> None:
+        clock = saver.wal.clock
+        self._saver = saver
+        self._wal = saver.wal
+        self._store = saver.store
+        self._clock = clock
+        self._worker = Worker(saver.wal, saver.attempts, saver.interval_us, self._next_work)
+        self._host = ServerHost(saver, self._worker, self._is_save_urgent)
+        self._now = clock.now()
+        """The time of the last upkeep. The worker uses it, because the clock belongs to the engine's thread."""
+        self._seen_revision = saver.store.revision
+        self._quiet_at = clock.steady() + LOOK_US
+        """The steady time from which the store is quiet, unless it gets another commit."""
+        self._look_us = min(saver.interval_us, LOOK_US)
+        self._erasure_look_at = 0
+        self._history_look_at = 0
+        self._save_at = clock.steady() + saver.interval_us
+        self._disk_bytes = erasing.ALL
+        """The free disk space at the last look."""
+        self._is_erasing = saver.merger.is_erasing  # this loads the merger before two threads use it
+        self._is_overrun = False
+        self._vacuumed_revision = -1
+        self._vacuumed_until = 0
+        """Until this steady time, a VACUUM at the same revision need not repeat the work of the last one."""
+        self._waits = 0
+        self._waited_at = 0
+        """The number of reads that requests had waited for at the last commit, and the time when it last grew."""
+        saver.history_time = self._history_time
+        saver.release_replaced = self._release_replaced
+
+    def _history_time(self) -> int:
+        return self._now if self._store.threads.is_working else self._clock.now()
+
+    def _release_replaced(self) -> None:
+        saver = self._saver
+        if saver.room.allowed() < saver.stack.bytes:  # otherwise the next upkeep is early enough
+            self._store.threads.inside(saver.move_tables)
+
+    # ── commits ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    def before_commit(self, transactions: Sequence[base.Transaction]) -> Sequence[base.Transaction]:
+        waits = self._store.threads.waits
+        if waits != self._waits:
+            self._waits = waits
+            self._waited_at = self._clock.now()
+        if len(transactions) == 1 and 0 < transactions[0].time <= self._waited_at:
+            # other requests may have run since its snapshot, and have seen that later pairs are expired
+            transactions = [replace(transactions[0], time=0)]
+        if self._saver.resident.stack.layers:
+            self._saver.read_ahead(transactions)
+        return transactions
+
+    def bulk_host(self) -> ServerHost:
+        return self._host
+
+    def is_overrun(self) -> bool:
+        """Return whether saving is so far behind that bulk writes should wait."""
+        return self._is_overrun
+
+    # ── each tenth of a second ────────────────────────────────────────────────────────────────────────────────
+
+    def steps(self) -> Iterator[None]:
+        if self._wal.failed is not None:
+            self._is_overrun = False  # the waiting writes should get their error
+        try:
+            if is_working(self._wal):
+                yield from tend_tables(self._wal, self._clock.now)
+                if not self._wal.is_closed:
+                    self._drive()
+        except (OSError, base.EngineError) as e:  # a damaged layer must not stop the server
+            self._saver.attempts.postpone(self._wal, e)
+        yield from self._saver.resident.release()
+
+    def _drive(self) -> None:
+        store = self._store
+        self._now = self._clock.now()
+        if store.revision != self._seen_revision:
+            self._seen_revision = store.revision
+            self._quiet_at = self._clock.steady() + LOOK_US
+        with store.mutex:
+            self._saver.move_tables()
+            self._saver.resident.tidy()
+        self._worker.drive()
+        self._set_pace()
+
+    def _set_pace(self) -> None:
+        """Decide how much the worker yields to requests, and whether bulk writes must wait for it."""
+        log = log_size(self._saver)
+        # if saving fails, it is no use to hurry or to wait
+        is_behind = log.exceeds(BEHIND * self._load_bytes) and self._saver.attempts.error is None
+        self._is_overrun = is_behind and log.exceeds(2 * BEHIND * self._load_bytes)
+        rest: float = REST
+        if is_behind:
+            rest = 0
+        elif self._host.has_worker:
+            rest = BULK_REST
+        elif self._worker.is_awaited:
+            rest = 1
+        self._store.threads.rest = rest
+
+    @property
+    def _load_bytes(self) -> int:
+        return rules.load_bytes(self._saver.resident.budget, self._disk_bytes)
+
+    def _is_save_urgent(self) -> bool:
+        return log_size(self._saver).exceeds(self._load_bytes)
+
+    # ── choosing the next job ─────────────────────────────────────────────────────────────────────────────────
+
+    def _next_work(self) -> Work | None:
+        if self._host.has_worker:
+            return None
+        if self._is_erasing and not self._saver.is_erasing:
+            self._is_erasing = False
+            self._worker.end_rewrite()
+            self._forget()
+        steady = self._clock.steady()
+        state = self._observe(steady)
+        job = rules.next_job(state, rules.SERVER)
+        if not state.must_wait:
+            self._restart_timers(job, steady)
+        while job is not None:
+            if (work := self._work_for(job, steady)) is not None:
+                return work
+            job = rules.next_job(state, rules.SERVER, after=job)
+        return None
+
+    def _observe(self, steady: int) -> State:
+        saver = self._saver
+        if self._worker.is_asked:
+            return State(is_vacuum_asked=True)
+        if steady < saver.attempts.retry_at:
+            return State(must_wait=True)
+        is_time = steady >= self._erasure_look_at
+        if is_time:
+            self._erasure_look_at = steady + self._look_us
+            self._disk_bytes = saver.room.allowed()
+        with_history = steady >= self._history_look_at
+        return replace(
+            observe(saver, with_history=with_history, with_deadlines=is_time and not self._is_erasing),
+            load_bytes=self._load_bytes,
+            levels=saver.stack.depth if self._is_erasing else 0,
+            is_busy=steady < self._quiet_at,
+            is_interval_over=steady >= self._save_at,
+        )
+
+    def _restart_timers(self, job: Job | None, steady: int) -> None:
+        """Restart each timer that has run out, unless a more urgent job has come before its own."""
+        if steady >= self._history_look_at and job not in (Job.VACUUM, Job.ERASE):
+            self._history_look_at = steady + self._look_us
+        if steady >= self._save_at and (job is None or job >= Job.SAVE):
+            self._save_at = steady + self._saver.interval_us
+            self._forget()
+
+    def _work_for(self, job: Job, steady: int) -> Work | None:
+        """Return the function for the worker, or None if the job has nothing to do."""
+        saver = self._saver
+        if job is Job.VACUUM:
+            # PostgreSQL's tools send one VACUUM for each table
+            is_repeat = self._store.revision == self._vacuumed_revision and steady < self._vacuumed_until
+            return self._erasure(everything=not is_repeat)
+        if job is Job.TEND_HISTORY:
+            return partial(saver.tend_history, _HISTORY_JOB_BYTES)
+        if job is Job.ERASE:
+            return self._erasure(everything=False)
+        if job is Job.SAVE:
+            return partial(merges.save_and_merge, saver, 0)
+        if job is Job.LOAD:
+            return saver.resident.next_load()
+        if job is Job.CONTINUE_ERASURE:
+            return self._continue_erasure
+        if merges.next_merge(saver) is None:
+            return None
+        return partial(merges.merge, saver, choosing.step_bytes(saver.stack.bytes))
+
+    def _erasure(self, *, everything: bool) -> Work:
+        self._worker.begin_rewrite()
+        self._is_erasing = True
+        self._saver.attempts.retry_at = 0
+        return partial(self._begin_erasure, everything=everything)
+
+    def _forget(self) -> None:
+        """Free the changes that were kept only until the layers have them."""
+        saver = self._saver
+        with self._store.mutex:
+            saver.move_tables()
+            if saver.resident.stack is saver.stack:
+                self._store.forget_unkept(saver.revision)
+
+    # ── in the worker ─────────────────────────────────────────────────────────────────────────────────────────
+
+    def _begin_erasure(self, *, everything: bool) -> None:
+        """Save, and make the first step of an erasure. The next jobs go on with it."""
+        self._store.threads.inside(partial(self._wal.expire_all, self._now))
+        with self._wal.using_spare():
+            erasing.begin(self._saver, saves=True, with_catalog=True, everything=everything)
+        self._continue_erasure()
+
+    def _continue_erasure(self) -> None:
+        size = choosing.step_bytes(self._saver.stack.bytes)
+        with self._wal.using_spare():
+            erasing.go_on(self._saver, size, is_asked=self._worker.is_awaited)
+
+    # ── on request ────────────────────────────────────────────────────────────────────────────────────────────
+
+    async def vacuum(self, pause: base.Pause) -> None:
+        revision = self._store.revision
+        await self._worker.vacuum(self._drive, pause)
+        self._note_vacuum(revision)
+
+    def rewrite(self) -> None:
+        revision = self._store.revision
+        self._worker.rewrite(self._drive)
+        self._note_vacuum(revision)
+
+    def _note_vacuum(self, revision: int) -> None:
+        self._vacuumed_revision = revision
+        self._vacuumed_until = self._clock.steady() + LOOK_US
+
+    def erase_purged(self) -> None:
+        self.rewrite()
+
+    def check_purge(self) -> None:
+        has_purged = self._store.purged
+        self._store.purged = False
+        if has_purged and (lack := self._saver.merger.purge_lack(self._saver.stack)) is not None:
+            raise base.StoreFull(lack.strerror)
+
+    def before_close(self) -> None:
+        self._wal.stop_threads()
+        if self._wal.failed is not None:
+            return
+        state = observe(self._saver, with_history=False, with_deadlines=False)
+        if rules.next_job(state, rules.CLOSING_SERVER) is Job.SAVE:
+            self._worker.attempt(self._saver.save)

@@ -1,0 +1,540 @@
+"""The write-ahead log: apply each commit to the tables, and append its record to the log. ``docs/format/log.md`` has
+the bytes.
+
+Suppose that the store is at revision 7, and a commit puts ``a``:
+
+1. :meth:`WriteAheadLog.commit_many` encodes it and reserves disk space. A full disk refuses it here, before anything
+   has changed.
+2. It checks the guards, gives the commit revision 8, and changes the table. New snapshots show the commit.
+3. It appends the record to the queue of ``disk.log.Log``. The commit is not durable yet.
+4. Before any client gets an answer that depends on revision 8, somebody calls ``Engine.synced(8)`` or ``sync(8)``.
+   ``Log.flush`` then writes the queue and calls ``fdatasync``, once for all commits that wait. **When that call
+   returns, the commit is durable.**
+
+After a crash, ``recovery`` applies the records again. ``saving`` keeps the log short. Only a bulk commit has no record:
+see ``upkeep.bulk``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import TYPE_CHECKING, Final, Protocol, TypeVar
+from zlib import crc32
+
+from kvql_server.engines import base
+from kvql_server.engines.base import Clear, CommitOutcome, Conflict, IndexUnchanged, NoDuplicates, RangeUnchanged
+from kvql_server.engines.disk import record
+from kvql_server.engines.disk.files import SparingFiles
+from kvql_server.engines.disk.folder import Folder
+from kvql_server.engines.disk.log import Log, Segment
+from kvql_server.engines.entries import Meta
+from kvql_server.engines.hashtable.backlog import PAGE_WRITES, Backlog
+from kvql_server.engines.hashtable.expiry import touched
+from kvql_server.engines.hashtable.large import LargeCommit
+from kvql_server.engines.hashtable.snapshots import TRIM_STEP
+from kvql_server.system.logs import logger
+
+if TYPE_CHECKING:
+    from kvql_server.engines.hashtable.recovery import Recovered
+    from kvql_server.engines.hashtable.store import Store
+    from kvql_server.system.clock import Clock
+
+T = TypeVar("T")
+
+RESERVE_REVISIONS: Final = 1_000_000
+_CONCERNS_ALL: Final = (RangeUnchanged, IndexUnchanged, NoDuplicates, Clear)
+"""The guards and writes that depend on many pairs, so that all expired pairs are removed before them."""
+
+
+class WriteLock(Protocol):
+    holds: bool
+    """Whether this process may append to the log."""
+
+
+def adds_values(writes: Iterable[base.Write]) -> bool:
+    """Return whether writes store values of users. Others, such as those of DELETE and DROP, help to free a disk."""
+    return any(type(write) is base.Put and write.namespace != base.SYSTEM_NAMESPACE for write in writes)
+
+
+class WriteAheadLog:
+    """Keeps the tables of an open store and its log in step. Call the methods in the engine's thread."""
+
+    def __init__(self, folder: Folder, store: Store, log: Log, clock: Clock, recovered: Recovered) -> None:
+        self.folder = folder
+        self.store = store
+        self.log = log
+        self.clock = clock
+        self.recovered = recovered
+        """The state of the files when they were opened."""
+        self.broken: str | None = None
+        """The reason why the tables and the log may differ, or None."""
+        self.is_closed = False
+        self.fail_stop = FailStop(self)
+        self.together = Group(self)
+        self.write_lock: WriteLock | None = None
+        """The lock that programs take in turn, if they share the folder."""
+        self.on_full: Callable[[Callable[[], None], int], None] | None = None
+        """Frees so many bytes, and calls the function that has failed for lack of them. It raises ``StoreFull``."""
+        self.on_growth: Callable[[int, int], None] | None = None
+        """Gets the bytes and revisions that were reserved. The revisions are 0 for the records of other programs."""
+        self._syncs_always = log.mode == "always"
+        self._reserved = 0
+        """The highest revision that may be used without a further record of a reservation."""
+
+    # ── health ────────────────────────────────────────────────────────────────────────────────────────────────
+
+    @property
+    def failed(self) -> str | None:
+        return self.log.failed or self.broken
+
+    def check(self) -> None:
+        """Raise an error if the store was closed, or has stopped."""
+        if self.is_closed:
+            raise base.Closed("the store was closed")
+        if (failed := self.log.failed or self.broken) is not None:
+            raise base.OutcomeUnknown(failed)
+
+    def check_lock(self) -> None:
+        """Stop the log if another process may have opened the store: two writers would damage the files."""
+        if self.is_closed or self.failed is not None:
+            return
+        try:
+            self.folder.lock.check()
+        except OSError as e:
+            self.log.fail(e)
+
+    def stop(self, error: type[BaseException]) -> None:
+        """Accept no more commits, because this error has interrupted one."""
+        self.broken = f"the store failed while it applied a commit ({error.__name__}); open it again"
+
+    # ── committing ────────────────────────────────────────────────────────────────────────────────────────────
+
+    def commit_many(
+        self, transactions: Sequence[base.Transaction], relied: Sequence[base.Guard]
+    ) -> list[CommitOutcome]:
+        self.check()
+        store = self.store
+        with store.mutex:
+            if relied and store.guards.broken(relied) is not None:
+                raise base.Outdated
+            now = self.clock.now()
+            due = transactions[0].time if len(transactions) == 1 and transactions[0].time else now
+            if store.wheel.earliest <= due:
+                self._expire(due, transactions)
+            payloads = record.encode_transactions(transactions)
+            size = sum(map(len, payloads)) + record.RECORD_EXTRA_BYTES * len(payloads)
+            try:
+                self.reserve(size, len(payloads))
+            except base.StoreFull:
+                is_removal = not any(adds_values(one.writes) for one in transactions)
+                if not (is_removal and self._reserve_spare(size, len(payloads))):
+                    raise
+            try:
+                with self.fail_stop:
+                    return self._commit(transactions, payloads, now)
+            finally:
+                store.readers.trim(TRIM_STEP)
+
+    def _commit(self, transactions: Sequence[base.Transaction], payloads: list[bytes], now: int) -> list[CommitOutcome]:
+        store = self.store
+        log = self.log
+        revision = store.revision
+        crc = log.crc
+        # To make bulk loads fast, compute only once what is the same for all commits of this call.
+        durable = log.synced_revision
+        prefix = record.prefix(record.COMMIT, log.epoch)
+        prefix_crc = crc32(prefix)
+        pack_rest = record.pack_rest
+        pack_crc = record.pack_crc
+        broken = store.guards.broken
+        apply = store.apply
+        indexes = store.indexes
+        parts: list[bytes] = []
+        outcomes: list[CommitOutcome] = []
+        meta = Meta(now, "", "")
+        for transaction, payload in zip(transactions, payloads, strict=True):
+            guards = transaction.guards
+            if guards:
+                index = broken(guards)
+                if index is not None:
+                    outcomes.append(Conflict(guards[index], index))
+                    continue
+            if indexes.enforced and (duplicate := indexes.duplicate(transaction.writes, now)) is not None:
+                outcomes.append(duplicate)
+                continue
+            statements = transaction.statements
+            if transaction.user != meta.user or transaction.comment != meta.comment or statements != meta.statements:
+                meta = Meta(now, transaction.user, transaction.comment, statements)
+            revision += 1
+            rest = pack_rest(crc, revision, durable, now, len(payload))
+            header_crc = crc32(rest, prefix_crc)
+            crc = crc32(payload, header_crc)
+            parts += (prefix, rest, pack_crc(header_crc), payload, pack_crc(crc))
+            apply(transaction.writes, meta, revision)
+            outcomes.append(revision)
+        if parts:
+            log.crc = crc
+            log.append(b"".join(parts), revision)
+            self._after_append()
+        return outcomes
+
+    def commit_puts(self, run: base.PutRun, relied: Sequence[base.Guard]) -> int | None:
+        self.check()
+        store = self.store
+        with store.mutex:
+            if relied and store.guards.broken(relied) is not None:
+                raise base.Outdated
+            now = self.clock.now()
+            if store.wheel.earliest <= now:
+                self._expire(now)
+            if not run.keys or not store.puttable(run):
+                return None
+            payloads = record.encode_puts(run)
+            size = sum(len(payload) + record.RECORD_EXTRA_BYTES for payload, _ in payloads)
+            self.reserve(size, len(run.keys))
+            first = store.revision + 1
+            with self.fail_stop:
+                data, crc = self._frame_puts(payloads, first, now)
+                store.apply_puts(run, Meta(now, run.user, run.comment, run.statements), first)
+                self.log.crc = crc
+                self.log.append(data, store.revision)
+                self._after_append()
+            return first
+
+    def _frame_puts(self, payloads: Iterable[tuple[bytes, int]], revision: int, now: int) -> tuple[bytes, int]:
+        """Return the records of a run that begins at ``revision``, and the checksum of the last one."""
+        log = self.log
+        data = b""
+        crc = log.crc
+        for payload, count in payloads:
+            made, crc = record.frame(record.PUTS, log.epoch, crc, revision, log.synced_revision, now, payload, count)
+            data += made
+            revision += count
+        return data, crc
+
+    async def commit_large(
+        self,
+        transaction: base.Transaction,
+        pages: AsyncIterator[Sequence[base.Write]],
+        pause: base.Pause,
+        expire_due: Callable[[], bool],
+    ) -> CommitOutcome:
+        import asyncio
+
+        self.check()
+        store = self.store
+        is_removal = True
+
+        async def inspected() -> AsyncIterator[Sequence[base.Write]]:
+            nonlocal is_removal
+            async for page in pages:
+                is_removal = is_removal and not adds_values(page)
+                yield page
+
+        commit = LargeCommit(store, transaction.guards)
+        await commit.prepare(transaction, inspected())
+        # remove expired pairs before the guards are checked, because a removal after the check could make a guard fail
+        while expire_due():
+            await pause()
+        if (refusal := await commit.check(pause)) is not None:
+            return refusal
+        while store.backlog is not None or expire_due():
+            await (pause() if store.backlog is None else store.backlog.ended())
+        self.check()
+        with store.mutex:
+            now = self.clock.now()
+            while store.wheel.earliest <= now:
+                self._expire_page(store.due(now), now)
+            if (refusal := commit.check_again()) is not None:
+                return refusal
+            size = commit.size + record.RECORD_EXTRA_BYTES
+            try:
+                self.reserve(size, 1)
+            except base.StoreFull:
+                if not (is_removal and self._reserve_spare(size, 1)):
+                    raise
+            revision = self._begin_large(commit, transaction, now)
+        # The log already contains the commit. So apply all its writes to the tables, even if the caller is cancelled.
+        await asyncio.shield(asyncio.ensure_future(self._carry_out(commit.backlog, pause)))
+        return revision
+
+    def _begin_large(self, commit: LargeCommit, about: base.Transaction, now: int) -> int:
+        log = self.log
+        revision = self.store.revision + 1
+        with self.fail_stop:
+            pieces, log.crc = record.frame_large(
+                log.epoch, log.crc, revision, log.synced_revision, now, commit.payload, commit.crc
+            )
+            log.append(pieces[0], revision, *pieces[1:])
+            self.store.begin(commit.backlog, Meta(now, about.user, about.comment, about.statements), revision)
+            self._after_append()
+        return revision
+
+    async def _carry_out(self, backlog: Backlog, pause: base.Pause) -> None:
+        import asyncio
+
+        with self.fail_stop:
+            try:
+                while not self.is_closed and backlog.carry_out(PAGE_WRITES):
+                    await pause()
+            except asyncio.CancelledError:  # if the event loop is closing, apply all remaining writes now
+                backlog.finish()
+
+    def _after_append(self) -> None:
+        # in the other modes, clients see commits before the sync, and so do watches
+        if not self._syncs_always:
+            self.store.watchers.durable(self.store.revision)
+
+    def append(self, kind: int, payload: bytes, now: int, size: int = 0) -> None:
+        """Append a record of the engine's own, or a group of ``size`` commits. Call :meth:`reserve` first."""
+        if self.broken is not None:
+            return  # one of the commits of the group failed, and nobody has got an answer to the others
+        log = self.log
+        last = self.store.revision
+        first = last + 1 - (size or 1)
+        data, log.crc = record.frame(kind, log.epoch, log.crc, first, log.synced_revision, now, payload, size)
+        log.append(data, last)
+
+    # ── disk space and revisions ──────────────────────────────────────────────────────────────────────────────
+
+    def reserve(self, size: int, revisions: int) -> None:
+        """Reserve ``size`` bytes in the log for so many revisions, or raise :class:`base.StoreFull`."""
+        if self.write_lock is not None and not self.write_lock.holds:
+            raise RuntimeError("a commit needs the lock for writing")
+        try:
+            self._reserve(size, revisions)
+        except base.StoreFull:
+            if self.on_full is None:
+                raise
+            self.on_full(partial(self._reserve, size, revisions), size)
+        if self.on_growth is not None:
+            self.on_growth(size, revisions)
+
+    def _reserve(self, size: int, revisions: int) -> None:
+        try:
+            if not self._syncs_always and self.store.revision + revisions > self._reserved:
+                self._reserve_revisions(revisions)
+            self.log.reserve(size)
+        except OSError as e:
+            raise base.StoreFull(f"no space could be reserved for the log: {e.strerror or e}") from None
+
+    def _reserve_revisions(self, revisions: int) -> None:
+        """Record the highest revision that may be used. Unless each commit is synced, a crash can lose commits whose
+        results clients have seen, and later commits must not get the same revisions."""
+        until = self.store.revision + revisions + RESERVE_REVISIONS
+        payload = record.encode_reserve(until)
+        self.log.reserve(record.RECORD_EXTRA_BYTES + len(payload))
+        self.append(record.RESERVE, payload, self.clock.now())
+        self.log.flush()
+        self._reserved = until
+
+    def _reserve_spare(self, size: int, revisions: int) -> bool:
+        """Reserve a part of the spare space, for a commit that removes values. Return False if there is none."""
+        if not isinstance(self.folder.files, SparingFiles):
+            return False
+        with self.using_spare():
+            self.reserve(size, revisions)
+        return True
+
+    @contextmanager
+    def using_spare(self, is_allowed: bool = True) -> Iterator[None]:
+        """Let the work inside, which removes values, use the space that all other work must leave on the disk."""
+        files = self.folder.files
+        if not isinstance(files, SparingFiles):
+            yield
+            return
+        # a server's worker must not change how the event loop reserves space
+        is_appender = not self.store.threads.is_working
+        before = files.uses_spare
+        try:
+            files.uses_spare = is_allowed
+            if is_appender:
+                self.log.is_tight = is_allowed
+            yield
+        finally:
+            files.uses_spare = before
+            if is_appender:
+                self.log.is_tight = before
+
+    # ── expiry ────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def expire_due(self) -> bool:
+        """Commit the removal of some expired pairs, and return whether there are more."""
+        store = self.store
+        now = self.clock.now()
+        # do nothing if the engine has failed, because it cannot log the removal of pairs any more
+        if store.wheel.earliest > now or self.failed is not None:
+            return False
+        with store.mutex:
+            return self._expire_some(now) and store.wheel.earliest <= now
+
+    def expire_all(self, now: int) -> None:
+        """Remove all expired pairs before a save. If the disk is full, they stay until the next one."""
+        while self.store.wheel.earliest <= now and self._expire_some(now):
+            pass
+
+    def _expire_some(self, now: int) -> bool:
+        """Remove some expired pairs. Return false if the disk has no space to log their removal."""
+        try:
+            self._expire(now)
+        except base.StoreFull as e:
+            logger(__name__).warning("expired pairs cannot be removed yet: %s", e)
+            return False
+        return True
+
+    def _expire(self, now: int, transactions: Sequence[base.Transaction] = ()) -> None:
+        """Before a commit, remove some expired pairs, and all those that its ``transactions`` read or write."""
+        store = self.store
+        everything = any(isinstance(part, _CONCERNS_ALL) for t in transactions for part in (*t.guards, *t.writes))
+        self._expire_page(store.due(now), now)
+        while everything and store.wheel.earliest <= now:
+            self._expire_page(store.due(now), now)
+        if transactions and store.wheel.earliest <= now:
+            self._expire_page(touched(store.current, now, transactions), now)
+
+    def _expire_page(self, due: list[base.Delete], now: int) -> None:
+        if not due:
+            return
+        store = self.store
+        (payload,) = record.encode_transactions([base.Transaction((), due)])
+        try:
+            self._reserve_for_expiry(len(payload) + record.RECORD_EXTRA_BYTES)
+        except base.StoreFull:
+            for delete in due:  # the disk is full, so remember these expired pairs, and try to remove them again later
+                entry = store.current(delete.namespace, delete.key)
+                assert entry is not None
+                store.wheel.add(delete.namespace, delete.key, entry.expires_at)
+            raise
+        with self.fail_stop:
+            store.apply(due, Meta(now, "", ""), store.revision + 1, expired=True)
+            self.append(record.EXPIRY, payload, now)
+            self._after_append()
+
+    def _reserve_for_expiry(self, size: int) -> None:
+        try:
+            self.reserve(size, 1)
+        except base.StoreFull:
+            if not self._reserve_spare(size, 1):
+                raise
+
+    # ── new files, and the end ────────────────────────────────────────────────────────────────────────────────
+
+    def rotate(self, take: Callable[[], T]) -> T:
+        """Sync the log, and let later commits go to an empty file. At that moment, call ``take`` in the engine's
+        thread, and return its result. A server's worker may call this."""
+        log = self.log
+        store = self.store
+        old = new = log.segment
+
+        def switch(new: Segment) -> tuple[T] | None:
+            if new is old and log.begun != store.revision:
+                return None  # it has got commits meanwhile
+            with store.mutex:
+                taken = take()
+                log.rotate(new, store.revision)
+                if not self._syncs_always:
+                    self._reserve_again()
+            return (taken,)
+
+        try:
+            taken = None
+            while taken is None:
+                # use an empty file again, or failing attempts would fill a disk that is nearly full
+                new = old if log.begun == store.revision else self._new_segment()
+                taken = store.threads.inside(partial(switch, new))
+            log.flush()
+            with suppress(OSError):  # readers ignore the zeros at its end
+                if new is not old:
+                    old.file.truncate(old.end)
+        finally:
+            if new is not old:
+                unused = old if new is log.segment else new
+                unused.file.close()
+        return taken[0]
+
+    def _new_segment(self) -> Segment:
+        # any write may use what the file reserves, so this must not come from the spare space
+        with self.using_spare(False):
+            return self.folder.new_segment()
+
+    def _reserve_again(self) -> None:
+        """Record the reserved revisions in a new log file too, because a save may remove the old file."""
+        payload = record.encode_reserve(max(self._reserved, self.store.revision))
+        self.append(record.RESERVE, payload, self.clock.now())
+
+    def restart(self, segment: Segment, revision: int) -> None:
+        """Go on in an empty file after a bulk commit with this revision."""
+        self.log.segment.file.close()
+        self.log.rotate(segment, revision)
+        self._reserved = 0  # the old file had the reservation
+
+    def finish_work(self) -> None:
+        """Apply the rest of a large commit, and wait until the worker has ended its job."""
+        if self.store.backlog is not None:
+            self.store.backlog.finish()
+        self.store.threads.finish()
+
+    def stop_threads(self) -> None:
+        threads = self.store.threads
+        if threads.is_on or threads.is_busy:
+            threads.is_cancelled = True
+            self.finish_work()
+            threads.close()
+
+    def close(self) -> None:
+        """Make all commits durable, and release the log file and the lock."""
+        self.check_lock()
+        self.is_closed = True
+        self.folder.lock.hurry()
+        self.stop_threads()
+        try:
+            log = self.log
+            revision = self.store.revision
+            now = self.clock.now()
+            log.drain()  # first, because the last record of the log states that all commits are on the disk
+            final, _ = record.frame(record.CLOSED, log.epoch, log.crc, revision, log.synced_revision, now, b"")
+            log.close(final, revision)
+        finally:
+            self.store.watchers.close()
+            self.folder.lock.release()
+
+
+class FailStop:
+    """A context manager for code that changes both the tables and the log. If an error occurs inside it, the two may
+    differ, and the engine stops."""
+
+    def __init__(self, wal: WriteAheadLog) -> None:
+        self._wal = wal
+
+    def __enter__(self) -> None: ...
+
+    def __exit__(self, kind: type[BaseException] | None, *rest: object) -> None:
+        if kind is not None:
+            self._wal.stop(kind)
+
+
+class Group:
+    """A context manager that writes the commits inside it as one record. A crash keeps all of them, or none."""
+
+    def __init__(self, wal: WriteAheadLog) -> None:
+        self._wal = wal
+        self._crc = 0
+        self._revision = 0
+
+    def __enter__(self) -> None:
+        wal = self._wal
+        # also reserve all revisions now, because that needs a record which is on the disk before they are used
+        wal.reserve(record.RECORD_EXTRA_BYTES, record.RUN_MAX)
+        self._crc = wal.log.crc
+        self._revision = wal.store.revision
+        wal.log.begin_group()
+
+    def __exit__(self, *error: object) -> None:
+        wal = self._wal
+        records = wal.log.end_group()
+        if records:
+            wal.log.crc = self._crc
+            size = wal.store.revision - self._revision
+            wal.append(record.GROUP, record.encode_group(records), wal.clock.now(), size)
