@@ -118,6 +118,8 @@ class Code:
         self._checks: list[str] = []
         self._in_expressions: set[int] = set()
         """The indexes of the parameters that are constants of expressions. Keys and stored values can have any type."""
+        self._unused = set(changing)
+        """The holes whose parameters no code reads yet."""
         self._values: list[Any] = []
         self._first: dict[tuple[int, str], int] = {}
         self._places = list(holes.places(call.request))
@@ -147,6 +149,7 @@ class Code:
             if ties and step.arity and any(at != hole and is_same(self._values[at], value) for _, at in steps):
                 step.arity = 0
                 self._checks.append(f"if not is_same({self._parameters[hole]}, {self.bind(value)}): return None")
+            self._unused.discard(hole)
             if step.arity:
                 self._in_expressions.add(step.arity - 1)
 
@@ -175,6 +178,7 @@ class Code:
         first = self._first.get((id(message), name))
         if first is None:
             return self.bind(getattr(message, name))
+        self._unused.discard(first + at)
         variable = self._parameters.get(first + at) or self.bind(self._values[first + at])
         if name in ("limit", "offset"):
             self._checks.append(f"if {variable} > {NUMBER_MAX}: return None")
@@ -215,6 +219,9 @@ class Code:
     def function(self, rows: str, number: str, completed: int = 0) -> tuple[Callable[..., Result | None], str]:
         """Return the function and its source. ``rows`` and ``number`` are the code for the rows and the row count."""
         before, after = ([], []) if self.call.constants is None else self._around(self.call.constants)
+        for hole in sorted(self._unused):  # the planner may have read it from the request, as it reads a LIMIT
+            if type(value := self._values[hole]) is not pb.Expression:
+                self._checks.append(f"if not is_same({self._parameters[hole]}, {self.bind(value)}): return None")
         body = ["notices = []", *self.first, *before, *self.lines, *after]
         if "now" in _NAME.findall("\n".join(body)):
             body.insert(0, "now = io.direct.time")
