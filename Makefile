@@ -153,8 +153,9 @@ golden: $(STAMP) ## rewrite the transcripts in tests/golden and tests/shell/sess
 bench: $(STAMP) ## measure, and rewrite the figures in docs/benchmarks.md: ROW=load|import|files|gets|put64|get64|executemany|cluster|shards|repeats|redis|commands|foreign|parse|shape|inprocess|processes|folders|memory|history|aged|long_history|timeline|undo|queries|families|prefix|where|stream|watch|turns|edge|http|start|whole|bulk|layers|tables|postgres|catalog|contention|all
 	@$(RUN) -m bench $(ROW)
 
-twin: $(STAMP) ## compare N=20000 generated statements with a real PostgreSQL; SEED= repeats a run, FOCUS=queries narrows it
-	@$(RUN) -m tests.twin --count $(N) $(if $(SEED),--seed $(SEED)) $(if $(FOCUS),--focus $(FOCUS))
+twin: $(STAMP) ## compare N=20000 generated statements with a real PostgreSQL, and on every road; SEED= repeats a run, FOCUS=queries or roads narrows it
+	@$(if $(filter roads,$(FOCUS)),true,$(RUN) -m tests.twin --count $(N) $(if $(SEED),--seed $(SEED)) $(if $(FOCUS),--focus $(FOCUS)))
+	@$(if $(filter-out roads,$(FOCUS)),true,$(RUN) -m tests.twin.roads --count $(N) $(if $(SEED),--seed $(SEED)))
 
 fuzz: $(STAMP) ## N=20000 statements and wire messages from the grammar, mutated; SEED= repeats a run
 	@$(RUN) -m tests.fuzz $(N) $(if $(SEED),--seed $(SEED))

@@ -1,0 +1,155 @@
+"""The roads that a statement can take. To add one, write a record, and name the functions that prove it was taken."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from kvql_server.engines.hashtable.frame_cache import Frames
+from kvql_server.executor import direct, groups, prepared, repeated
+from kvql_server.frontends.local.session import LocalSession
+from kvql_server.frontends.postgres import repeating
+from kvql_server.request import memory
+from kvql_server.sql.operators import spilling, spools
+from kvql_server.sql.operators.columnar import evaluation
+from kvql_server.sql.planning import access
+from kvql_server.sql.reading import index_choice, indexed
+from kvql_server.sql.vectors import stored
+from kvql_server.statements.prepared import kept
+from kvql_server.statements.write import run_parts
+from kvql_server.transaction import bulk_writes, write_set
+
+from kvql.compiler import bulk, inserts, templates
+from kvql.transport import single_keys
+from tests.soak import columns
+from tests.twin.roads import doors, sending
+
+Changes = dict[Any, dict[str, Any]]
+"""New values for attributes of modules and classes."""
+
+
+def _nothing(*_: Any, **__: Any) -> None:
+    return None
+
+
+NO_FAST_PATH: Changes = {
+    kept: {"AFTER": 10**9, "SLOW_S": 60},
+    repeated: {"SLOW_S": 60},
+    prepared: {"SLOW_S": 60},
+    templates: {"template_of": _nothing},
+    repeating.Repeated: {"of": _nothing},
+    Frames: {"of": _nothing},
+}
+"""Every road begins with these changes, and turns on only what it is about."""
+
+_PREPARED: Changes = {
+    kept: {"AFTER": kept.AFTER},
+    templates: {"template_of": templates.template_of},
+    repeating.Repeated: {"of": vars(repeating.Repeated)["of"]},
+}
+_MANY: Changes = _PREPARED | {inserts: {"ROWS_MIN": 3}}
+_COLUMNS: Changes = columns.SMALL | {Frames: {"of": Frames.of, "pairs_min": 0}}
+_NO_INDEXES: Changes = {
+    index_choice: {"for_condition": _nothing, "for_order": _nothing},
+    access: {"index_for": _nothing},
+}
+_SPILLED_WRITES: Changes = {write_set: {"SPILL_BYTES": 1, "AHEAD_WRITES": 2}, bulk_writes: {"SMALL_WRITES": 1}}
+_SPILLED_ROWS: Changes = {
+    memory: {"_ROOM_MIN": 200},
+    memory.Memory: {"room": lambda _: 200},
+    spools: {"_BLOCK_MIN": 100},
+    spilling: {"_PARTITIONS": 3},
+}
+
+_RUN = (run_parts, "write_run")
+_IN_TRANSACTION = (prepared, "_call")
+_INDEX = (indexed, "read")
+_VECTORS = (evaluation.Terms, "_run")
+
+
+@dataclass(frozen=True)
+class Road:
+    name: str
+    proofs: tuple[tuple[Any, str], ...]
+    """Functions, by their owner and name. The road was taken if each of them has returned something but None, False
+    or 0. A constructor only needs to be called."""
+    door: type = doors.Local
+    send: Callable[..., Any] = sending.one_by_one
+    changes: Changes = field(default_factory=dict)
+    in_folder: bool = False
+    restarts: bool = False
+    adds_indexes: bool = False
+    reads_others: bool = False
+    """Whether it reads other pairs than the general path. Then it may get other errors and notices from them."""
+
+    @property
+    def forms(self) -> tuple[bool, ...]:
+        """Whether the statements that the road speeds up have parameters."""
+        if self.send in (sending.as_script, sending.as_shell, sending.in_pipeline):
+            return (False,)
+        return (True,) if self.send is sending.with_executemany or self.door is doors.LocalAsyncio else (False, True)
+
+    @property
+    def is_postgres(self) -> bool:
+        return self.door is doors.Port
+
+
+GENERAL = {False: Road("general", ()), True: Road("general", (), doors.Port)}
+"""The road with which the others are compared, by whether they have PostgreSQL's rules."""
+
+SENDING = (
+    Road(
+        "prepared",
+        ((direct.InProcess, "run"), (direct.InProcess, "run_at_once"), (direct, "commit"), _IN_TRANSACTION),
+        changes=_PREPARED,
+    ),
+    Road("prepared, server", ((templates.Template, "bind"), _IN_TRANSACTION), doors.Remote, changes=_PREPARED),
+    Road(
+        "executemany",
+        (_RUN, (inserts, "merged"), (LocalSession, "execute_group")),
+        send=sending.with_executemany,
+        changes=_MANY,
+    ),
+    Road("executemany, server", (_RUN, (inserts, "merged")), doors.Remote, sending.with_executemany, _MANY),
+    Road("executemany, asyncio", (_RUN,), doors.RemoteAsyncio, sending.with_executemany, _MANY),
+    Road("shell", (_RUN, (LocalSession, "execute_group")), send=sending.as_shell, changes=_PREPARED),
+    Road("shell, server", (_RUN, (bulk.Run, "add"), (bulk.Run, "take")), doors.Remote, sending.as_shell, _PREPARED),
+    Road("script", (_IN_TRANSACTION,), send=sending.as_script, changes=_PREPARED),
+    Road("script, asyncio", (_IN_TRANSACTION,), doors.RemoteAsyncio, sending.as_script, _PREPARED),
+    Road("pipeline", (_RUN,), send=sending.in_pipeline, changes=_PREPARED),
+    Road("pipeline, MongoDB", (_RUN, (groups._Group, "outcomes")), doors.OnMongo, sending.in_pipeline, _PREPARED),
+    Road("asyncio", ((direct.InProcess, "run"),), doors.LocalAsyncio, changes=_PREPARED, in_folder=True),
+    Road("tasks, server", (_RUN, (single_keys, "_request")), doors.RemoteAsyncio, sending.in_tasks, _PREPARED),
+    Road(
+        "prepared, port",
+        (_IN_TRANSACTION, (prepared, "repeat"), (repeated.Repeated, "read"), (repeated.Repeated, "update")),
+        doors.Port,
+        changes=_PREPARED,
+    ),
+)
+"""The roads that depend on how a client sends its statements."""
+
+_STORING = (
+    Road("columns", (_VECTORS,), changes=_COLUMNS),
+    Road("indexes", (_INDEX,), adds_indexes=True, reads_others=True),
+    Road("indexes, prepared", (_INDEX, _IN_TRANSACTION), changes=_PREPARED, adds_indexes=True, reads_others=True),
+    Road("no indexes", (), changes=_NO_INDEXES, reads_others=True),
+    Road("spilled writes", ((bulk_writes, "commit"),), changes=_SPILLED_WRITES, in_folder=True),
+    Road("spilled rows", ((spilling.Spill, "__init__"),), changes=_SPILLED_ROWS, in_folder=True),
+    Road("restarted", (_INDEX,), in_folder=True, restarts=True, adds_indexes=True, reads_others=True),
+)
+_IN_LAYERS = Road(
+    "restarted, columns",
+    (_VECTORS, (stored.Stored, "__init__")),
+    changes=_COLUMNS | columns.IN_LAYERS,
+    in_folder=True,
+    restarts=True,
+)
+
+ROADS = (
+    *SENDING,
+    *_STORING,
+    _IN_LAYERS,
+    *[replace(road, name=f"{road.name}, port", door=doors.Port) for road in _STORING],
+)
