@@ -17,6 +17,7 @@ from psycopg.pq import DiagnosticField, ExecStatus
 
 import kvql
 import kvql.aio
+from tests.folders import save
 from tests.server.engines.mongodb import fake
 from tests.server.here import serving
 from tests.servers import WAIT_S
@@ -59,12 +60,8 @@ class Local:
     def close(self) -> None:
         self.connection.close()
 
-    @property
-    def engine(self):
-        return self.connection._client._transport._store._shared.engine
-
     def restart(self) -> None:
-        self.engine.save()
+        save(self.connection._client._transport._store._shared.engine)
         self.close()
         self.open()
 
