@@ -15,6 +15,7 @@ from kvql.codec import encode_values
 from kvql.compiler import rewrites
 from kvql.compiler.parameters import Parameters
 from kvql.span import Span
+from kvql.subscripts import follows_slice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, as_json, from_python
 
@@ -254,13 +255,16 @@ def _expand(node: ast.Expression | ast.Order | ast.Window | ast.FrameEnd) -> tup
             arguments = [_Constant(a) for a in type_name.arguments]
             return [operand, *arguments], _Step(pb.OP_CAST, 1 + len(arguments), names=(type_name.name,))
         case ast.Index(operand=operand, index=index):
-            return [operand, index], _Step(pb.OP_INDEX, flags=PLACE if isinstance(index, ast.Param) else 0)
+            flags = _flags((isinstance(index, ast.Param), PLACE), (follows_slice(node), AS_WRITTEN))
+            return [operand, index], _Step(pb.OP_INDEX, flags=flags)
         case ast.Field(operand=operand, name=name):
             return [operand], _Step(pb.OP_FIELD, names=(name,))
         case ast.Call():
             flags = _flags((node.distinct, DISTINCT), (node.filter, FILTER), (node.within_group, WITHIN_GROUP))
             if node.name == "timezone" and node.arguments and type(time := node.arguments[-1]) is ast.Literal:
                 flags |= _flags((type(time.value) is datetime, AS_WRITTEN))
+            if node.name == "array_slice":
+                flags |= _flags((follows_slice(node), AS_WRITTEN))
             clauses: list[_Work] = [*node.order_by, *([node.over] if node.over else [])]
             work: list[_Work] = [*node.arguments, *([node.filter] if node.filter else []), *clauses]
             return work, _Step(pb.OP_CALL, len(node.arguments), 0, flags, len(clauses), (node.name,))

@@ -9,6 +9,7 @@ from typing import Final, assert_never
 
 from kvql import ast
 from kvql.printer import words
+from kvql.subscripts import follows_slice
 from kvql.values.json_text import item_text
 
 
@@ -98,7 +99,8 @@ def _print(node: ast.Expression) -> tuple[Level, str]:
         case ast.Index(operand=ast.Column(parts=(word,)), index=index) if word.upper() == "ARRAY":
             return Level.POSTFIX, f'"{word}"[{expression(index)}]'
         case ast.Index(operand=operand, index=index):
-            return Level.POSTFIX, f"{_subscripted(operand)}[{expression(index)}]"
+            whole = expression(operand) if follows_slice(node) else _subscripted(operand)
+            return Level.POSTFIX, f"{whole}[{expression(index)}]"
         case ast.Field(operand=operand, name=name):
             return Level.POSTFIX, f"{_base(operand)}.{words.name(name)}"
         case ast.Call():
@@ -135,6 +137,13 @@ def _base(node: ast.Expression) -> str:
     text = expression(node, Level.POSTFIX)
     numeric = isinstance(node, ast.Literal) and isinstance(node.value, int | float | Decimal | timedelta)
     return f"({text})" if numeric and text[0] not in "(TF" else text
+
+
+def _has_subscript(node: ast.Expression) -> bool:
+    """Return whether an operand ends with subscripts that are not slices. A slice after them needs no brackets."""
+    if not isinstance(node, ast.Index):
+        return False
+    return not follows_slice(node)
 
 
 def _subscripted(node: ast.Expression) -> str:
@@ -199,7 +208,11 @@ def _keyword_call(node: ast.Call) -> tuple[Level, str] | None:
             return Level.CONCAT, f"{expression(left, Level.CONCAT)} -> {expression(right, Level.ADD)}"
         case "array_slice", (array, low, high):
             is_bare = isinstance(array, ast.Column) and array.parts[0].upper() != "ARRAY"
-            whole = expression(array) if is_bare else f"({expression(array)})"
+            whole = (
+                expression(array)
+                if is_bare or _has_subscript(array) or follows_slice(node)
+                else f"({expression(array)})"
+            )
             return Level.POSTFIX, f"{whole}[{expression(low)} : {expression(high)}]"
         case "~", (operand,):
             return Level.CONCAT, f"~ {expression(operand, Level.UNARY)}"  # its precedence in PostgreSQL

@@ -11,7 +11,7 @@ from fractions import Fraction
 from typing import Final
 
 _LENGTH_MAX: Final = 200
-_UNITS: Final = {
+UNITS: Final = {
     spelling: unit
     for unit, spellings in {
         "microsecond": "us usec usecs usecond useconds",
@@ -105,9 +105,9 @@ def _amounts(words: str) -> Iterator[tuple[str, Fraction]]:
                 raise FieldOverflowError
             yield "month", sign * Fraction(12 * int(field["years"]) + int(field["months"]))
         elif field["number"]:
-            if field["unit"] and field["unit"] not in _UNITS:
+            if field["unit"] and field["unit"] not in UNITS:
                 raise ValueError
-            unit = _UNITS.get(field["unit"], unit)
+            unit = UNITS.get(field["unit"], unit)
             yield unit, sign * Fraction(field["number"])
             unit = "day" if unit == "hour" else unit
 

@@ -11,7 +11,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.values.texts import shorten
 from kvql.values.times import EPOCH
-from kvql.values.zones import in_zone, moment_of
+from kvql.values.zones import OFFSETS, in_zone, moment_of
 
 _LENGTH_MAX: Final = 200
 _NAMES: Final = (
@@ -19,12 +19,8 @@ _NAMES: Final = (
     "december",
 )  # fmt: skip
 _MONTHS: Final = {one: at for at, name in enumerate(_NAMES, 1) for one in (name, name[:3])} | {"sept": 9}
-OFFSETS: Final = {
-    "z": 0, "utc": 0, "gmt": 0, "bst": 1, "cet": 1, "cest": 2, "eet": 2, "eest": 3, "jst": 9, "est": -5, "edt": -4,
-    "cst": -6, "cdt": -5, "mst": -7, "mdt": -6, "pst": -8, "pdt": -7,
-}  # fmt: skip
 _CLOCK: Final = re.compile(r"(?<![\d+:-])t?(\d\d?):(\d\d?)(?::(\d\d?(?:\.\d*)?))?(?:\s*([ap])m\b)?", re.ASCII)
-_ZONE: Final = re.compile(r"\s(?:([+-])(\d\d?)(?::?(\d\d))?(?::(\d\d))?|([a-z]+/[\w/+-]+|[a-z]{1,4}))\s*$", re.ASCII)
+_ZONE: Final = re.compile(r"\s(?:([+-])(\d\d?)(?::?(\d\d))?(?::(\d\d))?|([a-z]+/[\w/+-]+|[a-z]{1,5}))\s*$", re.ASCII)
 _WEEKDAY: Final = re.compile(r"^(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*")
 
 

@@ -17,6 +17,15 @@ from kvql.values.times import is_infinite, utc
 _NAME: Final = r"(?a)[A-Z][\w+-]{0,30}(?:/[A-Z][\w+-]{0,30}){0,2}"
 """Matches the names of the time zone database, but no path to another file."""
 _POSIX: Final = r"(?ai)(?:UTC|GMT|<[-+:\w]{1,9}>)?([+-]?)([01]?\d)(?::([0-5]\d))?"
+_ISO: Final = r"(?a)([+-])([01]?\d)(?::?([0-5]\d))?"
+OFFSETS: Final[dict[str, float]] = {
+    "z": 0, "zulu": 0, "ut": 0, "uct": 0, "utc": 0, "gmt": 0, "wet": 0, "bst": 1, "cet": 1, "met": 1, "wat": 1,
+    "cest": 2, "mest": 2, "eet": 2, "ist": 2, "sast": 2, "eest": 3, "idt": 3, "eat": 3, "msk": 3, "pkt": 5,
+    "ict": 7, "hkt": 8, "sgt": 8, "pht": 8, "awst": 8, "jst": 9, "kst": 9, "acst": 9.5, "aest": 10, "acdt": 10.5,
+    "aedt": 11, "nzst": 12, "nzdt": 13, "ndt": -2.5, "adt": -3, "brt": -3, "nst": -3.5, "ast": -4, "edt": -4, "est": -5,
+    "cdt": -5, "cst": -6, "mdt": -6, "mst": -7, "pdt": -7, "pst": -8, "akdt": -8, "akst": -9, "hst": -10,
+}  # fmt: skip
+"""The usual abbreviations of PostgreSQL's default set, with their hours ahead of UTC. Its IST is that of Israel."""
 
 
 @lru_cache(maxsize=1024)
@@ -54,6 +63,19 @@ def _names() -> dict[str, str]:
 
 def all_names() -> list[str]:
     return sorted(_names().values())
+
+
+def abbreviated(zone: str) -> str:
+    """Return the offset for an abbreviation, and other zones as they are. In PostgreSQL's functions, ``CET`` has no
+    summer time, although the zone with this name has."""
+    hours = OFFSETS.get(zone.lower())
+    return zone if hours is None else f"{'-' if hours > 0 else '+'}{int(abs(hours))}:{int(hours * 60 % 60):02}"
+
+
+def with_iso_sign(zone: str) -> str:
+    """Return the zone for an offset such as ``+02`` that lies east of Greenwich, and other zones as they are."""
+    offset = re.fullmatch(_ISO, zone)
+    return zone if offset is None else f"{'-' if offset[1] == '+' else '+'}{offset[2]}:{offset[3] or '00'}"
 
 
 def by_name(zone: str) -> str:

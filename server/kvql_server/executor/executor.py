@@ -32,7 +32,7 @@ from kvql_server.executor.write_block import LOOK_S, Hold
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.contents import may_change_sequences, names_an_enum
-from kvql_server.request.context import Call, Lane, Pages, Statement, Work
+from kvql_server.request.context import STATEMENT_TIME, Call, Lane, Pages, Statement, Work
 from kvql_server.request.errors import Restart, engine_error, memory_error
 from kvql_server.request.sessions import Sessions
 from kvql_server.sql.costing import uses_only
@@ -477,6 +477,7 @@ class Executor:
             rules.check_comment(call.request.comment)
             if writes and call.request.mode in (pb.MODE_RUN, pb.MODE_EXPLAIN_ANALYZE):
                 transaction.writes.comment = call.request.comment or transaction.writes.comment
+            STATEMENT_TIME.set((transaction.time, call.clock.now()))
             if block.reads_committed or block.should_move:
                 await block.refresh(call.work)
             call.work.saw(transaction.revision)

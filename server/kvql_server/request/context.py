@@ -7,6 +7,7 @@ import math
 import time
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager
+from contextvars import ContextVar, copy_context
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
 
@@ -56,6 +57,10 @@ class Changed(NamedTuple):
     commits: int
     percent: int
     """How much of the namespace was read; 0 if this is unknown."""
+
+
+STATEMENT_TIME: Final = ContextVar("statement_time", default=(0, 0))
+"""The time of the open transaction, and that of its current statement. The defaults of columns have no ``Call``."""
 
 
 class Work:
@@ -172,7 +177,7 @@ class Work:
         meanwhile."""
         if self.scheduler is None:
             return function(*arguments)
-        return await self.scheduler.threads.run(self, partial(function, *arguments))
+        return await self.scheduler.threads.run(self, partial(copy_context().run, function, *arguments))
 
     def in_loop(self, function: Callable[..., T], *arguments: Any) -> T:
         """Call a function that uses sessions or locks, from an expression that a thread may be computing."""

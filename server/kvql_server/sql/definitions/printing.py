@@ -8,13 +8,14 @@ from __future__ import annotations
 import re
 from base64 import b64decode
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from datetime import timedelta
 from functools import lru_cache
 from itertools import accumulate
 from typing import NamedTuple
 
 from kvql import ast
-from kvql.dialects import Dialect, dialect_of
+from kvql.dialects import POSTGRES, Dialect, dialect_of
 from kvql.errors import Error
 from kvql.names import KEY, VALUE, exact, part, quoted
 from kvql.node import replaced
@@ -34,6 +35,8 @@ from kvql_server.sql.definitions.spelling import USUAL, Spelling
 from kvql_server.sql.definitions.to_kvql import ToKvql
 from kvql_server.sql.definitions.to_postgres import ToPostgres
 from kvql_server.sql.definitions.translation import Translation
+from kvql_server.sql.expressions.library import types
+from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.functions.texts import quote_ident
 
 
@@ -323,7 +326,10 @@ def _spelt(constant: ast.Literal) -> ast.Literal:
 
 def _standard_constant(text: str, sql: SqlType, spelling: Spelling) -> str:
     if re.fullmatch(r"'([^']|'')*'", text):
-        if sql.category in "NB" and re.fullmatch(r"'([0-9.]+|true|false)'", text):
+        if sql.category == "B":
+            with suppress(Error):
+                return str(types.of(sql, Rules(POSTGRES)).cast(text[1:-1])).lower()
+        if sql.category == "N" and re.fullmatch(r"'([0-9]+\.?[0-9]*|\.[0-9]+)'", text):
             return text[1:-1]
         return f"{text}::{'bpchar' if sql.name == 'bpchar' else spelling.type(sql)}"
     return text.lower() if text in ("TRUE", "FALSE") else text

@@ -6,7 +6,7 @@ from __future__ import annotations
 import builtins
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from kvql import errors
 from kvql.errors import Error
@@ -40,6 +40,12 @@ CALLS_MAX: Final = 400
 one. Python allows 1,000."""
 
 
+class Subscripts(NamedTuple):
+    array: Item
+    bounds: Sequence[tuple[Item | None, Item]]
+    """For each dimension, the first and the last subscript. The first is None unless it is a slice."""
+
+
 @dataclass(slots=True)
 class Item:
     """An operand of an expression: the Python code that computes it, and what is known about its value before any row
@@ -68,8 +74,8 @@ class Item:
     is_star: bool = False
     is_glued: bool = False
     """Whether the result can be a ``Glued`` text."""
-    is_array_item: bool = False
-    """Whether the operand is an item of an array of SQL, so that a further subscript also counts from 1."""
+    subscripts: Subscripts | None = None
+    """For an item or a slice of an array of SQL: what it is part of. A further subscript reads the next dimension."""
     label: str = ""
     """For an argument that is written ``name => value``: the name."""
     rows: Sequence[Item] = ()

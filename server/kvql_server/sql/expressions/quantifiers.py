@@ -12,7 +12,7 @@ from kvql.values import Type
 from kvql_server.sql.expressions import comparands, conditions, own_order
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.items import EVERY, Item, deepest, malformed
-from kvql_server.sql.expressions.library import readings, types
+from kvql_server.sql.expressions.library import arrays, readings, types
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, TRUTH_TYPE, of_type
 from kvql_server.sql.expressions.library.ordering import group_key
 from kvql_server.sql.expressions.library.readings import OF_FIELD
@@ -69,6 +69,8 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         raise errors.error(errors.TYPE_MISMATCH, "ANY and ALL need an array or a subquery", hint=hint)
     items = f"{builder.bind(array_items)}({among.code}, skipped, {comparands.row_of(builder, among)})"
     element = (sql := among.type.declared) and sql.element
+    if builder.rules.dialect.resolves_overloads and element and element.stored is not Type.JSON:
+        items = f"{builder.bind(_of_all_dimensions)}({items})"
     if (
         builder.rules.dialect.resolves_overloads
         and element
@@ -78,6 +80,12 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         items = f"{builder.bind(lambda found: found and [*map(read, found)])}({items})"
         return _loop(builder, comparison, values[0], items, Item("", type=of_type(element)), every)
     return _loop(builder, comparison, values[0], items, Item("", type=FIELD_TYPE), every)
+
+
+def _of_all_dimensions(items: list[Any] | None) -> list[Any] | None:
+    if not items or not arrays.is_array(items[0]):
+        return items
+    return arrays.leaves(arrays.array_of_values(items))
 
 
 def _changing(builder: Builder, array: Known[Any] | None, types: readings.Types) -> list[Item]:

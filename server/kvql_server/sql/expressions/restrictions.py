@@ -375,6 +375,8 @@ def restricted(written: Written, constants: Sequence[Any]) -> list[Restriction]:
         return [Restriction(field.path, op, tuple(plain), written, True)]
     if op == pb.OP_LIKE and type(values[0]) is str:
         op, values = pb.OP_STARTS_WITH, [compiled_like(values[0], "\\", False).prefix]
+        if field.type.declared is not None and field.type.declared.name == "bpchar":
+            values = [values[0].rstrip(" ")]  # the spaces may be padding, which is not stored
     if op == pb.OP_EQ:
         doubted = tuple(twins.doubted(values)) if has_twins else ()
         return [Restriction(field.path, op, tuple(readings.meanings(values)), written, False, doubted)]

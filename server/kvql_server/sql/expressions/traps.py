@@ -12,7 +12,7 @@ from kvql.values import Type
 from kvql_server.sql.expressions.comparands import note
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library.arrays import is_array
-from kvql_server.sql.expressions.library.match import UNICODE
+from kvql_server.sql.expressions.library.match import POSTGRES
 from kvql_server.sql.expressions.library.operand_types import Origin
 
 if TYPE_CHECKING:
@@ -45,10 +45,9 @@ _WITHOUT_ZONE: Final = re.compile(r"[0-9-]{10}[T ][0-9:.]+")
 
 
 def _missed(pattern: Any) -> set[re.Pattern[str]]:
-    names = map("".join, _ESCAPE.findall(pattern)) if isinstance(pattern, str) else ()
-    return {
-        _BEYOND[name] for name in names if name in _BEYOND and (name in "bByYmM" or not pattern.startswith(UNICODE))
-    }
+    if not isinstance(pattern, str) or pattern.startswith(POSTGRES):
+        return set()
+    return {_BEYOND[name] for name in map("".join, _ESCAPE.findall(pattern)) if name in _BEYOND}
 
 
 def _has_class(pattern: Any) -> bool:

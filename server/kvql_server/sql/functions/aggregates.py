@@ -47,8 +47,9 @@ def _mapped(results: Mapping[Type, Type], arguments: Sequence[OperandType]) -> O
 def _like(argument: OperandType, result: OperandType) -> OperandType:
     """Give a result the origin of the argument, and its type of SQL if both have the same values."""
     sql = argument.sql
-    is_same = sql is not None and result.stored == argument.stored and sql.name != "varchar"
-    declared = sql.sized(()) if sql and is_same else None
+    is_same = sql is not None and result.stored == argument.stored and sql.name not in ("varchar", "name")
+    # a char(n) needs its length for the padding
+    declared = (sql if sql.name == "bpchar" else sql.sized(())) if sql and is_same else None
     return OperandType(result.stored, united([argument]).origin, declared, times=argument.times)
 
 
@@ -71,7 +72,9 @@ def _bits(arguments: Sequence[OperandType]) -> OperandType:
 
 def _array(arguments: Sequence[OperandType]) -> OperandType:
     sql = arguments[0].sql
-    return OperandType(frozenset({Type.JSON}), Origin.LISTED, sql and sql.sized(()).array)
+    return OperandType(
+        frozenset({Type.JSON}), Origin.LISTED, sql and (sql if sql.name == "bpchar" else sql.sized(())).array
+    )
 
 
 def _percentile(of_one: Callable[[Sequence[OperandType]], OperandType], given: Sequence[OperandType]) -> OperandType:

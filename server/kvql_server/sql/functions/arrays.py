@@ -13,7 +13,7 @@ from kvql.values import Json, Type
 from kvql.values.sql_types import VECTORS
 from kvql_server.sql.expressions import calls, comparands
 from kvql_server.sql.expressions.items import Item
-from kvql_server.sql.expressions.library import arrays, casts, functions, operand_types
+from kvql_server.sql.expressions.library import arrays, casts, functions, operand_types, sql_arrays, types
 from kvql_server.sql.expressions.library.arrays import array_of, item_pieces, leaves, piece_of, value_of
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
 from kvql_server.sql.expressions.library.lengths import check_length
@@ -33,10 +33,11 @@ from kvql_server.sql.expressions.library.signatures import (
 from kvql_server.sql.expressions.postgres import conversions, jsons
 from kvql_server.sql.expressions.postgres.calls import Plain, flat
 from kvql_server.sql.expressions.postgres.conversions import (
+    BOOL,
     INT4,
     UNKNOWN,
-    cast,
     computed,
+    is_quoted,
     marked,
     placed,
     shown,
@@ -112,23 +113,44 @@ def _of_arrays(builder: Builder, name: str, operands: list[Item], plain: Plain) 
         for is_item, item in sorted(places, key=lambda one: (one[1].is_given, one[0]))
     ]
     sql = next((one.sized(()) for one in found if one is not UNKNOWN), UNKNOWN)
+    if sql is UNKNOWN and name.isidentifier() and all(is_quoted(item) or not item.types for _, item in places):
+        sql = conversions.TEXT.array
     if sql.element is None:
         return plain(operands)
     wide = operand_types.common([of_type(one) for one in found if one is not UNKNOWN]) or sql
     sql = wide if casts.needs_zone(sql, wide, builder.rules) else sql
     items = [placed(builder, item, (sql.element or sql) if is_item else sql) for is_item, item in places]
-    items = [jsons.as_item(builder, item) for item in items]
-    rest = operands[len(items) :]
-    if sql.name in VECTORS and name == "array_slice":
-        rest = [computed(builder, lambda at: at + 1, INT4, cast(builder, item, INT4)) for item in rest]
-    result = plain([*items, *rest])
+    are_typed = all(
+        is_item or not one.types or sql_of(one).element for (is_item, _), one in zip(places, items, strict=True)
+    )
+    items = [*[jsons.as_item(builder, item) for item in items], *operands[len(items) :]]
+    array = (wide.element or wide).array.sized(())
+    was_special = builder.is_special
+    kind = {"array_position": INT4, "array_positions": INT4.array}.get(name, array if name.isidentifier() else BOOL)
+    if are_typed and name in sql_arrays.FUNCTIONS:
+        compute = partial(sql_arrays.FUNCTIONS[name], types.of(array, builder.rules))
+        result = conversions.computed_with_null(builder, compute, kind, *items)
+        if name == "@>" and not items[0].is_constant and _suits_kernel(builder, items[1]):
+            plain(items)  # it records the converted operands for the kernel
+            builder.is_special = was_special
+    else:
+        result = plain(items)
     if name == "array_position":
         return _position(builder, name, operands, lambda _: result)
-    return (
-        marked(result, (wide.element or wide).array.sized(()))
-        if result.types == {Type.JSON} and name != "array_positions"
-        else result
-    )
+    if name == "array_fill":
+        result = computed(builder, lambda filled: filled if leaves(filled) else arrays.EMPTY, kind, result)
+    return marked(result, kind) if result.types == {Type.JSON} else result
+
+
+def _suits_kernel(builder: Builder, part: Item) -> bool:
+    """Return whether the kernel of JSON's ``@>`` is right. The constant must have only plain integers or texts."""
+    if part.known is None or sql_of(part).name not in ("_int2", "_int4", "_int8", "_text", "_varchar"):
+        return False
+    return builder.constants.derive(_has_plain_items, part.known).value
+
+
+def _has_plain_items(array: Any) -> bool:
+    return {*map(type, arrays.items_of(array) or ())} <= {int, str}
 
 
 define(
@@ -169,7 +191,7 @@ _SQL_ARRAY: Final = exactly(Type.JSON).with_origin(Origin.SQL_ARRAY)
 def _joined_items(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     array, *rest = operands
     element = sql_of(array).element
-    if rest and element and element.stored not in (Type.TEXT, Type.INTEGER, Type.DECIMAL):
+    if rest and element and (element.name == "bpchar" or element.stored not in (Type.TEXT, Type.INTEGER, Type.DECIMAL)):
         array = computed(builder, arrays.texts_in, conversions.TEXT.array, shown(builder, array))
     if element and element.stored is not Type.JSON:
         array = computed(builder, flat, sql_of(array), array)
@@ -183,6 +205,15 @@ define(
     kernel="ARRAY_SIZE",
     postgres=_joined_items,
 )
+
+
+def _of_dimensions(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    """An item of ``jsonb[]`` that is an array is not a dimension."""
+    array, *rest = operands
+    element = sql_of(array).element
+    if element is not None and element.stored is Type.JSON:
+        array = computed(builder, lambda items: array_of("0" * arrays.size_of(items)), INT4.array, array)
+    return marked(plain([array, *rest]), conversions.TEXT if name == "array_dims" else INT4)
 
 
 def array_length(array: Json, dimension: int = 1) -> int | None:
@@ -202,6 +233,7 @@ define(
         ["array_length([5, 6, 7], 1)"],
     ),
     kernel="ARRAY_LENGTH",
+    postgres=_of_dimensions,
 )
 define(
     "array_upper",
@@ -236,11 +268,13 @@ define(
     "array_ndims",
     [Signature([ARRAY], Type.INTEGER, lambda array: len([*_dimensions(array)]) or None)],
     _help("array_ndims(array)", "The number of dimensions.", ["array_ndims([[5], [6]])"]),
+    postgres=_of_dimensions,
 )
 define(
     "array_dims",
     [Signature([ARRAY], Type.TEXT, lambda array: "".join([f"[1:{size}]" for size in _dimensions(array)]) or None)],
     _help("array_dims(array)", "The first and last positions of each dimension, as text.", ["array_dims([5, 6])"]),
+    postgres=_of_dimensions,
 )
 define(
     "array_slice",
@@ -278,7 +312,8 @@ define(
 def trim_array(array: Json, count: int) -> Json:
     pieces = item_pieces(array)
     if not 0 <= count <= len(pieces):
-        raise errors.error(errors.INVALID, f"number of elements to trim must be between 0 and {len(pieces)}")
+        error = errors.error(errors.INVALID, f"number of elements to trim must be between 0 and {len(pieces)}")
+        raise error.about(specific_sqlstate="2202E")
     return array_of(pieces[: len(pieces) - count])
 
 

@@ -17,7 +17,7 @@ from kvql.values import Json, Type, type_of
 from kvql.values.json_text import is_object
 from kvql_server.sql.expressions import calls, comparands, fields, values
 from kvql_server.sql.expressions.items import Item
-from kvql_server.sql.expressions.library import arrays, json_scalars
+from kvql_server.sql.expressions.library import arrays, functions, json_scalars
 from kvql_server.sql.expressions.library.arrays import POSITION, member_pieces, piece_of, text_of, value_of
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define, enter
 from kvql_server.sql.expressions.library.lengths import check_length, text_length
@@ -36,7 +36,8 @@ from kvql_server.sql.expressions.library.signatures import (
     Signature,
     either,
 )
-from kvql_server.sql.expressions.postgres import jsons
+from kvql_server.sql.expressions.postgres import conversions, jsons
+from kvql_server.sql.expressions.postgres.calls import Plain
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
@@ -133,7 +134,19 @@ def member_text(value: Any, step: str | int) -> str | None:
 def _member_as_text(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
     # read the field as ``->`` does, so that a document is decoded once, and a misspelt name gets its notice
     field = values.index(builder, *calls.prepared(builder, function, operands))
-    return Item(f"{builder.bind(text_of)}({field.code})", field.depth + 1, exactly(Type.TEXT))
+    return _as_text(builder, field, operands[0])
+
+
+def _as_text(builder: Builder, member: Item, document: Item) -> Item:
+    show = builder.bind(json_scalars.text_function(document.type, builder.rules))
+    return Item(f"{show}({member.code})", member.depth + 1, exactly(Type.TEXT))
+
+
+def _text_at_path(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
+    if json_scalars.text_function(operands[0].type, builder.rules) is text_of:
+        return calls.plain(builder, function, operands)
+    of_member = functions.get("#>" if function.name == "#>>" else "jsonb_extract_path", Scalar)
+    return _as_text(builder, calls.plain(builder, of_member, operands), operands[0])
 
 
 define(
@@ -204,6 +217,7 @@ define(
 define(
     "#>>",
     [Signature([DOCUMENT, TEXTS], Type.TEXT, lambda value, path: text_of(_at(value, items_in(path))))],
+    translate=_text_at_path,
     kernel="TEXT_AT_PATH",
 )
 _JSONB_EXTRACT_PATH: Final = define(
@@ -232,19 +246,24 @@ define(
         ["jsonb_extract_path_text({\"a\": {\"b\": 5}}, 'a', 'b')"],
     ),
     aliases=["json_extract_path_text"],
+    translate=_text_at_path,
     kernel="TEXT_AT_PATH",
 )
 
 _TOKEN: Final = re.compile(r'"(?:[^"\\]|\\.|(?!))*+"|\[\]|\{\}|[][{}]|, ?')
 
 
-def pretty(value: Any) -> str:
+def pretty(value: Any, *, opens_empty: bool = False) -> str:
     text = piece_of(value)
     depth, length = 0, text_length(text)
 
     def laid_out(token: re.Match[str]) -> str:
         nonlocal depth, length
         sign = token[0].rstrip()
+        if opens_empty and sign in ("[]", "{}"):
+            length += 4 * depth + 1
+            check_length(length)
+            return f"{sign[0]}\n{'    ' * depth}{sign[1]}"
         if len(sign) > 1:
             return sign
         depth += (sign in "[{") - (sign in "]}")
@@ -256,6 +275,11 @@ def pretty(value: Any) -> str:
     return _TOKEN.sub(laid_out, text)
 
 
+def _pretty_jsonb(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    document = jsons.normal(builder, jsons.literal(builder, operands[0]))
+    return conversions.computed(builder, partial(pretty, opens_empty=True), conversions.TEXT, document)
+
+
 define(
     "jsonb_pretty",
     [Signature([DOCUMENT], Type.TEXT, pretty)],
@@ -265,6 +289,7 @@ define(
         ["split_part(jsonb_pretty({\"a\": 1}), e'\\n', 2)"],
     ),
     growth=math.inf,
+    postgres=_pretty_jsonb,
 )
 
 
@@ -298,7 +323,7 @@ def _names(value: Any) -> set[str]:
 
 
 def _are_in(value: Any, names: Json) -> Iterator[bool]:
-    return map(_names(value).__contains__, [text_of(name) for name in items_in(names) if name is not None])
+    return map(_names(value).__contains__, [text_of(name) for name in arrays.leaves(names) if name is not None])
 
 
 define(
@@ -406,6 +431,7 @@ define(
         "All that a JSON path finds.",
         ["jsonb_path_query_array([1, 5], '$[*] ? (@ > 2)')"],
     ),
+    postgres=jsons.items_of_path,
     is_slow=True,
     named_parameters=PATH_NAMES,
 )

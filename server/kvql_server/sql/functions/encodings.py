@@ -19,7 +19,7 @@ from kvql_server.sql.expressions.library.signatures import BYTES, INTEGER, TEXT,
 from kvql_server.sql.expressions.postgres import conversions
 from kvql_server.sql.expressions.postgres.calls import Plain
 from kvql_server.sql.expressions.postgres.conversions import INT4, computed, sql_of
-from kvql_server.sql.functions.texts import AS_BYTES
+from kvql_server.sql.functions.texts import AS_BYTES, BYTEA
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
@@ -103,7 +103,8 @@ define(
 
 def get_byte(data: bytes, at: int) -> int:
     if not 0 <= at < len(data):
-        raise errors.error(errors.INVALID, f"index {at} out of valid range, 0..{len(data) - 1}")
+        error = errors.error(errors.INVALID, f"index {at} out of valid range, 0..{len(data) - 1}")
+        raise error.about(specific_sqlstate="2202E")
     return data[at]
 
 
@@ -137,7 +138,7 @@ for _bits in (224, 256, 384, 512):
     _name = f"sha{_bits}"
     define(
         _name,
-        [Signature([AS_BYTES], Type.BYTES, partial(_digest, _name))],
+        [Signature([BYTEA], Type.BYTES, partial(_digest, _name))],
         _help(
             f"{_name}(x)",
             f"The SHA-{_bits} hash of a text or bytes, as BYTES.",
@@ -175,15 +176,25 @@ def encode(data: bytes, encoding: str) -> str:
     return joined([data.hex() if _is_hex(encoding) else binascii.b2a_base64(data, newline=False).decode()])
 
 
+def _in_lines(text: str, encoding: str) -> str:
+    return re.sub("(.{76})", "\\1\n", text) if encoding.lower() == "base64" else text
+
+
+def _encoded_in_lines(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    return computed(builder, _in_lines, conversions.TEXT, plain(operands), operands[1])
+
+
 define(
     "encode",
-    [Signature([AS_BYTES, TEXT], Type.TEXT, encode)],
+    [Signature([BYTEA, TEXT], Type.TEXT, encode)],
     _help(
         "encode(bytes, encoding)",
-        "The bytes as a text in `'hex'` or `'base64'`, without line breaks.",
+        "The bytes as a text in `'hex'` or `'base64'`, without line breaks. The PostgreSQL port has one after every "
+        "76 characters of Base64.",
         ["encode(x'1fff', 'base64')"],
     ),
     growth=4,
+    postgres=_encoded_in_lines,
 )
 
 

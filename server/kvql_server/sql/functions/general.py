@@ -163,6 +163,8 @@ define(
 
 
 def _type_in_sql(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
+    if builder.rules.dialect.infers_literal_types and conversions.is_quoted(operands[0]):
+        return builder.constant("unknown")
     sql = operands[0].type.sql
     return calls.plain(builder, function, operands) if sql is None else builder.constant(sql.title)
 

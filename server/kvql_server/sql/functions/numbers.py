@@ -83,6 +83,7 @@ define(
     _help("abs(x)", "The number without its sign.", ["abs(-5)"]),
     translate=_of_days,
     kernel="ABS",
+    keeps_real=True,
     postgres=_of_same_type,
 )
 
@@ -99,16 +100,30 @@ define(
     kernel="SIGN",
     postgres=_rounding,
 )
+
+
+def _of_multiples(compute: Callable[[int, int], int]) -> list[Signature]:
+    def of_decimals(a: Decimal, b: Decimal) -> Decimal:
+        scale = max(scale_of(a), scale_of(b))
+        whole = compute(*[int(Fraction(one) * 10**scale) for one in (a, b)])
+        return check_decimal(Decimal((0, Decimal(whole).as_tuple().digits, -scale)))
+
+    return [
+        Signature([alike(INTEGER), alike(INTEGER)], Type.INTEGER, lambda a, b: _integer(compute(a, b))),
+        Signature([alike(DECIMAL), alike(DECIMAL)], Type.DECIMAL, of_decimals),
+    ]
+
+
 define(
     "gcd",
-    [Signature([INTEGER, INTEGER], Type.INTEGER, lambda a, b: _integer(math.gcd(a, b)))],
-    _help("gcd(x, y)", "The greatest common divisor of two integers.", ["gcd(12, 18)"]),
+    _of_multiples(math.gcd),
+    _help("gcd(x, y)", "The greatest common divisor.", ["gcd(12, 18)"]),
     postgres=_of_same_type,
 )
 define(
     "lcm",
-    [Signature([INTEGER, INTEGER], Type.INTEGER, lambda a, b: _integer(math.lcm(a, b)))],
-    _help("lcm(x, y)", "The least common multiple of two integers.", ["lcm(4, 6)"]),
+    _of_multiples(math.lcm),
+    _help("lcm(x, y)", "The least common multiple.", ["lcm(4, 6)"]),
     postgres=_of_same_type,
 )
 define(
@@ -418,12 +433,22 @@ def _of_float(compute: Callable[[float], float]) -> list[Signature]:
     return [Signature([FLOAT], Type.FLOAT, _of_floats(compute))]
 
 
+def _in_degrees(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    """PostgreSQL divides where Python multiplies, which can change the last digit."""
+    if sql_of(operands[0]).category != "N":
+        return plain(operands)
+    return computed(
+        builder, _of_floats(lambda angle: angle / math.radians(1)), FLOAT8, cast(builder, operands[0], FLOAT8)
+    )
+
+
 define("cbrt", _of_float(math.cbrt), _help("cbrt(x)", "The cube root.", ["cbrt(8)"]), kernel="OF_FLOAT")
 define(
     "degrees",
     _of_float(math.degrees),
     _help("degrees(x)", "Converts radians to degrees.", ["degrees(pi())"]),
     kernel="OF_FLOAT",
+    postgres=_in_degrees,
 )
 define(
     "radians",
@@ -454,9 +479,16 @@ define(
     [Signature([FLOAT, FLOAT], Type.FLOAT, math.atan2)],
     _help("atan2(y, x)", "The angle of the point (x, y), in radians.", ["atan2(0, -1)"]),
 )
+
+
+def cotangent(angle: float) -> float:
+    tangent = _of_floats(math.tan)(angle)
+    return 1 / tangent if tangent else math.copysign(math.inf, angle)
+
+
 define(
     "cot",
-    [Signature([FLOAT], Type.FLOAT, _of_floats(lambda angle: 1 / math.tan(angle) if angle else math.inf))],
+    [Signature([FLOAT], Type.FLOAT, cotangent)],
     _help("cot(x)", "The cotangent of an angle in radians.", ["round(cot(1), 3)"]),
 )
 

@@ -11,29 +11,22 @@ from typing import Any, Final
 from kvql import errors
 from kvql.values import Json, Type
 from kvql.values.sql_types import SQL_TYPES
-from kvql.values.texts import shorten
 from kvql_server.model.rules import check_pattern
 from kvql_server.sql.expressions.library.arrays import array_of_values
 from kvql_server.sql.expressions.library.functions import Help, define
 from kvql_server.sql.expressions.library.lengths import check_length
-from kvql_server.sql.expressions.library.match import compiled_regex
+from kvql_server.sql.expressions.library.match import POSTGRES, with_flags
 from kvql_server.sql.expressions.library.operand_types import OperandType, Origin
 from kvql_server.sql.expressions.library.signatures import INTEGER, PATTERN, TEXT, Signature
 
 _help: Final = partial(Help, "regular expressions")
 TEXTS_RESULT: Final = OperandType(frozenset({Type.JSON}), Origin.SQL_ARRAY, SQL_TYPES["_text"])
 _REFERENCE: Final = re.compile(rb"\\([1-9&\\])")
-_MODES: Final = {"n": "(?m-s)", "m": "(?m-s)", "p": "(?-s)", "w": "(?m)", "s": "", "i": "", "c": ""}
-"""PostgreSQL's flags, each with the prefix that has the same effect in RE2."""
 
 
 def matches(text: bytes, pattern: str, flags: str, start: int = 0) -> Iterator[Any]:
     """Yield the matches in a text in UTF-8, from the byte ``start`` on. Raise error 22023 for an unknown flag."""
-    if unknown := set(flags) - _MODES.keys():
-        hint = "the flags are i, c, n, m, p, w and s; regexp_replace also has g"
-        raise errors.error(errors.INVALID, f"invalid regular expression option: {shorten(min(unknown))}", hint=hint)
-    prefix = _MODES[flags.replace("i", "").replace("c", "")[-1:] or "s"]
-    return compiled_regex(prefix + pattern, flags.rfind("i") > flags.rfind("c"), captures=True).matches(text, start)
+    return with_flags(pattern, flags).matches(text, start)
 
 
 def _positive(name: str, number: int, least: int = 1) -> int:
@@ -188,17 +181,25 @@ define(
 )
 
 
-def position(text: str, pattern: str, start: int = 1, number: int = 1, at_end: int = 0, flags: str = "") -> int:
+def position(
+    text: str, pattern: str, start: int = 1, number: int = 1, at_end: int = 0, flags: str = "", group: int = 0
+) -> int:
     found = matches(text.encode(), pattern, flags, _offset(text, start))
+    if at_end not in (0, 1):
+        raise errors.error(errors.INVALID, f'invalid value for parameter "endoption": {at_end}')
+    _positive("subexpr", group, 0)
     match = next(islice(found, _positive("n", number) - 1, None), None)
-    return 0 if match is None else len(text.encode()[: match.span()[bool(at_end)]].decode(errors="replace")) + 1
+    if match is None or group > max(match.re.groups, 1):
+        return 0
+    at = match.span(group if match.re.groups else 0)[at_end]
+    return 0 if at < 0 else len(text.encode()[:at].decode(errors="replace")) + 1
 
 
 define(
     "regexp_instr",
-    [Signature([TEXT, PATTERN, INTEGER, INTEGER, INTEGER, TEXT], Type.INTEGER, position, optional=4)],
+    [Signature([TEXT, PATTERN, INTEGER, INTEGER, INTEGER, TEXT, INTEGER], Type.INTEGER, position, optional=5)],
     _help(
-        "regexp_instr(text, pattern [, start, n, at_end, flags])",
+        "regexp_instr(text, pattern [, start, n, at_end, flags, group])",
         "The position of a match, or 0.",
         ["regexp_instr('a1', '[0-9]')"],
     ),
@@ -210,6 +211,21 @@ def of_similar(pattern: str, escape: str = "\\") -> str:
 
     check_pattern(pattern)
     return patterns.of_similar(pattern, escape)
+
+
+def similar_substring(text: str, pattern: str, escape: str) -> str | None:
+    """Compute ``substring(text FROM pattern FOR escape)``."""
+    parts = [""]
+    for token in re.findall(f"(?s){re.escape(escape)}.|." if escape else "(?s).", pattern.removeprefix(POSTGRES)):
+        if escape and token == escape + '"':
+            parts.append("")
+        else:
+            parts[-1] += token
+    if len(parts) > 3:
+        raise errors.error("2200C", "a pattern may not contain more than two escape-double-quote separators")
+    parts = [*parts, ""][:3] if parts[1:] else ["", *parts, ""]
+    before, inside, after = [of_similar(one, escape)[1:-1] for one in parts]
+    return substring(text, f"{POSTGRES}^{before}{{1,1}}?({inside}){{1,1}}{after}$")
 
 
 define(

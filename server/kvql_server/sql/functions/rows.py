@@ -39,7 +39,7 @@ from kvql_server.sql.expressions.library.signatures import (
     alike,
     or_null,
 )
-from kvql_server.sql.expressions.postgres.calls import for_all_scripts
+from kvql_server.sql.expressions.postgres.calls import marked_pattern
 from kvql_server.sql.expressions.postgres.conversions import MOMENT, UNKNOWN
 from kvql_server.sql.functions import regexps
 from kvql_server.sql.functions.arrays import array_length, parts
@@ -151,10 +151,10 @@ def _matches(text: str, pattern: str, flags: str = "") -> Iterable[Json]:
     return map(regexps.groups, islice(found, None if "g" in flags else 1))
 
 
-def _in_all_scripts(rows: Rows, given: Sequence[OperandType], rules: Rules) -> Rows:
+def _with_marked_pattern(rows: Rows, given: Sequence[OperandType], rules: Rules) -> Rows:
     if given[1].stored != {Type.TEXT}:
         return rows
-    return rows._replace(call=lambda text, pattern, *rest: rows.call(text, pattern and for_all_scripts(pattern), *rest))
+    return rows._replace(call=lambda text, pattern, *rest: rows.call(text, pattern and marked_pattern(pattern), *rest))
 
 
 define_rows(
@@ -165,7 +165,7 @@ define_rows(
         "The result of `regexp_match`; with the flag `g`, a row for each match.",
         ["regexp_matches('a1b2', '(.)([0-9])', 'g')"],
     ),
-    postgres=_in_all_scripts,
+    postgres=_with_marked_pattern,
 )
 define_rows(
     "regexp_split_to_table",
@@ -175,7 +175,7 @@ define_rows(
         "The parts between the matches.",
         ["regexp_split_to_table('a b  c', ' +')"],
     ),
-    postgres=_in_all_scripts,
+    postgres=_with_marked_pattern,
 )
 
 
@@ -193,6 +193,7 @@ def _taking_apart(name: str, call: Callable[..., Any], *, is_json: bool, keeps_n
         return (row[0], json_scalars.member(row[1])) if type(row) is tuple else json_scalars.member(row)
 
     def rows(value: Any, *rest: Any) -> Iterable[Any] | None:
+        value = json_scalars.normal(value) if name.startswith("jsonb") else value
         found: Iterable[Any] | None = call(checked(value) if is_json else value, *rest)
         return map(with_null, found) if keeps_null and found is not None else found
 

@@ -13,8 +13,10 @@ from kvql.values import Type, display
 from kvql.values.texts import shorten
 from kvql_server.sql.expressions import calls, traps
 from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
 from kvql_server.sql.expressions.library.lengths import check_length, text_length
+from kvql_server.sql.expressions.library.like import lower
 from kvql_server.sql.expressions.library.operators import joined
 from kvql_server.sql.expressions.library.signatures import (
     BYTES,
@@ -27,8 +29,9 @@ from kvql_server.sql.expressions.library.signatures import (
     either,
     or_null,
 )
+from kvql_server.sql.expressions.postgres import conversions
 from kvql_server.sql.expressions.postgres.calls import Plain
-from kvql_server.sql.expressions.postgres.conversions import shown
+from kvql_server.sql.expressions.postgres.conversions import INT4, as_text, marked, padded, shown
 from kvql_server.sql.functions import regexps
 
 if TYPE_CHECKING:
@@ -37,6 +40,8 @@ if TYPE_CHECKING:
 
 _help: Final = partial(Help, "texts")
 AS_BYTES: Final = Parameter("text", {Type.TEXT: str.encode, Type.BYTES: None})
+BYTEA: Final = AS_BYTES._replace(sql="bytea")
+"""The same, but under PostgreSQL's rules a quoted constant is read as bytes."""
 define(
     "length",
     [Signature([either(TEXT, BYTES)], Type.INTEGER, len)],
@@ -49,6 +54,7 @@ define(
     "octet_length",
     [Signature([AS_BYTES], Type.INTEGER, len)],
     _help("octet_length(x)", "The number of bytes of a text in UTF-8, or of BYTES.", ["octet_length('Köln')"]),
+    postgres=lambda builder, name, operands, plain: marked(plain([padded(builder, operands[0])]), INT4),
 )
 define(
     "starts_with",
@@ -61,12 +67,6 @@ define(
 )
 
 # ── case ──────────────────────────────────────────────────────────────────────────────────────────────────────────
-
-
-def lower(text: str) -> str:
-    """Convert a text to lower case, each character separately, so that its length never changes. Σ always becomes σ,
-    and İ becomes i."""
-    return text.lower() if text.isascii() else text.replace("Σ", "σ").replace("İ", "i").lower()
 
 
 define(
@@ -189,11 +189,12 @@ define(
         Signature([TEXT, INTEGER, INTEGER], Type.TEXT, substr, optional=1),
         Signature([BYTES, INTEGER, INTEGER], Type.BYTES, substr, optional=1),
         Signature([TEXT, PATTERN], Type.TEXT, regexps.substring),
+        Signature([TEXT, PATTERN, TEXT], Type.TEXT, regexps.similar_substring),
     ],
     _help(
         "substring(text FROM start [FOR count])",
         "The same as `substr`. With a regular expression after FROM, the first match, or its first group in "
-        "parentheses.",
+        'parentheses. With a pattern of SIMILAR TO and its escape after FOR, the part between two escaped `"`.',
         ["substring('apples' FROM 2 FOR 3)", "substring('order 66' FROM '[0-9]+')"],
     ),
 )
@@ -317,13 +318,18 @@ define(
 )
 
 
-def overlay(text: str, new: str, start: int, count: int | None = None) -> str:
-    return joined([substr(text, 1, start - 1), new, substr(text, start + (len(new) if count is None else count))])
+def overlay(text: Any, new: Any, start: int, count: int | None = None) -> Any:
+    parts = [substr(text, 1, start - 1), new, substr(text, start + (len(new) if count is None else count))]
+    check_length(sum(map(len, parts)))
+    return b"".join(parts) if type(text) is bytes else joined(parts)
 
 
 define(
     "overlay",
-    [Signature([TEXT, TEXT, INTEGER, INTEGER], Type.TEXT, overlay, optional=1)],
+    [
+        Signature([TEXT, TEXT, INTEGER, INTEGER], Type.TEXT, overlay, optional=1),
+        Signature([BYTES, BYTES, INTEGER, INTEGER], Type.BYTES, overlay, optional=1),
+    ],
     _help(
         "overlay(text, new, start [, count])",
         "The text with `count` characters from `start` on replaced. The default is the length of `new`.",
@@ -402,7 +408,16 @@ def _with_texts(builder: Builder, function: Scalar, operands: list[Item]) -> Ite
 
 
 def _of_texts(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
-    return plain([shown(builder, item) for item in operands])
+    """Write each value as its type does. A separator or a template is cast to a text instead."""
+    start = 0 if name == "concat" else 1
+    items = [*operands[:start], *[padded(builder, shown(builder, item)) for item in operands[start:]]]
+    if name != "format" or items[0].types != {Type.TEXT}:
+        return plain(items)
+    return conversions.computed_with_null(builder, _format_with_quoting, conversions.TEXT, *items)
+
+
+def _quoting(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    return plain([as_text(builder, operands[0])])
 
 
 define(
@@ -432,7 +447,7 @@ define(
 )
 
 
-_SPECIFIER: Final = re.compile(r"%(?:([0-9]{1,9})\$)?(-?)([0-9]{0,9})(.?)", re.DOTALL)
+_SPECIFIER: Final = re.compile(r"%(?:([0-9]{1,9})\$)?(-*)(\*(?:[0-9]{1,9}\$)?|[0-9]{0,9})(.?)", re.DOTALL)
 
 
 def _identifier(value: Any) -> str:
@@ -461,8 +476,17 @@ RESERVED: Final = (
 )
 
 
+_QUOTED_WORDS: Final = frozenset(
+    f"{RESERVED}|bigint|bit|boolean|char|character|coalesce|dec|decimal|extract|float|greatest|grouping|inout|int|"
+    "integer|least|national|nchar|none|normalize|nullif|numeric|out|overlay|precision|real|setof|smallint|substring|"
+    "treat|trim|varchar|xmlattributes|xmlconcat|xmlelement|xmlexists|xmlforest|xmlnamespaces|xmlparse|xmlpi|xmlroot|"
+    "xmlserialize|xmltable".split("|")
+)
+"""PostgreSQL also quotes the words that cannot be the name of a function or type."""
+
+
 def quote_ident(name: str) -> str:
-    return f'"{name}"' if name in RESERVED.split("|") else joined([_identifier(name)])
+    return f'"{name}"' if name in _QUOTED_WORDS else joined([_identifier(name)])
 
 
 define(
@@ -483,33 +507,50 @@ define(
     [Signature([VALUE], Type.TEXT, quote_literal)],
     _help("quote_literal(x)", "x as SQL text.", ["quote_literal(5)"]),
     growth=2,
-    postgres=_of_texts,
+    postgres=_quoting,
 )
 define(
     "quote_nullable",
     [Signature([or_null(VALUE)], Type.TEXT, quote_literal)],
     _help("quote_nullable(x)", "x as SQL text; the word NULL for NULL.", ["quote_nullable(NULL)"]),
     growth=2,
-    postgres=_of_texts,
+    postgres=_quoting,
 )
 
 
-def format_(template: str, *values: Any) -> str:
+_QUOTING_FORMS: Final[dict[str, Callable[[Any], str]]] = {
+    "s": concat,
+    "I": lambda value: _identifier(value) if value is None else quote_ident(display(value)),
+    "L": quote_literal,
+}
+
+
+def _format_with_quoting(template: str | None, *values: Any) -> str | None:
+    """Compute ``format`` as PostgreSQL does: ``%I`` is ``quote_ident``, and ``%L`` is ``quote_nullable``."""
+    return None if template is None else format_(template, *values, forms=_QUOTING_FORMS)
+
+
+def format_(template: str, *values: Any, forms: dict[str, Callable[[Any], str]] = _FORMS) -> str:
     used, length = 0, text_length(template)
 
+    def argument(number: str | None) -> Any:
+        nonlocal used
+        used = int(number) if number else used + 1
+        if not 1 <= used <= len(values):
+            raise errors.error(errors.INVALID, "too few arguments for format()")
+        return values[used - 1]
+
     def filled(specifier: re.Match[str]) -> str:
-        nonlocal used, length
+        nonlocal length
         if specifier[0] == "%%":
             return "%"
         number, to_left, width, form = specifier.groups()
         if form not in _FORMS:
             message = f"unrecognized format() type specifier {shorten(form)}"
             raise errors.error(errors.INVALID, message, hint="write %s, %I or %L, or %% for a percent sign")
-        used = int(number) if number else used + 1
-        if not 1 <= used <= len(values):
-            raise errors.error(errors.INVALID, "too few arguments for format()")
-        text = _FORMS[form](values[used - 1])
-        text = (rpad if to_left else lpad)(text, max(int(width or 0), len(text)))
+        size = casts.caster("integer")((argument(width[1:-1]) if width.startswith("*") else width) or 0)
+        text = forms[form](argument(number))
+        text = (rpad if to_left or size < 0 else lpad)(text, max(abs(size), len(text)))
         length += text_length(text)
         check_length(length)
         return text

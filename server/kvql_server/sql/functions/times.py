@@ -3,26 +3,27 @@
 from __future__ import annotations
 
 import math
-import re
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from fractions import Fraction
 from functools import partial
-from time import monotonic, sleep
+from time import monotonic, sleep, time_ns
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvql import errors
 from kvql.errors import Error
 from kvql.functions import Volatility
-from kvql.values import Type, from_micros, interval_of, to_interval_micros, to_micros, utc, zones
+from kvql.values import EXACT, Type, from_micros, interval_of, to_interval_micros, to_micros, utc, zones
+from kvql.values.interval_spellings import UNITS
 from kvql.values.intervals import DAY, HOUR, MINUTE, SECOND, divided, folded, interval_with, months_and_micros, parts_of
 from kvql.values.sql_types import SQL_TYPES
-from kvql.values.times import INFINITY, MINUS_INFINITY, days_in_month, difference, is_infinite
+from kvql.values.times import INFINITY, MINUS_INFINITY, clock_text, days_in_month, difference, is_infinite
+from kvql_server.request.context import STATEMENT_TIME
 from kvql_server.sql.expressions import calls, traps
 from kvql_server.sql.expressions.items import Item
-from kvql_server.sql.expressions.library import casts, interval_parts, operators
+from kvql_server.sql.expressions.library import interval_parts, operators
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
 from kvql_server.sql.expressions.library.operand_types import OperandType, Origin, exactly
 from kvql_server.sql.expressions.library.signatures import (
@@ -34,6 +35,7 @@ from kvql_server.sql.expressions.library.signatures import (
     Parameter,
     Signature,
     either,
+    or_null,
 )
 from kvql_server.sql.expressions.postgres import conversions
 from kvql_server.sql.expressions.postgres.calls import Plain
@@ -49,6 +51,8 @@ from kvql_server.sql.expressions.postgres.conversions import (
     placed,
     sql_of,
 )
+from kvql_server.sql.expressions.postgres.operators import moved_time
+from kvql_server.sql.functions.time_templates import JULIAN_START
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
@@ -60,7 +64,7 @@ DATE_RESULT: Final = exactly(Type.TIMESTAMP).with_origin(Origin.DATE)
 FOLDED: Final = Parameter("interval", {Type.INTERVAL: folded})
 """An interval in which every 24 hours count as a day."""
 _LOCAL: Final = exactly(Type.TIMESTAMP).with_origin(Origin.LOCAL)
-_SPELLINGS: Final = {"centuries": "century", "millennia": "millennium", "min": "minute", "sec": "second"}
+_SPELLINGS: Final = {**UNITS, "qtr": "quarter", "j": "julian", "jd": "julian"}
 
 
 def _out_of_range() -> Error:
@@ -73,7 +77,11 @@ def _unit(units: Mapping[str, T], name: str, kind: str = "timestamp") -> T:
     found = units.get(_SPELLINGS.get(word) or word.removesuffix("s"))
     if found is None:
         shown = name if len(name) <= 16 else name[:13] + "..."
-        raise errors.error(errors.INVALID, f"{kind} units {shown!r} not recognized", hint=f"one of {', '.join(units)}")
+        error = errors.error(
+            errors.INVALID, f"{kind} units {shown!r} not recognized", hint=f"one of {', '.join(units)}"
+        )
+        is_of_other_type = _SPELLINGS.get(word, word) in _OF_TIME and kind == "interval"
+        raise error.about(specific_sqlstate=errors.NOT_SUPPORTED) if is_of_other_type else error
     return found
 
 
@@ -100,8 +108,15 @@ def as_time(builder: Builder, item: Item) -> Item:
     return cast(builder, item, MOMENT) if builder.rules.zone and (sql is DATE or Type.TEXT in item.types) else item
 
 
+def _zone(builder: Builder, item: Item) -> Item:
+    """Return the argument that names a zone, or gives its offset in whole seconds."""
+    if is_interval(item):
+        return computed(builder, partial(truncated_interval, "second"), conversions.INTERVAL, item)
+    return computed(builder, zones.abbreviated, conversions.TEXT, item) if item.types == {Type.TEXT} else item
+
+
 def _at_zone(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
-    zone, time = operands
+    zone, time = _zone(builder, operands[0]), operands[1]
     if sql_of(time).name == "time":
         raise errors.error(errors.NOT_SUPPORTED, "time with time zone is not supported")
     if sql_of(time).name != "timestamp":
@@ -145,7 +160,7 @@ def _date_in_zone(builder: Builder, name: str, operands: list[Item], plain: Plai
 
 define(
     "date",
-    [Signature([TIME], DATE_RESULT, _to_day)],
+    [Signature([TIME._replace(sql="date")], DATE_RESULT, _to_day)],
     _help(
         "date(time)", "The midnight before the time in UTC; the same as `time::date`.", ["date('2026-01-02T03:04:05Z')"]
     ),
@@ -215,7 +230,12 @@ def _truncated_in_zone(builder: Builder, name: str, operands: list[Item], plain:
         return computed(builder, truncated_interval, conversions.INTERVAL, cast(builder, unit, conversions.TEXT), time)
     if name == "date_trunc" and not rest and is_zoned(builder, time):
         rest = [builder.constant(builder.rules.zone)]
+    elif name == "date_trunc" and rest:
+        time = cast(builder, time, MOMENT) if sql_of(time).name == "timestamp" else time
+        rest = [_zone(builder, rest[0])]
     elif name == "date_bin":
+        rest = [as_time(builder, rest[0]) if sql_of(time).name != "timestamp" else rest[0]]
+        time = placed(builder, time, common([time, *rest]))
         rest = [placed(builder, rest[0], sql_of(time))]
     item = plain([unit, time, *rest])
     return (
@@ -253,7 +273,8 @@ def date_bin(stride: timedelta, time: datetime, origin: datetime) -> datetime:
         message = "timestamps cannot be binned into intervals containing months or years"
         raise errors.error(errors.INVALID, message, hint="use date_trunc('month', …)")
     if micros <= 0:
-        raise errors.error(errors.INVALID, "stride must be greater than zero")
+        error = errors.error(errors.INVALID, "stride must be greater than zero")
+        raise error.about(specific_sqlstate=errors.TIME_OVERFLOW)
     if is_infinite(time):
         return time
     return from_micros(to_micros(time) - to_interval_micros(difference(time, origin)) % micros)
@@ -285,6 +306,12 @@ def offset_of(time: datetime) -> int:
     return int((time.utcoffset() or timedelta()).total_seconds())
 
 
+def _julian(time: datetime) -> Decimal:
+    micros = (time.hour * 3600 + time.minute * 60 + time.second) * SECOND + time.microsecond
+    fraction = operators.divide_decimal(Decimal(micros), Decimal(DAY))
+    return EXACT.add(time.toordinal() + JULIAN_START, fraction)
+
+
 _OF_TIME: Final[dict[str, Callable[[datetime], int | Decimal]]] = {
     "microsecond": lambda time: time.second * SECOND + time.microsecond,
     "millisecond": lambda time: _seconds(time.second * SECOND + time.microsecond, 3),
@@ -304,6 +331,7 @@ _OF_TIME: Final[dict[str, Callable[[datetime], int | Decimal]]] = {
     "century": lambda time: (time.year + 99) // 100,
     "millennium": lambda time: (time.year + 999) // 1000,
     "epoch": lambda time: _seconds(to_micros(time)),
+    "julian": _julian,
     "timezone": offset_of,
     "timezone_hour": lambda time: divided(offset_of(time), 3600)[0],
     "timezone_minute": lambda time: divided(offset_of(time), 3600)[1] // 60,
@@ -324,7 +352,7 @@ def interval_fields(interval: timedelta) -> dict[str, int | Decimal]:
     }  # fmt: skip
 
 
-_RISING: Final = [_OF_TIME[unit] for unit in ("year", "isoyear", "decade", "century", "millennium", "epoch")]
+_RISING: Final = [_OF_TIME[unit] for unit in ("year", "isoyear", "decade", "century", "millennium", "epoch", "julian")]
 """The fields that are infinite for an infinite time. The others, which repeat, are NULL."""
 
 
@@ -352,7 +380,22 @@ def _extracted(builder: Builder, name: str, operands: list[Item], plain: Plain) 
         return item
     if is_zoned(builder, time):
         time = computed(builder, partial(zones.in_zone, builder.rules.zone), MOMENT, time)
+    if (
+        name == "extract"
+        and sql_of(time) is DATE
+        and unit.known is not None
+        and builder.constants.derive(_has_fraction, unit.known).value
+    ):
+        return computed(builder, _whole, SQL_TYPES["numeric"], plain([unit, time]))
     return plain([unit, time])
+
+
+def _has_fraction(unit: Any) -> bool:
+    return str(unit).lower() in ("epoch", "julian")
+
+
+def _whole(number: Decimal | float) -> Decimal | float:
+    return Decimal(int(number)) if type(number) is Decimal else number
 
 
 define(
@@ -438,9 +481,52 @@ define(
     "now",
     [Signature([], Type.TIMESTAMP, reads_clock=True)],
     _help("now()", "The present time, the same throughout a transaction.", ["now() = now()", "now() + 15m > now()"]),
-    aliases=["transaction_timestamp", "statement_timestamp", "clock_timestamp"],
+    aliases=["transaction_timestamp"],
     volatility=Volatility.STABLE,
     translate=_now,
+)
+
+
+def _of_statement(now: int) -> datetime:
+    transaction, statement = STATEMENT_TIME.get()
+    return from_micros(max(statement, now) if transaction == now else now)
+
+
+def _statement_time(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
+    builder.constants.is_reusable = False
+    if builder.call is not None:
+        return builder.constant(_of_statement(builder.now))
+    # the code of a default serves the whole transaction
+    return Item(f"{builder.bind(partial(_of_statement, builder.now))}()", 1, exactly(Type.TIMESTAMP))
+
+
+define(
+    "statement_timestamp",
+    [Signature([], Type.TIMESTAMP, reads_clock=True)],
+    _help("statement_timestamp()", "The time at which the statement began.", ["statement_timestamp() >= now()"]),
+    volatility=Volatility.STABLE,
+    translate=_statement_time,
+)
+
+
+def _clock_time(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
+    builder.constants.is_reusable = False
+    builder.needs_rows = True
+    clock = _system_micros if builder.call is None else builder.call.clock.now
+    now = builder.now
+    return Item(f"{builder.bind(lambda: from_micros(max(clock(), now)))}()", 1, exactly(Type.TIMESTAMP))
+
+
+def _system_micros() -> int:
+    return time_ns() // 1000
+
+
+define(
+    "clock_timestamp",
+    [Signature([], Type.TIMESTAMP, reads_clock=True)],
+    _help("clock_timestamp()", "The present time, new at each call.", ["clock_timestamp() >= now()"]),
+    volatility=Volatility.VOLATILE,
+    translate=_clock_time,
 )
 
 
@@ -456,23 +542,28 @@ def make_time(
     try:
         if not 0 <= seconds <= 60:
             raise ValueError
-        clock = datetime(year, month, day, hour, minute, tzinfo=UTC) + timedelta(microseconds=_micros(seconds))
+        is_end = (hour, minute, seconds) == (24, 0, 0)
+        since = timedelta(days=is_end, microseconds=_micros(seconds))
+        clock = datetime(year, month, day, 0 if is_end else hour, minute, tzinfo=UTC) + since
     except (ValueError, OverflowError):
         shown = f"{year}-{month:02}-{day:02} {hour:02}:{minute:02}:{seconds:02g}"
         error = errors.error(errors.INVALID, f"date/time field value out of range: {shown}")
         raise error.about(specific_sqlstate=errors.TIME_OVERFLOW) from None
-    return zones.moment_of(zone, clock)
+    return zones.moment_of(zones.with_iso_sign(zone), clock)
 
 
-def in_session_zone(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
-    item, zone = plain(operands), builder.rules.zone
-    if not zone or len(operands) not in (2, 6):
-        return item
+def _in_session_zone(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    if len(operands) == 7:
+        zone = operands[6]
+        if zone.types == {Type.TEXT}:  # an abbreviation must not look like an offset, whose sign is read otherwise
+            zone = computed(builder, _not_abbreviated, conversions.TEXT, zone)
+        return plain([*operands[:6], zone])
+    item, own = plain(operands), builder.rules.zone
+    return computed(builder, partial(zones.moment_of, own), MOMENT, item) if own else item
 
-    def moment(clock: datetime, template: Any) -> datetime:
-        return clock if re.search("TZH|OF", str(template).upper()) else zones.moment_of(zone, clock)
 
-    return computed(builder, moment, MOMENT, item, builder.constant("") if len(operands) == 6 else operands[1])
+def _not_abbreviated(zone: str) -> str:
+    return f"UTC{zones.abbreviated(zone)}" if zone.lower() in zones.OFFSETS else zone
 
 
 define(
@@ -484,7 +575,7 @@ define(
         ["make_timestamptz(2026, 7, 1, 12, 0, 0, 'Europe/Berlin')"],
     ),
     named_parameters=dict.fromkeys(("year", "month", "mday", "hour", "min", "sec", "timezone")),
-    postgres=in_session_zone,
+    postgres=_in_session_zone,
 )
 define(
     "make_timestamp",
@@ -529,9 +620,16 @@ define(
     postgres=partial(_of_parts, make_interval),
     named_parameters=dict.fromkeys(("years", "months", "weeks", "days", "hours", "mins", "secs"), 0),
 )
+
+
+def make_clock(hour: int, minute: int, seconds: float) -> str:
+    time = make_time(2000, 1, 1, hour, minute, seconds)
+    return clock_text(time.time()) if time.day == 1 else "24:00:00"
+
+
 define(
     "make_time",
-    [Signature([INTEGER, INTEGER, FLOAT], "time", lambda *clock: casts.caster("time")(make_time(2000, 1, 1, *clock)))],
+    [Signature([INTEGER, INTEGER, FLOAT], "time", make_clock)],
     _help("make_time(hour, min, sec)", "A time of day.", ["make_time(9, 5, 0)"]),
     named_parameters=dict.fromkeys(("hour", "min", "sec")),
 )
@@ -573,25 +671,49 @@ define(
 )
 
 
-def overlaps(*ends: Any) -> bool:
-    early, late = sorted(
-        sorted((start, operators.add(start, end) if isinstance(end, timedelta) else end))
-        for start, end in (ends[:2], ends[2:])
-    )
-    return bool(early[0] == late[0] or late[0] < early[1])
+def _period(start: Any, end: Any) -> tuple[Any, Any]:
+    """Return the earlier and the later end. If only one is known, it is the first."""
+    if isinstance(end, timedelta):
+        end = operators.add(start, end)
+    return (end, start) if start is None or (end is not None and end < start) else (start, end)
+
+
+def overlaps(*ends: Any) -> bool | None:
+    early, late = _period(*ends[:2]), _period(*ends[2:])
+    if early[0] is None or late[0] is None:
+        return None
+    if late[0] < early[0]:
+        early, late = late, early
+    if early[0] != late[0] and early[1] is not None and late[0] < early[1]:
+        return True
+    return None if early[1] is None or late[1] is None else bool(early[0] == late[0])
 
 
 def _periods(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     sql = common([item for item in operands if sql_of(item).category == "D"])
+    has_interval = any(map(is_interval, operands))
+    sql = MOMENT if sql is DATE and has_interval else sql
     items = [placed(builder, item, sql) for item in operands]
-    on_a_day = partial(computed, builder, lambda clock: casts.caster("timestamp")(f"2000-01-01 {clock}"), TIMESTAMP)
-    return plain([on_a_day(item) if sql_of(item).name == "time" else item for item in items])
+    for at in (1, 3):
+        if is_interval(items[at]) and sql_of(items[at - 1]).category == "D":
+            items[at] = moved_time(builder, "+", items[at - 1], items[at], partial(_sum, builder))
+    if sql.name == "time":  # its texts have the order of the times
+        return conversions.computed_with_null(builder, overlaps, conversions.BOOL, *items)
+    return plain(items)
+
+
+def _sum(builder: Builder, operands: list[Item]) -> Item:
+    return computed(builder, operators.add, MOMENT, *operands)
 
 
 define(
     "overlaps",
-    [Signature([*[TIME, either(INTERVAL, TIME)] * 2], Type.BOOLEAN, overlaps)],
-    _help("overlaps(start, end, start, end)", "Whether two periods overlap.", ["overlaps(now(), 2d, now(), 1d)"]),
+    [Signature([*[or_null(TIME), or_null(either(INTERVAL, TIME))] * 2], Type.BOOLEAN, overlaps)],
+    _help(
+        "overlaps(start, end, start, end)",
+        "Whether two periods overlap. NULL if this depends on an end that is NULL.",
+        ["overlaps(now(), 2d, now(), 1d)"],
+    ),
     postgres=_periods,
 )
 

@@ -13,7 +13,7 @@ from kvql.errors import Error
 from kvql.functions import Kind, takes
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
-from kvql.values.sql_types import named
+from kvql.values.sql_types import SQL_TYPES, named
 from kvql_server.engines.peers import Grouping
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.calls import unknown
@@ -308,7 +308,7 @@ def _parts(flow: Flow, node: Node) -> tuple[list[Node], Node | None, list[Node]]
         arguments[0], arguments[2] = _of_one_type(flow, arguments[0], arguments[2])
     if flow.context.dialect.resolves_overloads and isinstance(function, functions.Aggregate) and function.makes_json:
         # this gives times their spelling in JSON
-        arguments[-1] = nodes.operator(pb.OP_CALL, arguments[-1:], "to_jsonb")
+        arguments = [nodes.operator(pb.OP_CALL, [one], "to_jsonb") for one in arguments]
     if condition is not None:  # an argument must not be computed, and fail, in a row that the condition leaves out
         if condition.contains & VOLATILE:
             flow.slots([condition])  # it is read several times
@@ -357,6 +357,13 @@ def _chooses_by_order(node: Node) -> bool:
     return isinstance(function, functions.Aggregate) and function.chooses_by_order
 
 
+def _computes_in_double(node: Node) -> bool:
+    """Return whether an aggregate takes a ``real`` as ``double precision``."""
+    function = _function(node)
+    accepted = function.signatures[0].parameters[-1].accepts if function.kind is Kind.AGGREGATE else {}
+    return Type.FLOAT in accepted and Type.TEXT not in accepted and node.name != "sum"
+
+
 def _call(flow: Flow, node: Node) -> Call:
     """Return a call whose ``_inputs`` are computed."""
     arguments, condition, order = _parts(flow, node)
@@ -365,6 +372,10 @@ def _call(flow: Flow, node: Node) -> Call:
     if node.name == "string_agg" and not order and is_unordered:
         message = "string_agg is not supported here: the store does not sort its keys"
         raise errors.error(errors.NOT_SUPPORTED, message, hint="write string_agg(… ORDER BY key)")
+    if context.dialect.resolves_overloads and _computes_in_double(node):
+        slots = flow.cast(
+            slots, [SQL_TYPES["float8"] if slot.type.sql is SQL_TYPES["float4"] else None for slot in slots]
+        )
     result = _result(flow, node, slots)
     result.name, passes = "", None if condition is None else flow.slots([condition])[0]
     context.results[node.identity] = result

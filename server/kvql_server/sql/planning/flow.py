@@ -9,7 +9,7 @@ from typing import Any
 from kvql import errors
 from kvql.functions import takes
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Json, Type
+from kvql.values import Json
 from kvql.values.sql_types import SqlType, named
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.items import DISTINCT, FILTER
@@ -26,7 +26,6 @@ from kvql_server.sql.operators.sorting import SortKey
 from kvql_server.sql.operators.subqueries import Apply
 from kvql_server.sql.planning.binding import refuse
 from kvql_server.sql.planning.guards import guards_in
-from kvql_server.sql.planning.literals import casts_in_rows
 
 
 class Flow:
@@ -162,8 +161,11 @@ class Flow:
             raise blamed(errors.error(errors.UNKNOWN_FUNCTION, message), call)
         arguments = self.slots(call.children)
         is_typed = self.context.dialect.resolves_overloads
-        if is_typed and call.name == "generate_series" and any(Type.INTEGER in slot.type.stored for slot in arguments):
-            arguments = self.cast(arguments, casts_in_rows(self.context, arguments, 1))
+        if is_typed and any(slot in self.context.quoted for slot in arguments):
+            from kvql_server.sql.expressions.postgres.calls import literal_types
+
+            given = [None if slot in self.context.quoted else slot.type for slot in arguments]
+            arguments = self.cast(arguments, literal_types(function, given))
         if (
             is_typed
             and count

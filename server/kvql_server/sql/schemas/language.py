@@ -10,7 +10,7 @@ from kvql import __version__
 from kvql.extensions import EXTENSIONS
 from kvql.full_names import PG_CATALOG
 from kvql.functions import Kind, Volatility
-from kvql.values import spellings, zones
+from kvql.values import zones
 from kvql_server.catalog.auth import LOCAL_USER
 from kvql_server.model.rules import USER_NAME_LENGTH_MAX
 from kvql_server.request.context import SOURCES_MAX
@@ -82,8 +82,8 @@ def _zones(_: Schema) -> Rows:
 
 @rows_of("pg_timezone_abbrevs")
 def _abbreviations(_: Schema) -> Rows:
-    for name, hours in spellings.OFFSETS.items():
-        is_summer = name in ("bst", "cest", "eest") or name.endswith("dt")
+    for name, hours in zones.OFFSETS.items():
+        is_summer = name in ("bst", "cest", "eest", "mest") or name.endswith("dt")
         yield {"abbrev": name.upper(), "utc_offset": timedelta(hours=hours), "is_dst": is_summer}
 
 

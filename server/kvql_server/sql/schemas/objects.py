@@ -44,7 +44,8 @@ from kvql_server.sql.schemas.layouts import LAYOUTS, RESERVED
 from kvql_server.sql.session_settings import SessionSettings, settings_of
 from kvql_server.transaction import Transaction
 
-DATABASE_OID: Final = 5
+DATABASE_OID: Final = 16384
+"""Tools hide the databases with lower numbers, which PostgreSQL itself creates."""
 SCHEMAS: Final = {PG_CATALOG: 11, PUBLIC: 2200, "information_schema": 13000}
 FIRST_USER: Final = 10
 OWNER_OID, OWNER = 6171, "pg_database_owner"

@@ -186,6 +186,8 @@ def _dependencies(schema: Schema) -> Rows:
     for table in schema.tables.values():
         for oid in enum_uses.of_record(table.record):
             yield _needs("pg_class", table.oid, oid) | {"refclassid": LAYOUTS["pg_type"].oid}
+        if table.kind == VIEW:
+            yield _needs("pg_rewrite", schema.oid("rule", table.oid), table.oid) | {"deptype": "i"}
         for name in filter(schema.tables.__contains__, table.record.view.reads if table.record.view else ()):
             yield _needs("pg_rewrite", schema.oid("rule", table.oid), schema.tables[name].oid)
         for at, field in enumerate(table.fields, 1):

@@ -19,7 +19,7 @@ from kvql_server.request.context import Work
 from kvql_server.sql.expressions import Builder, Item, branches, comparands, doubts, values
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.items import HAS_ELSE, HAS_OPERAND, NEGATED, OR_FIELD
-from kvql_server.sql.expressions.library import arrays, functions, readings, twins
+from kvql_server.sql.expressions.library import arrays, functions, json_scalars, readings, twins
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, exactly
 from kvql_server.sql.expressions.library.signatures import ARRAY
@@ -103,11 +103,19 @@ class Program:
             combine = None if op == pb.OP_NOT else np.minimum if op == pb.OP_AND else np.maximum
             return Logic([below(child, is_test=is_test) for child in children], combine, is_test=is_test)
         if (field := self._field(node, below)) is not None:
-            return self._member(field, item) if op != pb.OP_CALL or node.name == "->" else self._shown(field)
+            return (
+                self._member(field, item)
+                if op != pb.OP_CALL or node.name == "->"
+                else self._shown(field, self._items[children[0]])
+            )
         reads = _kernel_of(node).reads
         if reads in (Reads.PATH, Reads.TEXT_AT_PATH) and (names := self._path(node)):
             along = Along(below(children[0]), names)
-            return self._shown(along) if reads is Reads.TEXT_AT_PATH else self._member(along, item)
+            return (
+                self._shown(along, self._items[children[0]])
+                if reads is Reads.TEXT_AT_PATH
+                else self._member(along, item)
+            )
         if op == pb.OP_CASE or (op == pb.OP_CALL and node.name == "coalesce"):
             return self._choice(node, below) if len(children) <= _BRANCHES_MAX else Opaque()
         if (fused := self._fused(node, below)) is not None:
@@ -236,10 +244,11 @@ class Program:
         is_plain = all(isinstance(one, str) or type(one) is int for one in steps)
         return list(map(str, steps)) if is_plain and len(steps) < DEPTH_MAX else ()
 
-    def _shown(self, field: Term) -> Term:
+    def _shown(self, field: Term, document: Item) -> Term:
+        show = json_scalars.text_function(document.type, self._rules)
         operand = field, Item("", type=FIELD_TYPE)
         return self._call(
-            "->>", "->>", [operand], lambda builder, given: _text(builder, given[0]), choice.of_cast("text")
+            "->>", show, [operand], lambda builder, given: _text(builder, given[0], show), choice.of_cast("text")
         )
 
     def _choice(self, node: Node, below: Callable[..., Term]) -> Term:
@@ -297,12 +306,13 @@ class Program:
             both = [(below(child), self._items[child]) for child in inner.children]
             return self._call(node.name, what, [*both, *rest], rounded, choice.of_rounded_quotient(rounding))
         if node.op == pb.OP_CAST and inner.op == pb.OP_CALL and (field := self._field(inner, below)) is not None:
+            show = json_scalars.text_function(self._items[inner.children[0]].type, self._rules)
 
             def cast(builder: Builder, given: list[Item]) -> Item:
-                return builder.applied(node, [_text(builder, given[0]), *given[1:]])
+                return builder.applied(node, [_text(builder, given[0], show), *given[1:]])
 
             operand = field, Item("", type=FIELD_TYPE)
-            return self._call(f"::{node.name}", what, [operand, *rest], cast, choice.of_shown_cast(node.name))
+            return self._call(f"::{node.name}", (*what, show), [operand, *rest], cast, choice.of_shown_cast(node.name))
         return None
 
     def _operator(self, node: Node, given: Sequence[Operand]) -> Call:
@@ -386,8 +396,8 @@ def _under(rules: Rules, make: Make, builder: Builder, given: list[Item]) -> Ite
     return make(builder, given)
 
 
-def _text(builder: Builder, field: Item) -> Item:
-    return Item(f"{builder.bind(arrays.text_of)}({field.code})", field.depth + 1, exactly(Type.TEXT))
+def _text(builder: Builder, field: Item, show: Callable[[Any], str | None]) -> Item:
+    return Item(f"{builder.bind(show)}({field.code})", field.depth + 1, exactly(Type.TEXT))
 
 
 def _described(item: Item) -> Hashable:

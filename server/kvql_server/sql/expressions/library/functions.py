@@ -211,6 +211,8 @@ class Scalar(Function):
     """Writes the Python code of a call, if ``expressions.calls.plain`` is not enough."""
     postgres: Callable[[Builder, str, list[Item], Callable[[list[Item]], Item]], Item] | None = None
     """Translates a call under PostgreSQL's rules. It gets the name, the arguments, and KVQL's own translation."""
+    keeps_real: bool = False
+    """Whether it takes a ``real`` as it is under PostgreSQL's rules. Other functions get ``double precision``."""
     postgres_type: str = ""
     """The type of the result under PostgreSQL's rules, if the signature has another one."""
 

@@ -6,16 +6,22 @@ it is JSON. JSON's null is ``JSON_NULL``. Under KVQL's rules that is NULL instea
 
 from __future__ import annotations
 
+import re
+from collections.abc import Callable
 from decimal import Decimal
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
-from kvql.values import Json
+from kvql.values import Json, as_json
 from kvql.values.json_text import JSON_NULL, STORED_NULL, is_json_null
 from kvql.values.sql_types import SqlType
 from kvql_server.sql.expressions.fields import MISSING, kvql
 from kvql_server.sql.expressions.library import arrays
 from kvql_server.sql.expressions.library.ordering import json_python
+
+if TYPE_CHECKING:
+    from kvql_server.sql.expressions.library.environment import Rules
+    from kvql_server.sql.expressions.library.operand_types import OperandType
 
 _KINDS: Final = {"n": "null", '"': "string", "t": "boolean", "f": "boolean", "[": "array", "{": "object"}
 
@@ -57,6 +63,40 @@ def required(kind: str, action: str, value: Any) -> Any:
     if value is None or kind_of(value) == kind:
         return value
     raise errors.error(errors.INVALID, f"cannot {action} {f'an {kind_of(value)}' if is_nested(value) else 'a scalar'}")
+
+
+# ── the normal form of jsonb ──────────────────────────────────────────────────────────────────────────────────────
+
+_UNUSUAL: Final = re.compile(r"\{|[0-9][eE]|-0(?!\.0*[1-9])")
+_UNUSUAL_NUMBER: Final = re.compile(r"-?[0-9.]+[eE][-+]?[0-9]{1,3}|-0[.0]*")
+
+
+def normal_piece(piece: str) -> str:
+    """Return JSON as ``jsonb`` has it: shorter names first, and numbers without exponents."""
+    if piece[0] not in "{[":
+        is_unusual = piece[0] != '"' and _UNUSUAL_NUMBER.fullmatch(piece)
+        return f"{Decimal(piece) or Decimal(piece).copy_abs():f}" if is_unusual else piece
+    if not _UNUSUAL.search(piece):
+        return piece
+    if piece[0] == "[":
+        return f"[{', '.join(map(normal_piece, arrays.item_pieces(Json(piece))))}]"
+    members = sorted(arrays.member_pieces(Json(piece)).items(), key=lambda one: (len(one[0].encode()), one[0]))
+    return f"{{{', '.join([f'{as_json(name)}: {normal_piece(member)}' for name, member in members])}}}"
+
+
+def normal(value: Any) -> Any:
+    return Json(normal_piece(value.text)) if type(value) is Json else value
+
+
+def normal_text(value: Any) -> str | None:
+    """Return a part of ``jsonb`` as ``->>`` gives it."""
+    return value if type(value) is str else arrays.text_of(normal(value))
+
+
+def text_function(document: OperandType, rules: Rules) -> Callable[[Any], str | None]:
+    """Return the function with which ``->>`` and ``#>>`` write a part of a document."""
+    is_jsonb = rules.dialect.has_json_scalars and document.sql is not None and document.sql.name == "jsonb"
+    return normal_text if is_jsonb else arrays.text_of
 
 
 # ── in rows and arrays ────────────────────────────────────────────────────────────────────────────────────────────

@@ -22,6 +22,12 @@ character."""
 ESCAPE: Final = "\\"
 
 
+def lower(text: str) -> str:
+    """Convert a text to lower case, each character separately, so that its length never changes. Σ always becomes σ,
+    and İ becomes i."""
+    return text.lower() if text.isascii() else text.replace("Σ", "σ").replace("İ", "i").lower()
+
+
 class Like:
     """A compiled LIKE pattern. Every matching text starts with ``prefix``. If the pattern matches only one text,
     ``exact`` is this text."""
@@ -32,7 +38,9 @@ class Like:
                 errors.INVALID, "invalid escape string", hint="the escape string must be empty or one character"
             )
             raise error.about(specific_sqlstate=errors.INVALID_ESCAPE)
-        pieces = split(pattern.lower() if insensitive else pattern, escape)
+        pieces = split(pattern, escape)
+        if insensitive:
+            pieces = [tuple([one and lower(one) for one in piece]) for piece in pieces]
         self._insensitive = insensitive
         self._first, self._last = pieces[0], pieces[-1]
         self._single = len(pieces) == 1
@@ -46,7 +54,7 @@ class Like:
 
     def matches(self, text: str) -> bool:
         if self._insensitive:
-            text = text.lower()
+            text = lower(text)
         if self._single:
             return len(text) == len(self._first) and _at(self._first, text, 0)
         if len(text) < self._length_min:

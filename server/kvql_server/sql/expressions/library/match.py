@@ -18,6 +18,7 @@ from weakref import WeakSet
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.values.texts import shorten
 from kvql_server.model import rules
 
 _MEMORY_MAX: Final = 1024 * 1024
@@ -26,15 +27,18 @@ _STEPS_MAX: Final = 1 << 28
 """The limit for the work of one search: the length of the text in bytes, times the number of instructions in the
 compiled regular expression. A search at this limit takes one second at worst, and usually a hundredth of that. It
 cannot be interrupted."""
-_SEARCHES_S: Final = 1.0
+SEARCHES_S: Final = 1.0
 """The limit for the CPU time of all searches in one text, in seconds. Each search can read the whole rest of the text,
 as ``a*b|a`` does in ``aaa…``, so a limit for one search is not enough."""
 _COSTLY: Final = re.compile(r"\\[pP]|\{[0-9,]{3,}")
 _COSTLY_MAX: Final = 200
 """The maximum number of Unicode classes and large repetitions in a regular expression. If it had thousands, the library
 RE2 would need a second and 500 MB only to refuse it."""
-UNICODE: Final = "(?#u)"
-"""Marks a regular expression whose classes have the characters of all scripts."""
+POSTGRES: Final = "(?#u)"
+"""Begins a regular expression that follows PostgreSQL's rules. The flags of a function stand before the bracket."""
+_MARK: Final = re.compile(r"\(\?#u([a-z]*)\)")
+_LINE_MODES: Final = {"n": "(?m-s)", "m": "(?m-s)", "p": "(?-s)", "w": "(?m)", "s": ""}
+"""PostgreSQL's flags for line breaks, each with the prefix that has the same effect in RE2."""
 _SHOWN_MAX: Final = 80
 _NOT_SIMPLE: Final = re.compile(r"[][\\(){}|?]")
 _VARIABLE: Final = re.compile(r".[*+]+|[.^$]", re.DOTALL)
@@ -46,48 +50,60 @@ class Regex:
     53400 if the text is too long for this regular expression. ``size`` is the number of instructions into which the
     library RE2 has compiled it."""
 
-    __slots__ = ("__weakref__", "_compile", "_fixed", "_length_max", "_search", "size")
+    __slots__ = ("__weakref__", "_compile", "_compiled", "_fixed", "_length_max", "size")
 
     def __init__(self, compile: Callable[[], Any], fixed: bytes = b"") -> None:
-        compiled = compile()
         self._compile = compile
-        self._search: Callable[..., Any] = compiled.search
+        self._compiled = compile()
         self._fixed = fixed
-        self.size: int = compiled.programsize
+        self.size: int = self._compiled.programsize
         self._length_max = _STEPS_MAX // self.size
         _in_use.add(self)
 
     def renew(self) -> None:
         """Compile the expression again before its next search."""
+        _inherited.append(self._compiled)
+        self._compiled = None
 
-        def first_search(*arguments: Any) -> Any:
-            self._search = self._compile().search
-            return self._search(*arguments)
+    def _again(self) -> Any:
+        self._compiled = self._compile()
+        return self._compiled
 
-        _inherited.append(self._search)
-        self._search = first_search
+    def search(self, text: bytes, at: int) -> Any:
+        return (self._compiled or self._again()).search(text, at)
+
+    def exactly(self, text: bytes, begin: int, end: int) -> Any:
+        """Return the match of exactly these bytes, or None. Constraints such as ``$`` see the whole text."""
+        return (self._compiled or self._again()).fullmatch(text, begin, end)
+
+    def end_of_match(self, text: bytes, begin: int, limit: int) -> int | None:
+        found = (self._compiled or self._again()).match(text, begin, limit)
+        return None if found is None else int(found.end())
 
     def __call__(self, text: str) -> bool:
         # search the text as UTF-8 bytes, because RE2 is slower with a str: it converts the position of the match
         encoded = text.encode()
         if len(encoded) > self._length_max:
-            raise _too_costly(len(encoded))
+            raise too_costly(len(encoded))
         # first search for the text that every match must contain, because this is thirty times as fast as RE2
-        return self._fixed in encoded and self._search(encoded) is not None
+        return self._fixed in encoded and (self._compiled or self._again()).search(encoded) is not None
 
     def matches(self, text: bytes, at: int) -> Iterator[Any]:
         """Yield the matches in a text in UTF-8, from the byte ``at`` on. Raise error 53400 if they take too long."""
+        return self.matches_by(self.search, text, at)
+
+    def matches_by(self, search: Callable[[bytes, int], Any], text: bytes, at: int) -> Iterator[Any]:
         if len(text) > self._length_max:
-            raise _too_costly(len(text))
+            raise too_costly(len(text))
         spent = 0.0
         while at <= len(text):
             start = time.thread_time()
-            match = self._search(text, at)
+            match = search(text, at)
             spent += time.thread_time() - start
             if match is None:
                 return
-            if spent > _SEARCHES_S:
-                raise _too_costly(len(text))
+            if spent > SEARCHES_S:
+                raise too_costly(len(text))
             yield match
             begin, at = match.span()
             if begin == at:
@@ -114,24 +130,52 @@ if hasattr(os, "register_at_fork"):  # Windows has no fork
 
 
 @lru_cache(maxsize=256)
-def compiled_regex(pattern: str, insensitive: bool, *, captures: bool = False) -> Regex:
+def compiled_regex(pattern: str, insensitive: bool, *, captures: bool = False, is_longest: bool = False) -> Regex:
     """Compile a regular expression, or take it from a cache. Raise error 2201B if it is invalid and 22023 if it is too
     long."""
     rules.check_pattern(pattern)
     if len(_COSTLY.findall(pattern)) > _COSTLY_MAX:
         raise _too_large()
-    if UNICODE in pattern[:16]:
-        return _ForAllScripts(pattern.replace(UNICODE, ""), insensitive, captures)
+    if mark := _MARK.match(pattern):
+        return _by_postgres_rules(pattern[mark.end() :], ("i" if insensitive else "") + mark[1], captures)
     if re.search(r"\\[ymMYZu]", pattern):
         from kvql_server.sql.expressions.library.patterns import for_re2
 
         pattern = for_re2(pattern)
     re2 = _library()
-    compile = partial(re2.compile, pattern, options=_options(re2, insensitive, captures))
+    compile = partial(re2.compile, pattern, options=_options(re2, insensitive, captures, is_longest))
     try:
         return Regex(compile, b"" if insensitive else fixed_text(pattern))
     except re2.error as e:
         raise _invalid(e) from None
+
+
+def with_flags(pattern: str, flags: str) -> Regex:
+    """Compile the pattern of a function such as ``regexp_match``. Raise error 22023 for an unknown flag."""
+    is_marked = pattern.startswith(POSTGRES)
+    known = "icnmpqtxws" if is_marked else "icnmpws"
+    if unknown := set(flags) - set(known):
+        hint = f"the flags are {', '.join(known[:-1])} and s; regexp_replace also has g"
+        raise errors.error(errors.INVALID, f"invalid regular expression option: {shorten(min(unknown))}", hint=hint)
+    if is_marked:
+        return compiled_regex(f"{POSTGRES[:-1]}{flags}){pattern.removeprefix(POSTGRES)}", False, captures=True)
+    return compiled_regex(*_in_re2(pattern, flags), captures=True)
+
+
+def _in_re2(pattern: str, flags: str) -> tuple[str, bool]:
+    """Return a pattern with the prefix for these flags, and whether they ignore case."""
+    mode = next((flag for flag in reversed(flags) if flag in _LINE_MODES), "s")
+    return _LINE_MODES[mode] + pattern, flags.rfind("i") > flags.rfind("c")
+
+
+def _by_postgres_rules(pattern: str, flags: str, captures: bool) -> Regex:
+    from kvql_server.sql.expressions.library.pattern_search import PostgresRegex
+    from kvql_server.sql.expressions.library.pattern_trees import UnknownSyntaxError
+
+    try:
+        return PostgresRegex(pattern, flags)
+    except UnknownSyntaxError:  # RE2 reports the error, unless this is its own syntax, such as \pL
+        return _ForAllScripts(*_in_re2(pattern, flags), captures)
 
 
 class _ForAllScripts(Regex):
@@ -175,11 +219,12 @@ def _library() -> Any:
     return re2
 
 
-def _options(re2: Any, insensitive: bool, captures: bool) -> Any:
+def _options(re2: Any, insensitive: bool, captures: bool, is_longest: bool) -> Any:
     options = re2.Options()
     options.log_errors = False
     options.max_mem = _MEMORY_MAX
     options.never_capture = not captures
+    options.longest_match = is_longest
     options.dot_nl = True
     options.case_sensitive = not insensitive
     return options
@@ -206,7 +251,7 @@ def _too_large() -> Error:
     )
 
 
-def _too_costly(length: int) -> Error:
+def too_costly(length: int) -> Error:
     return errors.error(
         errors.LIMIT,
         f"the regular expression is too large for a text of {length:,} bytes",

@@ -2,20 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, TypeAlias
 
 from kvql.names import CLOCKS
 from kvql.values import Json, Type
-from kvql.values.sql_types import OF_STORED, SQL_TYPES
+from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library import arrays, functions
-from kvql_server.sql.expressions.library.functions import Scalar
-from kvql_server.sql.expressions.library.match import UNICODE
+from kvql_server.sql.expressions.library.functions import Function, Scalar
+from kvql_server.sql.expressions.library.match import POSTGRES
+from kvql_server.sql.expressions.library.operand_types import OperandType, common
+from kvql_server.sql.expressions.library.signatures import Parameter
 from kvql_server.sql.expressions.postgres.conversions import (
     FLOAT8,
     INT4,
+    INT8,
     TEXT,
+    TIME,
+    TIMESTAMP,
     as_plain,
     cast,
     computed,
@@ -47,11 +52,17 @@ def translated(builder: Builder, name: str, operands: list[Item], plain: Plain) 
     for at, parameter in enumerate(function.parameters([one.type for one in operands])):
         if parameter.is_pattern:
             operands[at] = pattern(builder, operands[at])
+        elif sql_of(operands[at]).name == "float4" and _takes_double(parameter) and not function.keeps_real:
+            operands[at] = cast(builder, operands[at], FLOAT8)
     item = plain(operands) if function.postgres is None else function.postgres(builder, name, operands, plain)
     if function.postgres_type:
         return marked(item, SQL_TYPES[function.postgres_type])
     is_plain_integer = item.type.declared is None and item.types == {Type.INTEGER} and function.postgres is None
     return marked(item, INT4) if is_plain_integer and not function.takes_call else item
+
+
+def _takes_double(parameter: Parameter) -> bool:
+    return parameter.accepts.get(Type.FLOAT, float) is None and Type.TEXT not in parameter.accepts
 
 
 def _takes_scalars(function: Scalar, count: int, at: int) -> bool:
@@ -61,38 +72,69 @@ def _takes_scalars(function: Scalar, count: int, at: int) -> bool:
 
 
 def arguments(builder: Builder, function: Scalar, operands: list[Item]) -> list[Item]:
-    """Convert the quoted literals for the signature that fits the other arguments, and takes most texts."""
-    quoted = [at for at, item in enumerate(operands) if is_quoted(item)]
-    fitting = [
-        [parameter.accepts for parameter in taken]
-        for signature in (function.signatures if quoted else ())
-        if (taken := signature.taking(len(operands)))
-        and all(
-            is_quoted(i) or not i.types or i.types & one.accepts.keys() for i, one in zip(operands, taken, strict=True)
-        )
-    ]
+    """Convert the quoted literals to the types of their parameters."""
+    wanted = literal_types(function, [None if is_quoted(item) else item.type for item in operands])
     out = [*operands]
-    if fitting:
-        best = min(fitting, key=lambda taken: sum([Type.TEXT not in taken[at] for at in quoted]))
-        for at in quoted:
-            if Type.TEXT not in best[at]:
-                sql = OF_STORED[next(iter(best[at]))]
-                is_float = Type.FLOAT in best[at] and len(operands) == 1
-                out[at] = cast(
-                    builder,
-                    out[at],
-                    FLOAT8 if is_float else INT4 if sql.name == "int8" and len(out[at].value) < 10 else sql,
-                )
+    for at, sql in enumerate(wanted):
+        known = out[at].known
+        if sql is INT4 and known is not None and builder.constants.derive(_needs_64_bits, known).value:
+            sql = INT8
+        out[at] = out[at] if sql is None else cast(builder, out[at], sql)
     return out
 
 
+def _needs_64_bits(text: str) -> bool:
+    digits = text.strip().lstrip("+-")
+    return digits.isascii() and digits.isdigit() and (len(digits) > 10 or int(digits) >= 2**31 + ("-" in text))
+
+
+def literal_types(function: Function, given: Sequence[OperandType | None]) -> list[SqlType | None]:
+    """Return the type to which each quoted literal, given as None, must be cast. The signature is the one that fits the
+    other arguments, and takes most texts. The result has None for the arguments that stay as they are."""
+    fitting = [
+        taken
+        for signature in (function.signatures if None in given else ())
+        if (taken := signature.taking(len(given)))
+        and all(
+            own is None or not own.stored or own.stored & one.accepts.keys()
+            for own, one in zip(given, taken, strict=True)
+        )
+    ]
+    if not fitting:
+        return [None] * len(given)
+    quoted = [at for at, own in enumerate(given) if own is None]
+    best = min(fitting, key=lambda taken: sum([Type.TEXT not in taken[at].accepts for at in quoted]))
+    typed = [(own, one) for own, one in zip(given, best, strict=True) if own is not None]
+    return [_type_for(one, typed, len(given)) if own is None else None for own, one in zip(given, best, strict=True)]
+
+
+def _type_for(parameter: Parameter, others: list[tuple[OperandType, Parameter]], count: int) -> SqlType | None:
+    accepts = parameter.accepts
+    if Type.TIMESTAMP in accepts and Type.JSON not in accepts:
+        times = common([own for own, _ in others if own.sql is not None and own.sql.category == "D"])
+        if times is not None and times.sized(()) in (TIMESTAMP, TIME):
+            return times.sized(())
+        if Type.INTERVAL in accepts and parameter.sql == "interval" and count < 3 and times is None:
+            return None  # it can be an interval, too
+        return SQL_TYPES["date" if parameter.sql == "date" else "timestamptz"]
+    if Type.TEXT in accepts:
+        return SQL_TYPES[parameter.sql] if parameter.sql in ("bytea", "interval") else None
+    alike = common([own for own, one in others if one.is_alike]) if parameter.is_alike else None
+    if alike is not None and alike.stored in accepts:
+        return alike.sized(())
+    if Type.FLOAT in accepts and (count == 1 or any(own.only is Type.FLOAT for own, _ in others)):
+        return FLOAT8
+    sql = OF_STORED[next(iter(accepts))]
+    return INT4 if sql is INT8 else sql
+
+
 def pattern(builder: Builder, item: Item) -> Item:
-    """Return a regular expression whose classes have the letters of all scripts."""
-    return computed(builder, for_all_scripts, TEXT, item) if item.types == {Type.TEXT} else item
+    """Return a regular expression that follows PostgreSQL's rules."""
+    return computed(builder, marked_pattern, TEXT, item) if item.types == {Type.TEXT} else item
 
 
-def for_all_scripts(text: str) -> str:
-    return UNICODE + text if ("\\" in text or "[:" in text) and not text.startswith(UNICODE) else text
+def marked_pattern(text: str) -> str:
+    return POSTGRES + text.removeprefix(POSTGRES)
 
 
 def flat(array: Json) -> Json:

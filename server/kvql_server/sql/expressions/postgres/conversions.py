@@ -99,6 +99,15 @@ def computed(builder: Builder, function: Callable[..., Any], sql: SqlType, *oper
     return marked(Item(code, deepest(operands), of_type(sql)), sql)
 
 
+def computed_with_null(builder: Builder, function: Callable[..., Any], sql: SqlType, *operands: Item) -> Item:
+    """Return the result of a Python function that also gets NULL."""
+    for item in operands:
+        builder.settle(item)
+    builder.is_special = builder.heavy = True
+    code = f"{builder.bind(builder.checked(function))}({builder.spread([item.code for item in operands])})"
+    return marked(builder.folded(Item(code, deepest(operands), of_type(sql)), operands), sql)
+
+
 def _strictly(function: Callable[..., Any], *arguments: Any) -> Any:
     return None if None in arguments else function(*arguments)
 
@@ -270,6 +279,14 @@ def shown(builder: Builder, item: Item) -> Item:
     if _lists_objects(sql):
         return shown(builder, cast(builder, item, TEXT.array))
     if sql.stored in (Type.TEXT, Type.INTEGER, Type.DECIMAL, Type.NULL):
+        return item
+    return computed(builder, record_of(sql, builder.rules).text, TEXT, item)
+
+
+def padded(builder: Builder, item: Item) -> Item:
+    """Return an operand for a place in which the spaces at the end of a ``char(n)`` count."""
+    sql = sql_of(item)
+    if sql.name != "bpchar" or not sql.arguments:
         return item
     return computed(builder, record_of(sql, builder.rules).text, TEXT, item)
 

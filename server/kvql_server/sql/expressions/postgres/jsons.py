@@ -78,13 +78,33 @@ def member(builder: Builder, name: str, operands: list[Item], plain: Plain) -> I
     return marked(comparands.with_json_null(builder, plain(operands)), sql)
 
 
+def subscript(builder: Builder, operands: list[Item], plain: Plain) -> Item:
+    """Translate ``document[step]``. Unlike ``->``, it reads ``'1'`` as a position in an array, and 1 as a name."""
+    base, step = operands
+    is_name = step.known is not None and not builder.constants.derive(_may_be_position, step.known).value
+    if is_name or not base.type.is_json or not step.types <= {Type.TEXT, Type.INTEGER}:
+        return member(builder, "", operands, plain)
+    return computed(builder, _at_either, _type_of_member(base), base, step)
+
+
+def _may_be_position(step: Any) -> bool:
+    return arrays.POSITION.fullmatch(str(step)) is not None
+
+
+def _at_either(value: Any, step: str | int) -> Any:
+    if not json_scalars.is_nested(value):
+        return None
+    is_position = arrays.is_array(value) and _may_be_position(step)
+    return json_scalars.member(fields.index(value, int(step) if is_position else str(step)))
+
+
 def arrow(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     """Translate ``->`` or ``->>``."""
     base, step = operands
     found = member(builder, name, operands, plain) if name == "->" else plain(operands)
     if not may_be_scalar_itself(base, step):
         return found
-    show = arrays.text_of if name == "->>" else lambda value: value
+    show = json_scalars.normal_text if name == "->>" else lambda value: value
     if base.location is None or not step.is_constant:
         return computed(builder, lambda value, at: show(_item(value, at)), sql_of(found), base, step)
     # keep the path, so that the row is decoded once
@@ -116,8 +136,18 @@ def field_of_record(builder: Builder, record: SqlType, name: str, field: Item) -
     return computed(builder, json_scalars.from_item, sql, field)
 
 
+def normal(builder: Builder, item: Item) -> Item:
+    """Return a document with its members in the order of ``jsonb``, for a function whose result shows their order."""
+    return computed(builder, json_scalars.normal, sql_of(item), item) if Type.JSON in item.types else item
+
+
+def items_of_path(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    return plain([normal(builder, literal(builder, operands[0])), *operands[1:]])
+
+
 def first_of_path(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     """Translate ``jsonb_path_query_first``."""
+    operands = [normal(builder, literal(builder, operands[0])), *operands[1:]]
     items = builder.folded(calls.call(builder, "jsonb_path_query_array", operands), operands)
     return computed(builder, partial(_item, step=0), JSONB, items)
 

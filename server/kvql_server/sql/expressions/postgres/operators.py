@@ -11,17 +11,25 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.extensions import check_not_text_search
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Json, Type, zones
+from kvql.values import Type, zones
 from kvql.values.sql_types import SQL_TYPES, VECTORS, SqlType, find, named, spelling
 from kvql.values.times import difference
 from kvql_server.sql.expressions import comparands, conditions
 from kvql_server.sql.expressions.calls import call
-from kvql_server.sql.expressions.items import AS_WRITTEN, HAS_ELSE, HAS_OPERAND, OR_FIELD, Item
-from kvql_server.sql.expressions.library import arrays, functions, implicit, interval_parts, operand_types, operators
+from kvql_server.sql.expressions.items import AS_WRITTEN, HAS_ELSE, HAS_OPERAND, NEGATED, OR_FIELD, Item
+from kvql_server.sql.expressions.library import (
+    arrays,
+    functions,
+    implicit,
+    interval_parts,
+    operand_types,
+    operators,
+    sql_arrays,
+)
 from kvql_server.sql.expressions.library.functions import Scalar
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, of_type
 from kvql_server.sql.expressions.library.types import of as record_of
-from kvql_server.sql.expressions.postgres import calls, jsons
+from kvql_server.sql.expressions.postgres import calls, jsons, subscripts
 from kvql_server.sql.expressions.postgres.calls import Plain
 from kvql_server.sql.expressions.postgres.conversions import (
     BOOL,
@@ -45,9 +53,11 @@ from kvql_server.sql.expressions.postgres.conversions import (
     comparable,
     compared_with,
     computed,
+    computed_with_null,
     for_json,
     is_quoted,
     marked,
+    padded,
     placed,
     shown,
     sql_of,
@@ -82,7 +92,10 @@ def translated(builder: Builder, step: pb.Step, name: str, operands: list[Item],
         return plain(converted)
 
     builder.is_special = False
-    if step.op == pb.OP_CALL:
+    if step.op == pb.OP_CALL and name == "array_slice" and len(operands) == 3 and subscripts.is_array(operands[0]):
+        array, first, last = operands
+        item = subscripts.translated(builder, array, first, last, continues=bool(step.flags & AS_WRITTEN))
+    elif step.op == pb.OP_CALL:
         item = calls.translated(builder, name.lower(), operands, own)
     elif step.op == pb.OP_CAST and all(one.kind is int for one in operands[1:]):
         if find(name) is None:
@@ -90,7 +103,8 @@ def translated(builder: Builder, step: pb.Step, name: str, operands: list[Item],
             raise errors.error("42704", f'type "{name[:64]}" does not exist')
         is_one_character = spelling(name).removesuffix("[]") in ("char", "character")
         sizes = [one.value for one in operands[1:]] or ([1] if is_one_character else [])
-        item, used = cast(builder, operands[0], named(name, sizes)), operands
+        is_real = spelling(name) == "float" and sizes and sizes[0] <= 24
+        item, used = cast(builder, operands[0], SQL_TYPES["float4"] if is_real else named(name, sizes)), operands
     elif step.op == pb.OP_FIELD:
         item = jsons.field_of_record(builder, sql_of(operands[0]), name, own(operands))
     else:
@@ -164,6 +178,19 @@ def _is_missing(builder: Builder, step: pb.Step, operands: list[Item], plain: Pl
     return conditions.is_null(builder, step, operands)
 
 
+def _is_null(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
+    """A row is NULL if all its fields are, and not NULL if none is."""
+    if sql_of(operands[0]).name != "record":
+        return plain(operands)
+    is_negated = bool(step.flags & NEGATED)
+
+    def test(row: Any) -> bool:
+        pieces = ["null"] if row is None else arrays.member_pieces(row).values()
+        return all((piece == "null") is not is_negated for piece in pieces)
+
+    return computed_with_null(builder, test, BOOL, *operands)
+
+
 def _logic(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
     return plain([placed(builder, item, BOOL) for item in operands])
 
@@ -171,8 +198,8 @@ def _logic(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) 
 def _search(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
     if (sql := sql_of(operands[0])).category in "ABDENT":
         raise _no_operator(sql.title, "~" if step.op == pb.OP_MATCH else "~~", "text")
-    operands = [as_plain(builder, item) for item in operands]
-    return plain([operands[0], calls.pattern(builder, operands[1])] if step.op == pb.OP_MATCH else operands)
+    text, *rest = [as_plain(builder, item) for item in operands]
+    return plain([padded(builder, text), *([calls.pattern(builder, rest[0])] if step.op == pb.OP_MATCH else rest)])
 
 
 def _case(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
@@ -219,9 +246,11 @@ def _arithmetic(builder: Builder, step: pb.Step, operands: list[Item], plain: Pl
         a, b = [cast(builder, item, FLOAT8) if sql_of(item).name == "float4" else item for item in (a, b)]
         if sign == "/" and sql.stored is not Type.INTEGER and sql is not UNKNOWN and Type.INTEGER in a.types & b.types:
             b = cast(builder, b, sql.sized(()))
+        if sql.name == "float4":
+            return cast(builder, marked(plain([a, b]), FLOAT8), sql)
         return marked(plain([a, b]), sql.sized(()))
     if kinds + sign in ("DD+", "DD-", "DT+", "DT-", "TD+", "DN+", "DN-", "ND+"):
-        return _of_times(builder, sign, a, b, plain)
+        return moved_time(builder, sign, a, b, plain)
     if kinds + sign in _OF_INTERVALS:
         return computed(builder, _OF_INTERVALS[kinds + sign], INTERVAL, a, b)
     if set(kinds) <= set("ABDENT"):
@@ -229,7 +258,7 @@ def _arithmetic(builder: Builder, step: pb.Step, operands: list[Item], plain: Pl
     return marked(plain([a, b]), JSONB if left.name in JSONS and sign == "-" and right.category != "N" else UNKNOWN)
 
 
-def _of_times(builder: Builder, sign: str, a: Item, b: Item, plain: Plain) -> Item:
+def moved_time(builder: Builder, sign: str, a: Item, b: Item, plain: Plain) -> Item:
     is_swapped = sign == "+" and (sql_of(a).category != "D" or sql_of(b).stored is Type.TIMESTAMP)
     time, other = (b, a) if is_swapped else (a, b)
     own, beside, zone = sql_of(time), sql_of(other), builder.rules.zone
@@ -257,6 +286,13 @@ def _of_times(builder: Builder, sign: str, a: Item, b: Item, plain: Plain) -> It
 # ── texts, arrays and JSON ────────────────────────────────────────────────────────────────────────────────────────
 
 
+def _joined_arrays(builder: Builder, sql: SqlType, a: Item, b: Item) -> Item:
+    """Translate ``||`` for two arrays, or for an array and an item. NULL without a type is an array."""
+    is_first_item, is_last_item = [bool(item.types) and not sql_of(item).element for item in (a, b)]
+    name = "array_prepend" if is_first_item else "array_append" if is_last_item else "array_cat"
+    return computed_with_null(builder, partial(sql_arrays.FUNCTIONS[name], record_of(sql, builder.rules)), sql, a, b)
+
+
 def _concat(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
     each = [*map(sql_of, operands)]
     if any(sql.element_oid for sql in each):
@@ -266,6 +302,8 @@ def _concat(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain)
         both = [placed(builder, item, sql) for item in operands]
         has_items = sql.element is not None and sql.element.name in JSONS
         both = [jsons.as_array(builder, item) if has_items else as_plain(builder, item) for item in both]
+        if all(not item.types or sql_of(item).element or Type.JSON not in item.types for item in both):
+            return _joined_arrays(builder, sql.sized(()), *both)
         for item in both:
             builder.settle(item)
         builder.is_special, single = True, builder.bind(functions.get("jsonb_build_array", Scalar).call)
@@ -280,7 +318,7 @@ def _concat(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain)
     if sql.name in JSONS:
         return computed(builder, jsons.joined, JSONB, *[placed(builder, item, JSONB) for item in operands])
     if sql.stored is Type.BYTES:
-        return plain([placed(builder, item, sql) for item in operands])
+        return marked(plain([placed(builder, item, sql) for item in operands]), sql)
     if sql.category in "BNDT" and not all(item.types for item in operands):
         return builder.constant(None, Type.TEXT)
     if not any(item.types == {Type.TEXT} for item in operands):
@@ -295,21 +333,9 @@ def _subscript(builder: Builder, step: pb.Step, operands: list[Item], plain: Pla
         return computed(
             builder, lambda text, at: text[at : at + 1], SQL_TYPES['"char"'], base, cast(builder, position, INT8)
         )
-    element = sql if base.is_array_item else sql.element
-    if element is None and not base.type.is_sql_array:
-        return plain(operands) if step.flags & OR_FIELD else jsons.member(builder, "", operands, plain)
-    element = element or UNKNOWN
-    read = partial(_item_at, int(sql.name not in VECTORS), record_of(element, builder.rules).from_item)
-    item = computed(builder, read, element, base, cast(builder, position, INT8))
-    if element.name in JSONS:
-        return item
-    return replace(item, is_array_item=True)
-
-
-def _item_at(first: int, read: Callable[[Any], Any], array: Any, position: int) -> Any:
-    pieces = arrays.item_pieces(array) if arrays.is_array(array) else []
-    item = arrays.value_of(pieces[position - first]) if 0 <= position - first < len(pieces) else None
-    return item if type(item) is Json else read(item)
+    if subscripts.is_array(base) or base.type.is_sql_array:
+        return subscripts.translated(builder, base, None, position, continues=bool(step.flags & AS_WRITTEN))
+    return plain(operands) if step.flags & OR_FIELD else jsons.subscript(builder, operands, plain)
 
 
 def _array(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
@@ -322,6 +348,8 @@ def _array(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) 
         items = [computed(builder, stored, TEXT, item) for item in items]
     elif sql.stored in (Type.FLOAT, Type.TIMESTAMP):  # a JSON array of KVQL refuses NaN and the infinities
         return marked(builder.folded(call(builder, "json_build_array", items), items), sql.array)
+    if sql.element is not None and sql.name not in VECTORS:
+        return computed(builder, partial(sql_arrays.stacked, record_of(sql, builder.rules)), sql, plain(items))
     items = [jsons.as_item(builder, item) for item in items]
     return marked(plain(items), (TEXT if is_text else sql).array)
 
@@ -335,4 +363,5 @@ _RULES: Final[dict[int, Callable[[Any, pb.Step, list[Item], Plain], Item]]] = {
     pb.OP_AND: _logic, pb.OP_OR: _logic, pb.OP_NOT: _logic, pb.OP_LIKE: _search, pb.OP_MATCH: _search,
     pb.OP_CASE: _case, pb.OP_NEGATE: _sign, pb.OP_PLUS: _sign, pb.OP_CONCAT: _concat, pb.OP_INDEX: _subscript,
     pb.OP_JSON_ARRAY: _array, pb.OP_JSON_OBJECT: _object, pb.OP_IS_MISSING: _is_missing,
+    pb.OP_IS_NULL: _is_null,
 }  # fmt: skip

@@ -14,7 +14,7 @@ from kvql_server.engines.columns.growing import Array
 from kvql_server.request.context import Work
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.vectors.base import Constant
-from kvql_server.sql.vectors.decoding import UNREADABLE
+from kvql_server.sql.vectors.decoding import NESTED, UNREADABLE
 from kvql_server.sql.vectors.dictionary import TRUE
 from kvql_server.sql.vectors.documents import Documents, Items, Path, nulls
 from kvql_server.sql.vectors.kernels import Answer
@@ -79,7 +79,9 @@ async def _contain(documents: Documents, part: Any, work: Work) -> tuple[Array, 
             out = (await keys.number([values], len(out), adds=False))[0] >= 0
         else:
             out = answer[0].codes == TRUE
-        aside = None if states is None else some(states == UNREADABLE)
+        # an item that is an array can be a dimension, whose items count under PostgreSQL's rules
+        doubtful = NESTED if documents.path == ("",) else UNREADABLE
+        aside = None if states is None else some(states >= doubtful)
     return out, aside
 
 

@@ -8,10 +8,14 @@ import struct
 from functools import partial
 from typing import Any, Final
 
+from kvql import errors
 from kvql.values import Json, Type
+from kvql.values.json_text import is_object
 from kvql.values.sql_types import BY_OID, SqlType
+from kvql.values.texts import shorten
 from kvql_server.sql.expressions.library import arrays
 from kvql_server.sql.expressions.library.environment import Rules
+from kvql_server.sql.expressions.library.types import composites
 from kvql_server.sql.expressions.library.types.base import (
     CLASSES,
     INT32,
@@ -41,7 +45,7 @@ class Array(DataType):
         assert sql.element is not None
         self.element = of(sql.element, rules)
 
-    def _is_dimension(self, item: Any) -> bool:
+    def is_dimension(self, item: Any) -> bool:
         return self.element.stored is not Type.JSON and arrays.is_array(item)
 
     def _items(self, value: Any) -> list[Any]:
@@ -50,12 +54,37 @@ class Array(DataType):
             raise invalid("array", value) if type(value) is str else refused(value, "an array")
         return items
 
+    def sizes(self, value: Any) -> list[int]:
+        """Return the length of each dimension. An empty array has none."""
+        sizes = []
+        while items := self._items(value):
+            sizes.append(len(items))
+            if not self.is_dimension(value := items[0]):
+                break
+        return sizes
+
+    def leaves(self, value: Any) -> list[Any]:
+        """Return the items of all dimensions."""
+        items = self._items(value)
+        if Json not in map(type, items):
+            return items
+        return [one for item in items for one in (self.leaves(item) if self.is_dimension(item) else [item])]
+
+    def _is_rectangular(self, value: Json) -> bool:
+        level = self._items(value)
+        while any(map(self.is_dimension, level)):
+            rows = [self._items(item) if self.is_dimension(item) else [] for item in level]
+            if not rows[0] or len(set(map(len, rows))) > 1:
+                return False
+            level = [item for row in rows for item in row]
+        return True
+
     def map(self, function: Conversion, value: Any) -> Json:
         """Apply a function to the items of all dimensions that are not NULL."""
         results = []
         for item in self._items(value):
             if item is not None:
-                item = self.map(function, item) if self._is_dimension(item) else function(item)
+                item = self.map(function, item) if self.is_dimension(item) else function(item)
             results.append(item)
         return arrays.array_of_values(results)
 
@@ -69,6 +98,8 @@ class Array(DataType):
         texts = arrays.texts_in(text)
         if texts is None:
             return self.convert(text)
+        if self.rules.dialect.has_exact_types and texts.text.find("[", 1) > 0 and not self._is_rectangular(texts):
+            raise errors.error(errors.BAD_CAST, f"malformed array literal: {shorten(text)}")
         return self.map(partial(self._stored, self.element.expression_cast), texts)
 
     def convert(self, value: Any) -> Json:
@@ -87,13 +118,26 @@ class Array(DataType):
 
     @property
     def sortable(self) -> Conversion | None:
+        if self.rules.dialect.nulls_are_largest:
+            return self._sortable
         convert = self.element.sortable
         if convert is None:
             return None
         read = self.element.from_item
         return lambda value: self.map(lambda item: convert(read(item)), value) if arrays.is_array(value) else value
 
+    def _sortable(self, value: Any) -> Any:
+        """The items of all dimensions decide first, and then the dimensions."""
+        if not arrays.is_array(value):
+            return value
+        element = self.element
+        sizes = self.sizes(value)
+        keys = [composites.sort_key(element, element.from_item(item)) for item in self.leaves(value)]
+        return composites.sortable([keys, [len(sizes), *sizes]], value)
+
     def restored(self, form: Any) -> Any:
+        if is_object(form):
+            return composites.restored(form)
         return self.map(partial(self._stored, self.element.restored), form) if arrays.is_array(form) else form
 
     @property
@@ -114,7 +158,7 @@ class Array(DataType):
     def _item_text(self, item: Any) -> str:
         if item is None:
             return "NULL"
-        if self._is_dimension(item):
+        if self.is_dimension(item):
             return self.format(item)
         text = self.element.text(self.element.from_item(item))
         return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"' if _QUOTED.search(text) else text
@@ -133,7 +177,7 @@ class Array(DataType):
         element = self.element
         items = self._items(value)
         sizes = [len(items)]
-        while items and all(map(self._is_dimension, items)):
+        while items and all(map(self.is_dimension, items)):
             inner = [self._items(item) for item in items]
             (size,) = set(map(len, inner))
             sizes.append(size)

@@ -13,6 +13,7 @@ TRUTHS: Final = {
     **dict.fromkeys(("true", "t", "yes", "y", "on", "1"), True),
     **dict.fromkeys(("false", "f", "no", "n", "off", "0"), False),
 }
+_BEGINNINGS: Final = {"tr": True, "tru": True, "ye": True, "fa": False, "fal": False, "fals": False, "of": False}
 _FORM: Final = struct.Struct("!?")
 
 
@@ -25,6 +26,8 @@ class Boolean(DataType):
 
     def parse(self, text: str) -> bool:
         truth = TRUTHS.get(text.strip().lower())
+        if truth is None and self.rules.dialect.has_exact_types:
+            truth = _BEGINNINGS.get(text.strip().lower())
         if truth is None:
             raise invalid("boolean", text)
         return truth

@@ -9,7 +9,7 @@ from __future__ import annotations
 from decimal import Decimal
 from typing import Any
 
-from kvql.values import Json, Type, as_json
+from kvql.values import Json, Type
 from kvql.values.json_text import JSON_NULL, STORED_NULL
 from kvql_server.sql.expressions.library import arrays, json_scalars
 from kvql_server.sql.expressions.library.types.base import Conversion, DataType, decoded, define, invalid, refused
@@ -102,7 +102,7 @@ class Jsonb(PlainJson):
         return json_scalars.restored(form)
 
     def format(self, value: Any) -> str:
-        return _sorted(arrays.piece_of(value))
+        return json_scalars.normal_piece(arrays.piece_of(value))
 
     def pack(self, value: Any) -> bytes:
         return b"\1" + self.format(value).encode()
@@ -116,13 +116,3 @@ class Jsonb(PlainJson):
 @define("jsonpath", oid=4072, array_oid=4073)
 class JsonPath(DataType):
     """A path is a text until a function reads it."""
-
-
-def _sorted(piece: str) -> str:
-    """Return JSON with the members of each object in the order of ``jsonb``: the shorter names first."""
-    if piece[0] not in "{[" or "{" not in piece:
-        return piece
-    if piece[0] == "[":
-        return f"[{', '.join(map(_sorted, arrays.item_pieces(Json(piece))))}]"
-    members = sorted(arrays.member_pieces(Json(piece)).items(), key=lambda one: (len(one[0].encode()), one[0]))
-    return f"{{{', '.join([f'{as_json(name)}: {_sorted(member)}' for name, member in members])}}}"

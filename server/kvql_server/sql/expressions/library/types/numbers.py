@@ -155,6 +155,10 @@ class Int8(Signed):
 # ── decimals ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+def _without_minus_zero(number: Decimal) -> Decimal:
+    return number or number.copy_abs()
+
+
 @define("numeric", oid=1700, array_oid=1231, spellings="numeric,decimal,dec")
 class Numeric(Number):
     stored = Type.DECIMAL
@@ -172,7 +176,7 @@ class Numeric(Number):
         except InvalidOperation:
             raise invalid("decimal", text) from None
         check_decimal(number)
-        return Decimal(format(number, "f"))
+        return _without_minus_zero(Decimal(format(number, "f")))
 
     def convert(self, value: Any) -> Decimal:
         if type(value) is Decimal:
@@ -181,7 +185,7 @@ class Numeric(Number):
             return Decimal(value)
         if type(value) is float:
             # convert a float as it is displayed, not its exact binary value: 0.1 becomes 0.1, as in PostgreSQL
-            return check_decimal(Decimal(repr(value)))
+            return _without_minus_zero(check_decimal(Decimal(repr(value))))
         raise refused(value, "DECIMAL")
 
     def fit(self, value: Decimal) -> Decimal:
@@ -197,7 +201,7 @@ class Numeric(Number):
             raise errors.error(
                 errors.OVERFLOW, f"numeric field overflow: more than {precision - scale} digits before the point"
             )
-        return rounded
+        return _without_minus_zero(rounded)
 
     def adapter(self, source: DataType) -> Conversion | None:
         return f"{{:.{source.digits}g}}".format if isinstance(source, Float) else None
@@ -279,10 +283,9 @@ class Float(Packed):
             return value
         if type(value) is not int and type(value) is not Decimal:
             raise refused(value, "FLOAT")
-        try:
-            return float(value)
-        except OverflowError:
-            raise errors.error(errors.OVERFLOW, "FLOAT out of range: overflow") from None
+        if math.isinf(number := float(value)):
+            raise errors.error(errors.OVERFLOW, "FLOAT out of range: overflow")
+        return number
 
     def format(self, value: float) -> str:
         """Return the shortest text that is read as the same number."""

@@ -9,7 +9,8 @@ from kvql import errors
 from kvql.values import Json, Type, type_of
 from kvql.values.sql_types import OF_STORED, SQL_TYPES
 from kvql_server.sql.expressions.library import arrays, json_scalars
-from kvql_server.sql.expressions.library.types.base import INT32, NULL, DataType, define, of, sized
+from kvql_server.sql.expressions.library.types import composites
+from kvql_server.sql.expressions.library.types.base import INT32, NULL, Conversion, DataType, define, of, sized
 from kvql_server.sql.expressions.library.types.jsons import Nested
 
 _QUOTED: Final = re.compile(r'[(),"\\\s]|^$', re.ASCII)
@@ -31,6 +32,18 @@ class Record(Nested):
             field = of(sql, self.rules)
             fields.append((field, field.from_item(item)))
         return fields
+
+    @property
+    def sortable(self) -> Conversion | None:
+        return self._sortable if self.rules.dialect.nulls_are_largest else None
+
+    def _sortable(self, value: Any) -> Any:
+        if not json_scalars.is_nested(value):
+            return value
+        return composites.sortable([composites.sort_key(*field) for field in self._fields(value)], value)
+
+    def restored(self, form: Any) -> Any:
+        return composites.restored(form) if json_scalars.is_nested(form) else form
 
     @property
     def has_json_spelling(self) -> bool:

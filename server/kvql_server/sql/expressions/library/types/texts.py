@@ -78,12 +78,25 @@ class Padded(Varchar):
     def narrows(self) -> bool:
         return self.rules.dialect.has_exact_types
 
+    def fit(self, value: str) -> str:
+        return self.parse(super().fit(value))
+
     def format_all(self, values: Sequence[str]) -> None:
         return None
 
+    def _padded(self, text: str) -> str:
+        return text.ljust(self.sql.arguments[0] if self.sql.arguments else 0)
+
+    def text(self, value: Any) -> str:
+        text = super().text(value)
+        return self._padded(text) if self.narrows else text
+
+    @property
+    def has_json_spelling(self) -> bool:
+        return self.narrows and bool(self.sql.arguments)
+
     def send_text(self, value: Any) -> bytes:
-        width = self.sql.arguments[0] if self.sql.arguments else 0
-        return super().send_text(self.text(value).ljust(width))
+        return super().send_text(self._padded(self.text(value)))
 
 
 @define("char", oid=18, array_oid=1002, size=1, spellings='"char"')
@@ -97,7 +110,8 @@ class Letter(DataType):
         return text[:1].rstrip(" ") if self.narrows else text
 
     def convert(self, value: Any) -> str:
-        return self.parse(display(value))
+        is_code = self.narrows and type(value) is int and 0 < value < 128
+        return chr(value) if is_code else self.parse(display(value))
 
     @property
     def narrows(self) -> bool:

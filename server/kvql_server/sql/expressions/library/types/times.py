@@ -27,6 +27,8 @@ _EPOCH: Final = datetime(2000, 1, 1, tzinfo=UTC)
 _MICRO: Final = timedelta(microseconds=1)
 _DAY: Final = timedelta(days=1)
 _END_OF_DAY: Final = "24:00:00"
+_SOME_DAY: Final = datetime(9000, 1, 1, tzinfo=UTC)
+"""Stands in for the date of a time of day. No real text has the day after it."""
 _INT64: Final = struct.Struct("!q")
 _ISO: Final = re.compile(r"\d{4}-\d\d-\d\d(?:[T ](?!24)\d\d:\d\d:[0-5]\d(?:\.\d{1,6})?(?:Z|[+-]\d\d(?::\d\d)?)?)?")
 
@@ -52,7 +54,8 @@ class Temporal(DataType):
         if self.sql.arguments[0] not in range(6):
             return time
         step = 10 ** (6 - self.sql.arguments[0])
-        return from_micros((to_micros(time) + step // 2) // step * step)
+        half = step // 2 if time >= _EPOCH else step // 2 - 1  # PostgreSQL rounds away from the year 2000
+        return from_micros((to_micros(time) + half) // step * step)
 
 
 class Dated(Temporal):
@@ -185,17 +188,15 @@ class Time(Temporal, Spelt):
     assignable = frozenset({Type.TIMESTAMP, Type.INTERVAL})
 
     def spell(self, text: str) -> str:
-        if re.fullmatch(r"24:00(:00)?", text.strip()):
-            return _END_OF_DAY
         from kvql.values import spellings
 
         try:
-            time = spellings.read_time(re.sub(r"^(\d\d)(\d\d)(\d\d)$", r"\1:\2:\3", text), _EPOCH)
+            time = spellings.read_time(re.sub(r"^(\d\d)(\d\d)(\d\d)?$", _with_colons, text), _SOME_DAY)
         except ValueError as e:
             if self.rules.dialect.has_specific_codes:
                 raise _wrong_time("time", text, e) from None
             raise
-        return clock_text(time.time())
+        return _END_OF_DAY if time.replace(tzinfo=UTC) == _SOME_DAY + _DAY else clock_text(time.time())
 
     def convert(self, value: Any) -> str | None:
         if isinstance(value, timedelta):
@@ -215,6 +216,10 @@ class Time(Temporal, Spelt):
         if not timedelta() <= since <= _DAY:
             raise OverflowError
         return _clock_of(_EPOCH + since)
+
+
+def _with_colons(digits: re.Match[str]) -> str:
+    return ":".join(digits.groups("00"))
 
 
 def _on_first_day(clock: str) -> datetime:

@@ -1,0 +1,22 @@
+"""Tell ``a[1:2][1]`` from ``(a[1:2])[1]``. Both have the same tree, but differ under PostgreSQL's rules."""
+
+from __future__ import annotations
+
+from kvql import ast
+
+
+def _subscripted(node: ast.Expression) -> ast.Expression | None:
+    match node:
+        case ast.Index(operand=operand) | ast.Call(name="array_slice", arguments=(operand, _, _)):
+            return operand
+    return None
+
+
+def follows_slice(node: ast.Expression) -> bool:
+    """Return whether a subscript or slice was written after a slice, without a closing bracket between them."""
+    inner = _subscripted(node)
+    while isinstance(inner, ast.Index):
+        inner = inner.operand
+    if inner is None or _subscripted(inner) is None or not node.span or not inner.span:
+        return False
+    return node.span.start == inner.span.start and node.span.end > inner.span.end

@@ -1,0 +1,194 @@
+"""Write and read numbers by PostgreSQL's templates, such as ``'FM999.00'``.
+
+The decimal sign is a point, the group separator is a comma, and the currency sign is a space.
+"""
+
+from __future__ import annotations
+
+import re
+from decimal import ROUND_HALF_EVEN, ROUND_HALF_UP, Context, Decimal
+from functools import lru_cache
+from typing import Any, Final, NamedTuple
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.values import DECIMAL_DIGITS_MAX, check_decimal, display
+from kvql.values.texts import shorten
+from kvql_server.sql.functions.time_templates import LENGTH_MAX, matches_in, ordinal, roman
+
+_DIGITS: Final = ("9", "0")
+_SIGNS: Final = {"S": "+-", "SG": "+-", "MI": " -", "PL": "+ ", "PR": " >"}
+"""The fields for the sign, each with its character for positive and for negative numbers."""
+_EXACT: Final = Context(prec=DECIMAL_DIGITS_MAX + 2 * LENGTH_MAX + 1)
+
+
+class _Part(NamedTuple):
+    """A part of a template. ``field`` is its name in upper case, or empty for plain text."""
+
+    field: str
+    text: str
+
+
+def _wrong(message: str) -> Error:
+    return errors.error(errors.INVALID, message).about(specific_sqlstate=errors.SYNTAX)
+
+
+@lru_cache(maxsize=256)
+def _number_parts(template: str) -> list[_Part]:
+    parts = [
+        _Part({"D": ".", "G": ","}.get(part[3].upper(), part[3].upper()), part[3]) if part[3] else _Part("", text)
+        for part, text in matches_in("(?i:(FM|MI|PL|SG|SP|PR|TH|RN|EEEE|[90.,BCDGSLV]))", template)
+    ]
+    fields = [part.field for part in parts]
+    if fields.count(".") > 1:
+        raise _wrong("multiple decimal points")
+    if "V" in fields and "." in fields:
+        raise _wrong('cannot use "V" and decimal point together')
+    if "EEEE" in fields and not {"", ".", ",", "EEEE", *_DIGITS}.issuperset(fields):
+        raise _wrong('"EEEE" is incompatible with other formats')
+    return parts
+
+
+def _rounded(number: Any, places: int, float_digits: int) -> tuple[Decimal, int]:
+    """Round a number, and return how many places it has. A float has no more than ``float_digits`` digits."""
+    rounding = ROUND_HALF_UP
+    if type(number) is float:
+        places = max(min(places, float_digits - len(f"{abs(number):.0f}")), 0)
+        rounding = ROUND_HALF_EVEN
+    rounded = Decimal(number).quantize(Decimal(1).scaleb(-places), rounding, _EXACT)
+    return rounded if rounded or type(number) is float else rounded.copy_abs(), places
+
+
+def _digits(number: Any, whole: str, fraction: str, is_short: bool, float_digits: int) -> tuple[str, str, bool]:
+    """Return the characters before and after the point, and whether the rounded number is negative. ``whole`` and
+    ``fraction`` are the digits of the template. A space stands for a digit that is not shown."""
+    if type(number) is float and not Decimal(number).is_finite():
+        before, after, is_negative = "NaN" if number != number else "Infinity", "", number < 0
+        after = fraction if len(before) > len(whole) else ""
+    else:
+        number, _ = _rounded(number, len(fraction), float_digits)
+        before, _, after = format(number.copy_abs(), "f").partition(".")
+        is_negative = number.is_signed()
+    if len(before) > len(whole):
+        before, after = "#" * len(whole), "#" * len(after)
+        return before, after, is_negative
+    places = len(after)
+    if is_short:
+        after = after.rstrip("0").ljust(min(len(fraction.rstrip("9")), places), "0")
+    if before == "0" and after:
+        before = ""
+    return before.rjust(len(whole.lstrip("9")), "0").rjust(len(whole)), after.ljust(places), is_negative
+
+
+def _scientific(number: Any, whole: int, places: int) -> str:
+    exact = Decimal(number)
+    if not exact.is_finite():
+        return f" {'#' * whole}.{'#' * (places + 4)}"
+    if type(number) is float:
+        return f"{number: .{places}e}"
+    exponent = exact.adjusted() if exact else 0
+    digits, _ = _rounded(exact.scaleb(-exponent, _EXACT), places, 0)
+    return f"{digits: f}e{exponent:+03}"
+
+
+def _in_roman(number: Any, parts: list[_Part], is_short: bool) -> str:
+    whole = _rounded(number, 0, 0)[0] if Decimal(number).is_finite() else 0
+    numeral = roman(int(whole)) if 0 < whole < 4000 else "#" * 15
+    numeral = numeral if is_short else numeral.rjust(15)
+    spellings = {"RN": numeral, "rn": numeral.lower()}
+    return "".join([spellings.get(text, numeral) if field == "RN" else "" if field else text for field, text in parts])
+
+
+def _leading_sign(fields: list[str], is_negative: bool, blank: str) -> str | None:
+    """Return the sign that stands directly before the first digit that is shown, or None if ``S`` is elsewhere."""
+    if "S" in fields:
+        before, after = fields[: fields.index("S")], fields[fields.index("S") :]
+        has_whole = not {*_DIGITS}.isdisjoint(after[: after.index(".")] if "." in after else after)
+        return "+-"[is_negative] if (has_whole or "V" in before) and "." not in before else None
+    if "PR" in fields:
+        return "<" if is_negative else blank
+    return "" if {"SG", "MI"} & {*fields} else "-" if is_negative else blank
+
+
+def number_text(number: Any, template: str, float_digits: int | None = None) -> str:
+    """Fill a template. Without ``float_digits``, a float counts as the decimal that is displayed for it."""
+    parts = _number_parts(template)
+    fields = [part.field for part in parts]
+    if type(number) is float and float_digits is None and Decimal(number).is_finite():
+        number = Decimal(display(number))
+    whole, _, fraction = "".join(f for f in fields if f in (*_DIGITS, ".")).partition(".")
+    is_short = "FM" in fields
+    if "RN" in fields:
+        return _in_roman(number, parts, is_short)
+    if "EEEE" in fields:
+        return _scientific(number, len(whole), len(fraction))
+    if "V" in fields:
+        shift = sum(map(fields[fields.index("V") :].count, _DIGITS))
+        number = number * 10.0 ** min(shift, 308) if type(number) is float else Decimal(number).scaleb(shift, _EXACT)
+    before, after, is_negative = _digits(number, whole, fraction, is_short, float_digits or 0)
+    has_point = bool(after) or ("." in fields and not fraction and before.startswith("#"))
+    return _filled(parts, before + ("." if has_point else "") + after, is_negative, "" if is_short else " ")
+
+
+def _filled(parts: list[_Part], digits: str, is_negative: bool, blank: str) -> str:
+    """Put the characters of a number into the places for digits and the point."""
+    fields = [part.field for part in parts]
+    sign = _leading_sign(fields, is_negative, blank)
+    closing = "+-"[is_negative] if sign is None else _SIGNS["PR"][is_negative] if "PR" in fields else ""
+    closing = blank if closing == " " else closing
+    out = []
+    at = 0
+    has_begun = False
+    for field, plain in parts:
+        if field in (*_DIGITS, "."):
+            shown = digits[at : at + 1]
+            at += 1
+            if shown == " ":
+                shown = blank
+            elif shown and not has_begun:
+                shown = (sign or "") + shown
+                has_begun = True
+            shown += closing if at == len(digits) else ""
+        elif field == ",":
+            shown = "," if has_begun else blank
+        elif field in ("SG", "MI", "PL"):
+            shown = _SIGNS[field][is_negative].replace(" ", blank)
+        elif field == "TH" and not is_negative and "." not in fields and digits.strip().isdigit():
+            shown = ordinal(int(digits), plain)
+        else:
+            shown = " " if field == "L" else "" if field else plain
+        out.append(shown)
+    return "".join(out)
+
+
+def read_number(text: str, template: str) -> Decimal:
+    """Read one character for each part of the template. Signs and separators may be absent."""
+    rest, digits, is_negative = text[: 2 * LENGTH_MAX], "", False
+    fields = [
+        field for part in _number_parts(template) for field in ([part.field] if part.field else [""] * len(part.text))
+    ]
+    for field in {"RN", "EEEE", "V"}.intersection(fields):
+        raise errors.error(errors.NOT_SUPPORTED, f'"{field}" not supported for input')
+    places = sum(map(fields[fields.index(".") :].count, _DIGITS)) if "." in fields else 0
+    for field in fields:
+        if field in (*_DIGITS, "."):
+            rest = rest.removeprefix(" ")
+            if not digits and rest[:1] in ("-", "+", "<"):
+                is_negative, rest = rest[0] != "+", rest[1:]
+            if re.match("[0-9]", rest) and ("." not in digits or len(digits.partition(".")[2]) < places):
+                digits += rest[0]
+            elif rest[:1] == "." and "." in fields and "." not in digits:
+                digits += "."
+            is_negative, rest = is_negative or (rest[:1] == "-" and not _SIGNS.keys().isdisjoint(fields)), rest[1:]
+        elif field in _SIGNS and rest[:1] in ("-", "+"):
+            is_negative, rest = rest[0] == "-", rest[1:]
+        elif not field or (
+            rest[:1] == ","
+            if field == ","
+            else field not in ("FM", "B", "C", "SP") and rest[:1] not in "0123456789.,+-"
+        ):
+            rest = rest[1:]
+    if not digits.strip("."):
+        raise errors.error(errors.BAD_CAST, f"invalid input syntax for type numeric: {shorten(text)}")
+    number = check_decimal(Decimal(digits))
+    return number.copy_negate() if is_negative and number else number
