@@ -47,9 +47,10 @@ def main() -> int:
         with contextlib.suppress(KeyboardInterrupt):
             runner.run(words, arguments.seed, arguments.count, arguments.focus, arguments.first)
     results = runner.results
-    for verdict in shrunk:
+    for verdict in Verdict:
         for finding in results.of(verdict):
-            print(report.script(finding, with_history=not arguments.brief), end="\n\n")
+            if runner.is_shrunk(finding.difference):
+                print(report.script(finding, with_history=not arguments.brief), end="\n\n")
     for verdict in _ERRORS.values():
         print(*report.messages(results, verdict, arguments.messages), sep="\n")
     print(*report.untried(results.coverage, words), sep="\n")

@@ -231,7 +231,8 @@ class Expressions:
     def _whole_row(self, type: str, scope: Scope, depth: int) -> Sql:
         """Use a row as a value: that of a source, unless a column has its name, or one that ROW makes."""
         dice = self.dice
-        if scope.sources and dice.chance(0.6):
+        # the text of a source's row is that of an object, and whatever is computed from it differs
+        if scope.sources and type != "text" and dice.chance(0.6):
             row = sql(dice.pick(scope.sources).alias + dice.pick(("", "", ".*")), label="row of a source")
         else:
             row = sql(

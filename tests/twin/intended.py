@@ -6,6 +6,7 @@ it would then hide their faults.
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable
 from typing import Final, NamedTuple
@@ -14,6 +15,9 @@ from tests.twin import tree
 from tests.twin.compare import Difference, Verdict, have_same_rows
 from tests.twin.model import Case
 from tests.twin.sides import Answer
+
+_ITEM: Final = re.compile(r'"((?:[^"\\]|\\.)*)"|[^{},"]+')
+"""An item in the text of an array."""
 
 
 class Entry(NamedTuple):
@@ -35,20 +39,53 @@ def _same_after(case: Case, difference: Difference, change: Callable[[str, str],
     return have_same_rows(changed(difference.expected), changed(difference.found), tree.traits(case.sql))
 
 
-def _without_spaces(text: str) -> str:
-    return re.sub(r'("(?:[^"\\]|\\.)*")|\s+', lambda found: found[1] or "", text)
+def _has_type(case: Case, name: str) -> bool:
+    return any(node.type.removesuffix("[]") == name for node in tree.walk(case.sql))
 
 
-def _json_spaces(case: Case, difference: Difference) -> bool:
+def _normal_json(text: str) -> str:
+    try:
+        return repr(json.loads(text, parse_int=_Number, parse_float=_Number))
+    except ValueError:
+        return text
+
+
+class _Number(NamedTuple):
+    """Keeps the digits of a number, and differs from a string with these digits."""
+
+    text: str
+
+
+def _json_text(case: Case, difference: Difference) -> bool:
+    """Both cells are the same JSON, with the same order of members. A text counts if the statement makes JSON."""
+    types = ("json", "text", "varchar") if _has_type(case, "json") else ("json",)
+
     def change(cell: str, type: str) -> str:
         if type == "json[]":
-            return re.sub(r'[\s"\\]', "", cell)
-        return _without_spaces(cell) if type == "json" else cell
+            return _ITEM.sub(lambda item: _normal_json(re.sub(r"\\(.)", r"\1", item[1] or item[0])), cell)
+        return _normal_json(cell) if type in types else cell
 
     return _same_after(case, difference, change)
 
 
-ENTRIES: Final = (Entry("12.7", "`json` without its spaces", _json_spaces),)
+def _wide_integers(case: Case, difference: Difference) -> bool:
+    """PostgreSQL overflows in an operator of a query, and KVQL goes on."""
+    has_operator = any(re.match(r"[-+*/]\(int[24]|precedence", label) for label in tree.labels(case.sql))
+    is_overflow = difference.aspect in ("22003 integer out of range", "22003 smallint out of range")
+    return difference.verdict is Verdict.ACCEPTS and is_overflow and has_operator and not case.changes
+
+
+def _row_as_object(case: Case, difference: Difference) -> bool:
+    """The selected row of a source has another type. ROW(…) makes a record on both sides."""
+    has_same_count = len(difference.expected.rows) == len(difference.found.rows)
+    return difference.aspect == "type jsonb for record" and has_same_count and "ROW" not in tree.labels(case.sql)
+
+
+ENTRIES: Final = (
+    Entry("12.7", "`json` without its spaces and repeated names", _json_text),
+    Entry("12.7", "Integers are computed in 64 bits", _wide_integers),
+    Entry("12.7", "The row of a table is a `jsonb` object", _row_as_object),
+)
 
 
 def entry_for(case: Case, difference: Difference) -> Entry | None:

@@ -91,6 +91,8 @@ class Case:
     """Whether the statement can change rows, definitions or settings."""
     is_undone: bool = False
     """Whether it runs between BEGIN and ROLLBACK."""
+    item: Sql | None = None
+    """If the statement only selects an expression of constants: this expression. Several can be sent together."""
 
     @property
     def is_ordered(self) -> bool:

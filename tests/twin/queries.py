@@ -37,9 +37,11 @@ class Queries:
         self.aggregates = Aggregates(self.expressions)
         self.budget = 0
         """The number of inner queries that the current statement may still get."""
+        self._set_operations = 0
+        """The number of set operations around the current query."""
 
     def statement(self, tables: Sequence[Table]) -> Sql:
-        self.budget = self.dice.pick((0, 1, 1, 2, 3))
+        self.budget = self.dice.pick((0, 0, 1, 1, 1, 2))
         make = self.dice.weighted({self._any_query: 14, self._top_rows: 2, self._star: 1, self._unnamed: 0.7})
         return make(Scope(tables=tables))
 
@@ -92,7 +94,9 @@ class Queries:
         if dice.chance(0.15) and self._spend():
             head, outer = self.with_clause(outer)
         if dice.chance(0.18) and self._spend():
+            self._set_operations += 1
             body = self._set_operation(outer, types)
+            self._set_operations -= 1
         else:
             body = self.select(outer, types)
         tail = self._order(body.columns, is_top) if dice.chance(0.4 if is_top else 0.15) else None
@@ -438,6 +442,9 @@ class Queries:
         keys = []
         for _ in dice.times(1, 2):
             key = self.expressions.of(self.expressions.near_type(inner), inner, dice.pick((0, 0, 0, 1)))
+            if self._set_operations:
+                # there, PostgreSQL does not make a constant NULL in the grouping sets that lack it
+                key = self.expressions.column(inner) or key
             # a bare constant would be the number of a column
             keys.append(key if key.parts else sql("(", key, f")::{key.type}", type=key.type))
         form = dice.weighted({"": 7, "ROLLUP": 1, "CUBE": 1, "GROUPING SETS": 1})

@@ -17,6 +17,7 @@ from tests.twin.vocabulary import Vocabulary
 
 REFUSED_SHARE_MAX: Final = 0.05
 """KVQL may refuse this share of the statements that PostgreSQL answers."""
+_TOGETHER: Final = 6
 
 
 @dataclass
@@ -84,20 +85,44 @@ class Runner:
         self._history = []
         self._is_stale = True
         for case in cases:
-            self._refresh()
-            found = self.ours.run(case)
-            # if only PostgreSQL made a change, both sides would have to be filled again
-            is_refused = case.lasts and case.executions == 1 and found.answers[0].error.startswith(("42", "0A"))
-            expected = self.theirs.run(replace(case, is_undone=True) if is_refused else case)
-            difference = compare.difference(case, expected, found)
-            self._count(case, expected, found)
-            if case.lasts and not is_refused:
-                self._is_stale = difference is not None and difference.verdict is not Verdict.OTHER_ERROR
-                if not self._is_stale and not (case.executions == 1 and found.has_failed):
-                    self._history.append(case)
-            verdict = self._judge(case, difference, number) if difference else Verdict.SAME
-            self.results.verdicts[verdict] += 1
-            self.results.verdicts[Verdict.SAME] += len(expected.answers) - 1
+            if not case.item or case.is_bound:
+                self._compare(case, number)
+        for case in self._unsettled([one for one in cases if one.item and not one.is_bound]):
+            self._compare(case, number)
+
+    def _unsettled(self, cases: Sequence[Case]) -> list[Case]:
+        """Send expressions of constants together, which halves their cost. Return those that must run alone."""
+        self._refresh()
+        outcomes = {case: self.theirs.run(case) for case in cases}
+        alone = [case for case in cases if outcomes[case].has_failed]
+        answered = [case for case in cases if not outcomes[case].has_failed]
+        for start in range(0, len(answered), _TOGETHER):
+            some = answered[start : start + _TOGETHER]
+            together = Case(tree.sql("SELECT ", tree.joined(one.item or "" for one in some)), "expressions")
+            [found] = self.ours.run(together).answers
+            for place, case in enumerate(some):
+                if len(found.types) == len(some) and [found.column(place)] == outcomes[case].answers:
+                    self._count(case, outcomes[case], outcomes[case])
+                    self.results.verdicts[Verdict.SAME] += 1
+                else:
+                    alone.append(case)
+        return alone
+
+    def _compare(self, case: Case, number: int) -> None:
+        self._refresh()
+        found = self.ours.run(case)
+        # if only PostgreSQL made a change, both sides would have to be filled again
+        is_refused = case.lasts and case.executions == 1 and found.answers[0].error.startswith(("42", "0A"))
+        expected = self.theirs.run(replace(case, is_undone=True) if is_refused else case)
+        difference = compare.difference(case, expected, found)
+        self._count(case, expected, found)
+        if case.lasts and not is_refused:
+            self._is_stale = difference is not None and difference.verdict is not Verdict.OTHER_ERROR
+            if not self._is_stale and not (case.executions == 1 and found.has_failed):
+                self._history.append(case)
+        verdict = self._judge(case, difference, number) if difference else Verdict.SAME
+        self.results.verdicts[verdict] += 1
+        self.results.verdicts[Verdict.SAME] += len(expected.answers) - 1
 
     def _count(self, case: Case, expected: Outcome, found: Outcome) -> None:
         results = self.results
@@ -118,7 +143,7 @@ class Runner:
         if self._add_to_known(case, difference):
             return difference.verdict
         finding = Finding(difference, case, [*self._history], number)
-        if difference.verdict in self.shrunk:
+        if self.is_shrunk(difference):
             self._shrink_statement(finding)
             if self._is_intended(finding.case, finding.difference):
                 return Verdict.INTENDED
@@ -131,6 +156,11 @@ class Runner:
         finding.labels = _cause(finding.case)
         self.results.findings.append(finding)
         return finding.difference.verdict
+
+    def is_shrunk(self, difference: Difference) -> bool:
+        """A constraint that only one side enforces is always worth a script."""
+        is_about_constraint = difference.verdict in (Verdict.ACCEPTS, Verdict.REFUSES) and difference.aspect[:2] == "23"
+        return is_about_constraint or difference.verdict in self.shrunk
 
     def _is_intended(self, case: Case, difference: Difference) -> bool:
         entry = intended.entry_for(case, difference)
@@ -147,7 +177,7 @@ class Runner:
             has_message = difference.verdict is not Verdict.SILENT or " for " in difference.aspect
             if has_message or known.labels == labels or _is_telling(known.labels, labels):
                 known.count += 1
-                if difference.verdict not in self.shrunk and len(str(case.sql)) < len(str(known.case.sql)):
+                if not self.is_shrunk(difference) and len(str(case.sql)) < len(str(known.case.sql)):
                     known.case = case
                     known.difference = difference
                     known.history = [*self._history]

@@ -102,21 +102,24 @@ class _Maker:
     def _expression(self) -> Case:
         """Return a query for one expression, of constants or of the columns of one table."""
         dice = self.dice
-        types, dice.types = dice.types, []
+        types = dice.types
+        dice.types = []
+        constant_value = None
         if dice.chance(0.05):
             item, _ = self.queries.function_source(Scope(), "f")
             statement = sql("SELECT * FROM ", item)
         elif dice.chance(0.08):
             statement = self._aggregate_of_values()
         elif dice.chance(0.65):
-            statement = sql("SELECT ", self._value(Scope()))
+            constant_value = self._value(Scope())
+            statement = sql("SELECT ", constant_value)
         else:
             table = dice.pick(self.schema.stored)
             scope = Scope([Source(table.name, table.columns)])
             value = self.expressions.call_on_column(scope) if dice.chance(0.5) else self._value(scope)
             statement = sql("SELECT ", optional("id, "), value, optional(f" FROM {table.name}"))
         dice.types = types
-        return Case(statement, "expressions")
+        return Case(statement, "expressions", item=constant_value)
 
     def _aggregate_of_values(self) -> Sql:
         item, source = self.queries.source(Scope(), [])

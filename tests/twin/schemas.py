@@ -74,7 +74,7 @@ class Schema:
     def _table(self, name: str) -> tuple[Table, Sql]:
         dice = self.dice
         table = Table(name, [])
-        self._rows[name] = dice.pick((0, 1, 3, 4, 4, 5, 5, 6, 6, 7))
+        self._rows[name] = dice.weighted({0: 1, 1: 1, 3: 4, 4: 6, 5: 6, 6: 4, 7: 2})
         definitions = [self._key(table)]
         parents = [one for one in self.stored if one.key == ["id"] and self._rows[one.name]]
         if parents and dice.chance(0.6):
@@ -199,7 +199,7 @@ class Schema:
 
     def _view(self) -> Sql:
         name = self.dice.fresh((*SHARED_NAMES, "v"), [one.name for one in self.tables])
-        self.queries.budget = 1
+        self.queries.budget = self.dice.pick((0, 0, 1))
         query = self.queries.query(Scope(tables=[*self.tables]))
         self.tables.append(Table(name, [Column(one.name, one.type) for one in query.columns], is_view=True))
         return sql(f"CREATE VIEW {name} AS ", query.sql, label="CREATE VIEW")

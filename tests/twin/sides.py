@@ -40,6 +40,10 @@ class Answer(NamedTuple):
     """The SQLSTATE."""
     message: str = ""
 
+    def column(self, place: int) -> Answer:
+        rows = tuple((row[place],) for row in self.rows)
+        return self._replace(rows=rows, types=(self.types[place],), names=(self.names[place],))
+
     def __str__(self) -> str:
         if self.error:
             return f"{self.error} {self.message}"

@@ -24,7 +24,7 @@ def _pool(usual: str, special: str = "") -> Pool:
 
 _TEXTS = _pool(
     "a ¦ b ¦ ab ¦ B ¦ 1 ¦ a b",
-    ' ¦   ¦ a  ¦  a ¦ null ¦ NULL ¦ true ¦ 007 ¦ 1.50 ¦ -2 ¦ Zoë ¦ 日本語 ¦ 😀 ¦ it\'s ¦ a,b,,c ¦ a%b_c ¦ a\\b ¦ "a" ¦ '
+    ' ¦ null ¦ a  ¦   ¦  a ¦ NULL ¦ true ¦ 007 ¦ 1.50 ¦ -2 ¦ Zoë ¦ 日本語 ¦ 😀 ¦ it\'s ¦ a,b,,c ¦ a%b_c ¦ a\\b ¦ "a" ¦ '
     "{a} ¦ "
     '{"a": 1} ¦ [1, 2] ¦ 2024-02-29 ¦ 2024-03-10 02:30:00 ¦ one two  three ¦ a\nb ¦ abcabc ¦ sales.jsonl ¦ \\x61 ¦ key',
 )

@@ -29,7 +29,7 @@ class Writes:
         """Return a write. A short one has the forms that applications repeat: one row, found by its key."""
         dice = self.dice
         table = dice.pick(self.schema.stored)
-        self.queries.budget = 0 if is_short else dice.pick((0, 1, 1, 2))
+        self.queries.budget = 0 if is_short else dice.pick((0, 0, 1, 1))
         if is_short:
             make = dice.weighted({self._update_by_key: 6, self._insert_row: 3, self._delete_by_key: 0.5})
         else:
