@@ -23,7 +23,7 @@ SECONDS ?= 1800
 # without the compiled files of tests and of changed modules, each process compiles them again
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install shell cluster cluster-down shards shards-down edge edge-down test test-long test-all check check-types check-others format proto grammar sync reference docs pictures console check-console golden bench twin fuzz logictest soak soak-kill mutants examples lock dist clean
+.PHONY: help install shell cluster cluster-down shards shards-down edge edge-down test test-long test-all check check-release check-types check-others format proto grammar sync reference docs pictures console check-console golden bench twin fuzz logictest soak soak-kill mutants examples lock dist clean
 
 help: ## this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## (.*)/  make \1\t\2/' | expand -t 20
@@ -87,6 +87,9 @@ test-all: $(STAMP) ## both
 
 check: $(STAMP) ## format, lint, types, layers, drift of generated code, golden coverage, house rules
 	@$(MAKE) --no-print-directory --jobs=2 check-types check-others
+
+check-release: $(STAMP) ## run the scripts, examples and API tests of the last release against this code; needs git history
+	@$(RUN) -m tests.release -n $(WORKERS) $(PYTEST)
 
 check-types: $(STAMP)
 	@$(RUN) -m mypy
