@@ -24,6 +24,7 @@ from kvql_server.sql.costing import total_steps
 if TYPE_CHECKING:
     from kvql_server.request.context import Call
     from kvql_server.sql.expressions import Builder
+    from kvql_server.sql.expressions.access_path import Path
     from kvql_server.sql.expressions.constants import Constants, Known
     from kvql_server.sql.expressions.fields import FieldPath
 
@@ -71,6 +72,10 @@ def is_same(a: Any, b: Any) -> bool:
     if kind is Json:
         return bool(a.text == b.text)
     return a is b or (bool(a == b) and (kind in (str, int) or repr(a) == repr(b)))
+
+
+def _allows_all(path: Path) -> bool:
+    return path.keys is None and not path.start and path.end is None
 
 
 def _absent(builder: Builder) -> list[Notice]:
@@ -253,9 +258,9 @@ class Code:
         self.lines = [re.sub(r"\b(s\d+)\[e\]", r"\1", line) for line in (*functions, *self.lines)]
         used, derived = set(_NAME.findall("\n".join(self.lines))), list[str]()
         # The builder may have decided by the type of any value, or by its not failing, and then have dropped it. So all
-        # are computed and checked, except an unused range of keys: it has one type, and cannot fail.
+        # are computed and checked. Only a limit on the keys may be unused because the code reads the one key itself.
         for known in reversed(constants.derived):
-            if known.name in used or known.is_read or known.kind is not Path:
+            if known.name in used or known.is_read or known.kind is not Path or _allows_all(known.peek()):
                 line = self._derivation(known)
                 derived[:0] = [line, *self._tests(known)]
                 used.update(_NAME.findall(line))
@@ -301,9 +306,15 @@ class Code:
 
     def _tests(self, known: Known[Any]) -> list[str]:
         """Return the lines that check whether a value is like the one for which the code was generated."""
+        from kvql_server.sql.expressions.access_path import Path
+
         if known.is_read:
             if known.peek() is None or known.kind is bool:
                 return [f"if {known.name} is not {known.peek()}: return None"]
             return [f"if not is_same({known.name}, {self.bind(known.peek())}): return None"]
+        if known.kind is Path:  # the planner decides by whether it allows all keys, or only listed ones
+            if _allows_all(known.peek()):
+                return [f"if not {self.bind(_allows_all)}({known.name}): return None"]
+            return [] if known.peek().keys is None else [f"if {known.name}.keys is None: return None"]
         is_long = f" or len({known.name}) > {LENGTH_MAX}" * issubclass(known.kind, str | bytes)
         return [f"if type({known.name}) is not {self.bind(known.kind)}{is_long}: return None"]
