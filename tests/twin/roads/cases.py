@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 Outcome = dict[str, Any]
-"""It has only the parts that a road shows: ``error``, which is None after success, ``columns``, ``rows``, ``count`` and
-``notices``. Two outcomes are compared in the parts that both have."""
+"""It has only the parts that a road shows: ``error``, which is None after success, and others such as ``rows`` and
+``count``. Two outcomes are compared in the parts that both have."""
 
 
 class Sent(NamedTuple):

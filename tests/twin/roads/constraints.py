@@ -63,6 +63,12 @@ OTHERS = (
     "SELECT c.id, p.name FROM c LEFT JOIN p ON p.id = c.p AND p.n > # WHERE c.name = $ AND c.n = # ORDER BY 1",
     "SELECT a.name, b.name FROM p a JOIN p b ON b.id = a.n WHERE a.id = #",
 )
+DEFINITIONS = (
+    "CREATE UNIQUE INDEX d ON t (d)", "DROP INDEX d", "TRUNCATE u", "SELECT setval('c_id_seq', 30)",
+    "ALTER TABLE t ADD CONSTRAINT f FOREIGN KEY (n) REFERENCES p NOT VALID", "ALTER TABLE t DROP CONSTRAINT f",
+    "ALTER TABLE c ALTER COLUMN n SET DEFAULT 2", "ALTER TABLE p ADD COLUMN more INTEGER DEFAULT 7",
+    "ALTER TABLE p ALTER COLUMN n TYPE numeric", "ALTER TABLE c DROP COLUMN at",
+)  # fmt: skip
 SHORT = (
     "EXPIRE $ 2s", "DELETE $", "GET $", "UPSERT $ (json_build_object('n', #, 'name', $))", "UPSERT $ {\"n\": 1}",
     "EXPIRE 3 2s", "DELETE 2", "UPDATE 1 {\"id\": 1, \"n\": 9}", "RENAME KEY $ TO $",

@@ -96,6 +96,11 @@ WRITES = (
     "DELETE FROM n WHERE key = ?",
     "DELETE FROM n WHERE key IN (?, ?) AND missing IS NULL AND value <> ?",
 )
+DEFINITIONS = (
+    "ALTER NAMESPACE n SET (default_ttl = '2h')", "ALTER NAMESPACE n SET (default_ttl = NULL)", "TRUNCATE NAMESPACE m",
+    "CREATE INDEX a ON n (total)", "DROP INDEX a", "CREATE UNIQUE INDEX c ON n (due)", "DROP INDEX c",
+    "ALTER NAMESPACE n SET (max_keys = 8)", "ALTER TABLE n ADD CHECK (total < 4) NOT VALID",
+)  # fmt: skip
 KEYS = [f"k{number}" for number in range(8)]
 ODD = (
     "a%", "%", "", "_", "two words", "x" * 5000, "2026-01-02T03:04:05Z", "5", "value + 1", '{"a": 1}', "\0", "ü", -3,

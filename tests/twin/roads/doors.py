@@ -31,7 +31,8 @@ def failure(error: kvql.Error) -> Outcome:
 def success(cursor, rows) -> Outcome:
     notices = [(one.message, one.hint) for one in cursor.notices]
     shown = [repr(row) for row in rows]
-    return {"error": None, "columns": cursor.columns, "rows": shown, "count": cursor.rowcount, "notices": notices}
+    counts = {"count": cursor.rowcount, "changes": cursor.changes}
+    return {"error": None, "columns": cursor.columns, "rows": shown, "notices": notices, **counts}
 
 
 @cache

@@ -124,12 +124,17 @@ def _in_form(text: str, parameters: list, has_parameters: bool) -> Sent:
     return Sent(text, tuple(parameters))
 
 
-def _mixed(random: Random, forms: tuple[bool, ...], texts, bind: Callable[[str], tuple[str, list]]) -> list[Sent]:
+def _mixed(
+    random: Random, forms: tuple[bool, ...], texts, changes, bind: Callable[[str], tuple[str, list]]
+) -> list[Sent]:
+    """Send each of some texts several times. A change of the definitions may come between its last executions."""
     statements = []
     for _ in range(30):
         has_parameters = random.choice(forms)
         some = random.sample(texts, random.choice((1, 1, 1, 2)))
         burst = [_in_form(*bind(random.choice(some)), has_parameters) for _ in range(random.choice((3, TIMES, 9)))]
+        if random.random() < 0.15:
+            burst.insert(-1, Sent(random.choice(changes)))
         statements += _wrapped(random, burst)
     return statements
 
@@ -161,7 +166,9 @@ def of_short_forms(random: Random, forms: tuple[bool, ...]) -> Case:
         return text, given
 
     indexes = [f"CREATE INDEX ON {one}" for one in ("n (total)", "n (name, total)", "n (due)", "m (name)", "n (value)")]
-    return Case(tuple(setup), (PAUSE, *_mixed(random, forms, texts, bind)), tuple(indexes), namespace="n")
+    return Case(
+        tuple(setup), (PAUSE, *_mixed(random, forms, texts, documents.DEFINITIONS, bind)), tuple(indexes), namespace="n"
+    )
 
 
 def of_constraints(random: Random, forms: tuple[bool, ...], *, is_postgres: bool = False) -> Case:
@@ -175,7 +182,7 @@ def of_constraints(random: Random, forms: tuple[bool, ...], *, is_postgres: bool
     others = [one for one in constraints.OTHERS if "lastval" not in one]  # a restart forgets it
     texts = [*constraints.FILLING * 2, *random.sample(others, 12), *["UPDATE p SET n = # WHERE id = #"] * 2]
     texts += () if is_postgres else constraints.SHORT
-    statements = _mixed(random, forms, texts, lambda text: constraints.bound(text, random))
+    statements = _mixed(random, forms, texts, constraints.DEFINITIONS, lambda text: constraints.bound(text, random))
     if is_postgres:
         statements = [one._replace(text=_numbered(one.text)) if one.parameters else one for one in statements]
     indexes = [f"CREATE INDEX ON {one}" for one in ("p (n)", "p (up)", "c (p)", "c (n, id)", "t (d)", "u (name)")]

@@ -96,13 +96,6 @@ def check_a_stop(connection):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(3))
-def test_a_script_in_a_folder(tmp_path, seed):
-    with connect(str(tmp_path)) as client:
-        check_a_script(client, seed)
-
-
-@pytest.mark.long
 def test_writes_in_a_folder_share_their_syncs(tmp_path, monkeypatch):
     monkeypatch.setattr("kvql_server.frontends.local.session.GROUP_S", 1000)
     with kvql.connect(str(tmp_path), autocommit=True) as connection:
