@@ -79,6 +79,14 @@ def projections(items: Iterable[ast.Item], bound: Parameters, into: Any) -> None
             bound.nested.is_newest = True
 
 
+def _first_name(select: ast.Select, dialect: Dialect) -> str:
+    """Return the name of the first column of a query, as far as its text shows it."""
+    while dialect.names_columns_internally and isinstance(select.source, ast.Combined):
+        select = select.source.first
+    first = select.items[0]
+    return "?column?" if isinstance(first.expression, ast.Star) else column_name(first, dialect)
+
+
 def _has_own_name(node: ast.Expression | None) -> bool:
     """Return whether PostgreSQL prefers the name of an expression to that of a cast or a CASE around it."""
     while isinstance(node, ast.Index | ast.Cast | ast.Case):
@@ -91,7 +99,9 @@ def column_name(item: ast.Item, dialect: Dialect = KVQL) -> str:
     if item.alias is not None:
         return item.alias.text
     node = item.expression
+    cast = None
     while isinstance(node, ast.Index | ast.Cast):
+        cast = cast or (node if isinstance(node, ast.Cast) else None)
         node = node.operand
     match node:
         case ast.Array() if dialect.names_columns_internally:
@@ -114,7 +124,7 @@ def column_name(item: ast.Item, dialect: Dialect = KVQL) -> str:
             return "case"
         case ast.Case(otherwise=otherwise) if otherwise is not None and _has_own_name(otherwise):
             return column_name(ast.Item(otherwise), dialect)
-        case ast.Case() if node is item.expression:
+        case ast.Case() if cast is None:
             return "case"
         case ast.Exists():
             return "exists"
@@ -123,15 +133,11 @@ def column_name(item: ast.Item, dialect: Dialect = KVQL) -> str:
         case ast.ArraySubquery():
             return "array"
         case ast.Subquery(select=select):
-            return (
-                "?column?"
-                if isinstance(select.items[0].expression, ast.Star)
-                else column_name(select.items[0], dialect)
-            )
-    if dialect.names_columns_internally and isinstance(item.expression, ast.Cast):
+            return _first_name(select, dialect)
+    if dialect.names_columns_internally and cast is not None:
         from kvql.values.sql_types import SQL_TYPES
 
-        if known := SQL_TYPES.get(item.expression.type.name):
+        if known := SQL_TYPES.get(cast.type.name):
             return known.name.lstrip("_")
-        return parts_in(item.expression.type.name.removesuffix("[]"))[-1]
+        return parts_in(cast.type.name.removesuffix("[]"))[-1]
     return item.expression.type.name if isinstance(item.expression, ast.Cast) else "?column?"

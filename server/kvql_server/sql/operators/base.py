@@ -200,6 +200,8 @@ class Operator(ABC):
         if self.depth > DEPTH_MAX:
             hint = "use fewer joins and subqueries, or store a part of the result with INSERT … SELECT"
             raise errors.error(errors.TOO_COMPLEX, "the query is too complex", hint=hint)
+        self.has_effects: bool = any(one.has_effects for one in inputs)
+        """Whether this operator or one before it calls functions with effects."""
         self.pace: Pace | None = None
         self.paces: frozenset[Pace] = frozenset[Pace]().union(*[one.paces for one in inputs])
         """The paces of this operator and those before it, as far as they still run when it has its first row."""
@@ -217,6 +219,7 @@ class Operator(ABC):
     def note_effects(self) -> None:
         """Say that this operator calls functions with effects. It must then read its rows from ``paced``."""
         self.inputs[0].slow_down()
+        self.has_effects = True
         self.pace = Pace()
         self.paces |= {self.pace}
 

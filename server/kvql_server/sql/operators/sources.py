@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
@@ -341,7 +342,20 @@ class Shared:
         """The error that has ended ``stream``. A subquery with a guard may have ignored it."""
         source.need(frozenset(slots))
 
-    async def next_batch(self) -> Batch | None:
+    async def read(self, reader: Operator) -> Batches:
+        """Yield all rows from the first, and compute those that no reader has had yet."""
+        for at in itertools.count():
+            await reader.work.turn()
+            if at == len(self.kept):
+                more = await self._next_batch()
+                if more is None:
+                    return
+                await self.keep(more.only(self.slots), reader)
+            kept = self.kept[at]
+            async for batch in chained([kept]) if isinstance(kept, Batch) else kept.read():
+                yield batch
+
+    async def _next_batch(self) -> Batch | None:
         if self.error is not None:
             raise self.error
         self.stream = self.stream or self.source.batches()
@@ -381,22 +395,37 @@ class Named(Operator):
             super().forget()
 
     async def run(self) -> Batches:
-        shared, at = self.shared, 0
-        if shared.readers == 1 and not shared.is_repeated:
-            async for batch in shared.source.batches():
-                yield batch.renamed(shared.slots, self.added)
-            return
-        while True:
-            await self.work.turn()
-            if at == len(shared.kept):
-                more = await shared.next_batch()
-                if more is None:
-                    return
-                await shared.keep(more.renamed(shared.slots, shared.slots), self)
-            kept = shared.kept[at]
-            async for batch in chained([kept]) if isinstance(kept, Batch) else kept.read():
-                yield batch.renamed(shared.slots, self.added)
-            at += 1
+        shared = self.shared
+        is_read_once = shared.readers == 1 and not shared.is_repeated
+        async for batch in shared.source.batches() if is_read_once else shared.read(self):
+            yield batch.renamed(shared.slots, self.added)
+
+
+class Once(Operator):
+    """Keeps rows whose computation has effects. An operator that runs out of memory reads its input again."""
+
+    keeps_order = True
+
+    def __init__(self, source: Operator) -> None:
+        super().__init__(source.context, [source])
+        self.has_effects = False
+        self._shared: Shared | None = None
+
+    @classmethod
+    def of(cls, source: Operator) -> Operator:
+        """Return an operator that can run again. One that reads outer values has other rows each time, and stays."""
+        return cls(source) if source.has_effects and not source.depends else source
+
+    def need(self, wanted: frozenset[Slot]) -> None:
+        self.wanted = wanted
+        self._shared = Shared(self.inputs[0], list(wanted))
+
+    def forget(self) -> None:
+        pass
+
+    def run(self) -> Batches:
+        assert self._shared is not None
+        return self._shared.read(self)
 
 
 class Recursion(Combine):

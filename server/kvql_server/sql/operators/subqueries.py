@@ -14,6 +14,7 @@ from typing import Any, Final, cast
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
+from kvql.values.intervals import SplitInterval
 from kvql_server.request.context import Work
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.operand_types import TRUTH_TYPE
@@ -169,7 +170,7 @@ def _exact(value: Any) -> Hashable:
     kind = type(value)
     if kind is str or kind is int:
         return cast("Hashable", value)
-    return kind, value.text if kind is Json else repr(value) if kind is Decimal or kind is float else value
+    return kind, value.text if kind is Json else repr(value) if kind in (Decimal, float, SplitInterval) else value
 
 
 class Apply(Operator):

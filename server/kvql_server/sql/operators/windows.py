@@ -8,6 +8,7 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvql.errors import Error
+from kvql.values import zones
 from kvql_server.request.context import PIECE_ROWS
 from kvql_server.request.memory import Memory, weight
 from kvql_server.sql.expressions.library import functions, operators
@@ -41,6 +42,8 @@ class Frame(NamedTuple):
     start: End = End(PRECEDING)
     end: End = End(CURRENT_ROW)
     exclusion: int = NO_OTHERS
+    zone: str = ""
+    """For a RANGE of moments: the zone whose calendar has the days and months of the offsets."""
 
 
 class Partition:
@@ -60,8 +63,8 @@ class Partition:
 
     def frame(self, frame: Frame, row: int, group: int) -> tuple[int, int]:
         """Return the first row of a frame, and the one after its last."""
-        start = self._edge(frame.unit, frame.start, row, group, 0)
-        return start, max(start, self._edge(frame.unit, frame.end, row, group, 1))
+        start = self._edge(frame, frame.start, row, group, 0)
+        return start, max(start, self._edge(frame, frame.end, row, group, 1))
 
     def parts(self, frame: Frame, row: int, group: int) -> list[range]:
         """Return the rows of a frame that EXCLUDE leaves, as ranges that are not empty."""
@@ -73,18 +76,19 @@ class Partition:
         parts = [range(max(first, start), min(last, end)) for first, last in ((start, low), *own, (high, end))]
         return [part for part in parts if part]
 
-    def _edge(self, unit: int, end: End, row: int, group: int, after: int) -> int:
+    def _edge(self, frame: Frame, end: End, row: int, group: int, after: int) -> int:
         kind, offset = end
+        unit = frame.unit
         if kind != CURRENT_ROW and offset is None:
             return self.start if kind == PRECEDING else self.end
         if unit == RANGE and kind != CURRENT_ROW and self.batch[self.order[0].slot][row] is not None:
-            return self._by_value(end, row, after)
+            return self._by_value(end, row, after, frame.zone)
         distance = 0 if kind == CURRENT_ROW or unit == RANGE else offset * (kind - 1)
         if unit == ROWS:
             return min(max(row + distance + after, self.start), self.end)
         return self.peers[min(max(group + distance + after, 0), len(self.peers) - 1)]
 
-    def _by_value(self, end: End, row: int, after: int) -> int:
+    def _by_value(self, end: End, row: int, after: int, zone: str) -> int:
         slot, descending, _ = self.order[0]
         column, is_time = self.batch[slot], isinstance(end.offset, timedelta)
 
@@ -98,8 +102,9 @@ class Partition:
         low = self.peers[1] if column[self.start] is None else self.start
         high = self.peers[-2] if column[self.end - 1] is None else self.end
         move = operators.add if (end.kind == FOLLOWING) is not descending else operators.subtract
+        edge = zones.moved(zone, move, value(row), end.offset) if zone and is_time else move(value(row), end.offset)
         search = bisect_right if after else bisect_left
-        return search(range(high), key(move(value(row), end.offset)), low, high, key=lambda at: key(value(at)))
+        return search(range(high), key(edge), low, high, key=lambda at: key(value(at)))
 
 
 class Window(Operator):

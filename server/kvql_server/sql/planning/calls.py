@@ -6,14 +6,14 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from datetime import timedelta
 from decimal import Decimal
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from kvql import errors
 from kvql.errors import Error
 from kvql.functions import Kind, takes
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
-from kvql.values.sql_types import SQL_TYPES, named
+from kvql.values.sql_types import SQL_TYPES, SqlType, named
 from kvql_server.engines.peers import Grouping
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.calls import unknown
@@ -36,12 +36,14 @@ from kvql_server.sql.operators.aggregation import Aggregate, Call
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.rows import Filter
 from kvql_server.sql.operators.sorting import Sort, SortKey
-from kvql_server.sql.operators.sources import Count, Given, Scan
+from kvql_server.sql.operators.sources import Count, Given, Once, Scan
 from kvql_server.sql.operators.windows import End, Frame, Window
 from kvql_server.sql.planning.binding import refuse
 from kvql_server.sql.planning.flow import Flow
 from kvql_server.sql.planning.names import Names, Nest, Pairs
 from kvql_server.sql.reading.pushdown import Pushed, is_copied
+
+_WITH_DISTANCES: Final = {"float4": "float8", "time": "interval"}
 
 
 def calls_in(nodes: Iterable[Node], kind: int) -> list[Node]:
@@ -66,6 +68,7 @@ def group(
     slots = flow.slots([*by, *[value for node in aggregates for value in _inputs(flow, node)]])[: len(by)]
     _check_grouped(later, grouped | {one.identity for one in marks}, frozenset(carried))
     calls = [_call(flow, node) for node in aggregates]
+    flow.last = Once.of(flow.last)
     if sets or marks:
         slots = _add_grouping_sets(flow, _Groups(by, calls, carried, names.nest), marks, sets or [grouped])
     elif keys is not None:
@@ -447,13 +450,14 @@ def add_windows(flow: Flow, nodes: Sequence[Node], each: Sequence[Slot]) -> None
     for some in shared.values():
         over = [one for one in some[0].children[-1].children if one.op != pb.OP_FRAME_END]
         partition, order = [one for one in over if one.op != pb.OP_SORT], [one for one in over if one.op == pb.OP_SORT]
+        order = [_with_distances(flow, one) for one in order] if any(map(_has_distance, some)) else order
         inputs = [
             *partition,
             *[one.children[0] for one in order],
             *[one for node in some for one in _inputs(flow, node)],
         ]
         slots, keys = [*each, *flow.slots(inputs)[: len(partition)]], _sort_keys(flow, order)
-        calls = [(_call(flow, node), _frame(flow, node.children[-1], len(keys))) for node in some]
+        calls = [(_call(flow, node), _frame(flow, node.children[-1], keys)) for node in some]
         if slots or keys:
             flow.last = Sort(flow.last, [*map(SortKey, slots), *keys])
             flow.last.detail = flow.context.text(over)
@@ -463,32 +467,57 @@ def add_windows(flow: Flow, nodes: Sequence[Node], each: Sequence[Slot]) -> None
         _finish(flow, [call for call, _ in calls])
 
 
-def _frame(flow: Flow, window: Node, keys: int) -> Frame:
+def _has_distance(call: Node) -> bool:
+    """Return whether the frame of a window function is a RANGE with an offset."""
+    window = call.children[-1]
+    ends = [one for one in window.children if one.op == pb.OP_FRAME_END]
+    return window.step.argument % 4 == windows.RANGE and any(one.children for one in ends)
+
+
+def _with_distances(flow: Flow, order: Node) -> Node:
+    """Return an item of a window's ORDER BY in a type to which the offsets of a RANGE can be added."""
+    if not flow.context.dialect.has_exact_types:
+        return order
+    [slot] = flow.slots(order.children)
+    wider = _WITH_DISTANCES.get(slot.type.sql.name) if slot.type.sql else None
+    if wider is None:
+        return order
+    nodes = flow.context.nodes
+    return nodes.operator(pb.OP_SORT, [nodes.operator(pb.OP_CAST, order.children, wider)], flags=order.step.flags)
+
+
+def _frame(flow: Flow, window: Node, keys: Sequence[SortKey]) -> Frame:
     ends = [one for one in window.children if one.op == pb.OP_FRAME_END]
     exclusion, unit = divmod(window.step.argument, 4)
     if not ends:
         return Frame()
     if len(ends) != 2 or not unit or exclusion > windows.TIES or any(one.step.argument > 2 for one in ends):
         raise malformed("a frame needs a unit and two ends")
-    start, end = (End(one.step.argument, _offset(flow, one, unit)) for one in ends)
+    sql = keys[0].slot.type.sql if keys else None
+    start, end = (End(one.step.argument, _offset(flow, one, unit, sql)) for one in ends)
     why = ""
     if start == End(windows.FOLLOWING) or end == End(windows.PRECEDING) or start.kind > end.kind:
         why = "a frame cannot start after its end"
-    elif unit == windows.RANGE and keys != 1 and any(one.children for one in ends):
+    elif unit == windows.RANGE and len(keys) != 1 and any(one.children for one in ends):
         why = "RANGE with an offset requires exactly one ORDER BY column"
     if why:
         raise blamed(errors.error(errors.WINDOWING, why), window)
-    return Frame(unit, start, end, exclusion)
+    is_zoned = unit == windows.RANGE and sql is not None and sql.name == "timestamptz"
+    return Frame(unit, start, end, exclusion, flow.context.builder.rules.zone if is_zoned else "")
 
 
-def _offset(flow: Flow, end: Node, unit: int) -> Any:
+def _offset(flow: Flow, end: Node, unit: int, sorted_by: SqlType | None) -> Any:
     if not end.children:
         return None
     [node, *_] = end.children
     item = None if node.slots or node.contains else flow.context.builder.translate(node)
     value = item.value if item is not None else None
-    if unit == windows.RANGE and type(value) is str:
-        value = casts.caster("interval", ())(value)
+    rules = flow.context.builder.rules
+    if unit != windows.RANGE:
+        value = casts.caster("int8")(value) if rules.dialect.casts_limits and type(value) is not bool else value
+    elif type(value) is str:
+        is_number = rules.dialect.infers_literal_types and sorted_by is not None and sorted_by.category == "N"
+        value = casts.caster(sorted_by.key if is_number and sorted_by else "interval", (), rules)(value)
     kinds: Any = (int, Decimal, float, timedelta) if unit == windows.RANGE else int
     if not isinstance(value, kinds) or type(value) is bool or not value >= value * 0:
         what = "number or interval" if unit == windows.RANGE else "integer"

@@ -402,14 +402,26 @@ class ClauseBinder:
         keys = [node for _, node in self._items if command.group_all and not node.contains & (AGGREGATE | WINDOW)]
         for expression, base in zip(command.group_by, self._bases.group_by, strict=True):
             try:
-                keys.append(self._position(expression, base, "GROUP BY") or self._bind(expression, base))
+                item = self._position(expression, base, "GROUP BY") or self._exact_result(expression)
+                keys.append(item or self._bind(expression, base))
             except Error as e:
                 # as in PostgreSQL, a name that no source has can be that of a result column
                 if e.sqlstate != errors.UNKNOWN_COLUMN or (node := self._by_name(expression)) is None:
                     raise
                 keys.append(node)
         refuse(keys, AGGREGATE | WINDOW, "GROUP BY")
-        return self._with_constants_apart(keys) if command.grouping_sets else keys
+        if command.grouping_sets:
+            return self._with_constants_apart(keys)
+        # operators on a whole row read its columns
+        rows = [self._context.nodes.rows.get(key.identity) for key in keys if self._context.dialect.has_records]
+        return [*keys, *[node for row in rows if row for node in (*row.columns, row.exists) if node is not None]]
+
+    def _exact_result(self, expression: pb.Expression) -> Node | None:
+        """Return the item of the SELECT list for a name after GROUP BY that no source has in this very case."""
+        column = lone(expression, (pb.OP_COLUMN,))
+        if column is None or not self._context.dialect.prefers_exact_case or self._names.has_exactly(column.parts[0]):
+            return None
+        return self._by_name(expression)
 
     def _with_constants_apart(self, keys: Sequence[Node]) -> list[Node]:
         """Return the keys of grouping sets. A constant result column among them is NULL in a total, unlike equal

@@ -152,7 +152,8 @@ class Flow:
     def producer(self, call: Node, *, is_value: bool = False) -> Producer:
         """Compute the arguments of a function that returns rows, and make slots for its columns."""
         function, count = functions.get(call.name, RowFunction), len(call.children)
-        refuse(call.children, ROWS, f"the arguments of {call.name}")
+        if not is_value:
+            refuse(call.children, ROWS, f"the arguments of {call.name}")
         if function.has_open_columns:
             hint = f"write it after FROM: {call.name}(…) AS item (name text, n integer)"
             raise blamed(errors.error(errors.SYNTAX, f"{call.name} needs a column definition list", hint=hint), call)
@@ -185,11 +186,15 @@ class Flow:
         return Producer(rows.call, arguments, added, call)
 
     def expand(self, nodes: Sequence[Node]) -> None:
-        """Add an operator for the functions in these expressions that return rows."""
-        found = walk(
-            nodes, lambda node: node.contains & ROWS and not node.kind & ROWS and node.identity not in self.known
-        )
-        calls = {node.identity: node for node in found if node.kind & ROWS and node.identity not in self.known}
+        """Add operators for the functions in these expressions that return rows, from the innermost."""
+        while calls := self._open_calls(nodes):
+            self._expand({node.identity: node for node in calls if not self._open_calls(node.children)})
+
+    def _open_calls(self, nodes: Sequence[Node]) -> list[Node]:
+        found = walk(nodes, lambda node: node.contains & ROWS and node.identity not in self.known)
+        return [node for node in found if node.kind & ROWS and node.identity not in self.known]
+
+    def _expand(self, calls: Mapping[int, Node]) -> None:
         producers = [self.producer(call, is_value=True) for call in calls.values()]
         for producer in producers:
             if len(producer.added) > 1:
@@ -197,9 +202,8 @@ class Flow:
                 message = f"{producer.node.name} returns several columns"
                 raise blamed(errors.error(errors.NOT_SUPPORTED, message, hint=hint), producer.node)
             self.known[producer.node.identity] = producer.added[0]
-        if producers:
-            self.last = Expand(self.last, producers)
-            self.last.detail = self.context.text(calls.values())
+        self.last = Expand(self.last, producers)
+        self.last.detail = self.context.text(calls.values())
 
 
 def _of_records(rows: Rows, columns: Sequence[str]) -> Rows:

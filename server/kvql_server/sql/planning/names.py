@@ -93,6 +93,12 @@ class Member(ABC):
     def column(self, parts: Sequence[str], written: Sequence[str]) -> Node:
         """Return a column or field of this source. ``written`` is the whole name, with that of the source."""
 
+    def type_of(self, part: str) -> OperandType:
+        """Return the type of a column that the source declares."""
+        reference = self.column([part], [part]).reference
+        assert reference is not None
+        return reference.slot.type if reference.columns is None else reference.found.type
+
     def star(self, *, is_alone: bool = False) -> list[Named]:
         before = [] if is_alone else [self.name]
         return [(name, self.column([names.part(name)], [*before, names.part(name)])) for name in self.columns]
@@ -436,10 +442,11 @@ class Names:
         ``level``. Return None if it means a member of that column, which only JSON can have."""
         first = parts[0]
         owners = [one for one in level.members if one.declares(first)]
-        if not owners or (first.lower() in RESERVED and not all(one.lists(first) for one in owners)):
+        if not owners or first.lower() in RESERVED:
             return None
-        has_members = any(Type.JSON in _type_of(one.column([first], [first])).stored for one in owners)
-        for outer in level._levels()[1:] if first.lower() not in RESERVED else ():
+        types = [one.type_of(first) for one in owners]
+        has_members = any(Type.JSON in one.stored for one in types)
+        for outer in level._levels()[1:]:
             if (member := outer.member(first)) is None:
                 continue
             if not has_members:
@@ -448,7 +455,7 @@ class Names:
                 message = f"{short('.'.join(parts))} means a field of the column {first}, not a column of the source"
                 note(self.nest.outer.context.builder, message, f"give the source another name: {first} AS other")
             return None
-        if not has_members and self._dialect.prefers_sources and first.lower() != names.KEY:
+        if not has_members and self._dialect.prefers_sources and all(one.declared for one in types):
             self._check_source(parts)
             raise missing_source(exact(first))
         return None
@@ -486,6 +493,19 @@ class Names:
     def has(self, name: str) -> bool:
         """Return whether a source of this query has a column, or some of its documents have a field."""
         return any(one.has(name) for one in self.members)
+
+    def has_exactly(self, name: str) -> bool:
+        """Do the same as ``has``, but ignore columns in another case."""
+        return any(one.has(name) if one.has_documents else exact(name) in one.columns for one in self.members)
+
+    def means_column(self, name: str) -> bool:
+        """Return whether the name in ``name.*`` is that of a column, whose fields are meant, and not of a source."""
+        owners = [one for one in self.members if one.declares(name)]
+        if not owners or self.member(name) is not None or name.lower() == names.KEY:
+            return False
+        if not self.is_source(name):
+            return True
+        return not self._dialect.prefers_sources and any(Type.JSON in one.type_of(name).stored for one in owners)
 
     def member(self, name: str) -> Member | None:
         found = [one for one in self.members if one.name == exact(name)]
@@ -587,12 +607,6 @@ class Names:
                 return [(name, self.nest.imported(level.nest, node)) for name, node in member.star()]
         renamed = {one.table.namespace: one.name for one in self.members if isinstance(one, Pairs)}
         raise Scope(renamed=renamed).unread(qualifier, [member.name for member in self.members])
-
-
-def _type_of(column: Node) -> OperandType:
-    reference = column.reference
-    assert reference is not None
-    return reference.slot.type if reference.columns is None and not reference.found.path else reference.found.type
 
 
 def _ambiguous(parts: Sequence[str], owners: Sequence[Member]) -> Error:

@@ -19,7 +19,7 @@ from kvql_server.sql.expressions.items import malformed
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, MEMBER_TYPE, OperandType
 from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.rows import Append, Distinct, Side, Subtract
-from kvql_server.sql.operators.sources import Given, Named, Recursion, Shared
+from kvql_server.sql.operators.sources import Given, Named, Once, Recursion, Shared
 from kvql_server.sql.operators.subqueries import Subquery
 from kvql_server.sql.planning import selects
 from kvql_server.sql.planning.binding import Binder, Planned
@@ -240,6 +240,7 @@ class Planner:
                 self.context, [*before.sides, sides[1]] if isinstance(before, Append) and is_series else sides
             )
         else:
+            sides = [(Once.of(side), slots) for side, slots in sides]
             made = Subtract(self.context, sides, keeps_matches=source.kind == pb.Source.INTERSECT, counts=source.option)
         return first._replace(last=made if source.option else Distinct(made, made.added), slots=made.added)
 

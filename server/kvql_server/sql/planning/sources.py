@@ -268,7 +268,7 @@ class From:
 
         unit, slots = self._expanding(producers, [call], has_ordinality=source.option)
         # in PostgreSQL, the alias renames only a column that has no name of its own, unlike ``value``
-        keeps_name = own != [call.name] and context.dialect.names_columns_internally
+        keeps_name = own != [call.name] and context.dialect.names_columns_internally and not self._reads_documents()
         is_renamed = len(own) == 1 and bool(source.alias) and not keeps_name
         columns = [name] if is_renamed else own
         member = Rows(context, name, slots, renamed([*columns, *["ordinality"] * source.option], source.columns, name))
@@ -277,6 +277,12 @@ class From:
             if source.alias and not source.columns:
                 member.synonym = own[0] if is_renamed else name.lower()
         return _side(member, unit)
+
+    def _reads_documents(self) -> bool:
+        """Return whether a source has documents, so that ``value`` is the name of a column already."""
+        tables = [one for one in self._query.tables.values() if isinstance(one, Table)]
+        members = [member for side in self._stack for member in side.members]
+        return any(not table.record.fields for table in tables) or any(member.has_documents for member in members)
 
     def _values(self, source: pb.Source, nodes: Sequence[Node]) -> Side:
         refuse(nodes, AGGREGATE | WINDOW | ROWS, "VALUES")

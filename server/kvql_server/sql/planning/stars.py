@@ -68,8 +68,7 @@ class Stars:
     def columns(self, parts: Sequence[str], excluded: Sequence[str], at: int) -> Sequence[Named]:
         """Return the columns for the names ``parts`` before ``.*``. ``at`` is the position in the statement."""
         names = self._names
-        is_column = len(parts) == 1 and any(one.declares(parts[0]) for one in names.members)
-        if len(parts) > 1 or (is_column and names.member(parts[0]) is None and parts[0].lower() != "key"):
+        if len(parts) > 1 or (parts and names.means_column(parts[0])):
             return self._without(self._fields(names.find(parts), parts, at), excluded)
         columns = names.star(parts[0] if parts else "")
         own = {name.lower() for name, _ in columns}

@@ -178,6 +178,15 @@ def test_a_row_that_limit_leaves_out_causes_no_error(tmp_path: Path, spilled: Co
             assert spilled
 
 
+def test_rows_that_spill_have_their_effects_once(tmp_path: Path, spilled: Counter[str]) -> None:
+    with kvql.connect(tmp_path, autocommit=True, limits={"spill_bytes": 20_000}) as small:
+        small.execute("CREATE SEQUENCE ids")
+        numbers = "SELECT nextval('ids') AS n FROM generate_series(1, 1000)"
+        assert small.execute(f"SELECT max(n) FROM (SELECT n FROM ({numbers}) GROUP BY n)").fetchall() == [(1000,)]
+        assert small.execute(f"SELECT 1001 INTERSECT {numbers}").fetchall() == [(1001,)]
+    assert spilled["Aggregate"] and spilled["Subtract"]
+
+
 def test_random_rows_are_distinct(tmp_path: Path, spilled: Counter[str]) -> None:
     with kvql.connect(tmp_path, limits={"spill_bytes": 20_000}) as small:
         rows = small.execute("SELECT DISTINCT floor(random() * 1000) FROM generate_series(1, 5000)").fetchall()

@@ -167,6 +167,8 @@ def _quantified(builder: Builder, step: pb.Step, operands: list[Item], plain: Pl
         if (wanted := implicit.to_compare(of_type(element), value.type, builder.rules)) is not None:
             among, element = cast(builder, among, wanted.array), wanted
         value = compared_with(builder, value, Item("", type=of_type(element)))
+        if element.stored is Type.FLOAT and value.type.only is Type.INTEGER:
+            value = cast(builder, value, FLOAT8)  # the items of a constant are read as this type, and NaN is a text
     return plain([value, among])
 
 

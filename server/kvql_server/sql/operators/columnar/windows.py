@@ -193,6 +193,8 @@ async def _frames(
     offsets = [end.offset for end in (frame.start, frame.end) if end.offset is not None]
     if frame.unit != RANGE or not offsets:
         return await heavy(work, batch.size, layout.frames, frame)
+    if frame.zone:
+        return None
     kinds, inputs = set(map(type, offsets)), [await documents.plain(batch[order[0].slot], work)]
     if kinds == {timedelta} and await as_times(inputs, [0], work) is not None:
         return None

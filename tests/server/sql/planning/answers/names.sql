@@ -27,3 +27,7 @@ SELECT a FROM (SELECT -id AS z, id AS a FROM team) s ORDER BY s -- 3;2;1
 SELECT 7 AS k, 7, count(*) FROM team GROUP BY ROLLUP (k) ORDER BY 1 -- 7|7|3;|7|3
 SELECT a, b FROM (SELECT id AS a, id AS b FROM pair) x GROUP BY ROLLUP (a, b) ORDER BY 1, 2 -- 1|1;1|;|
 SELECT CASE WHEN id = 1 THEN 9 ELSE id END FROM team ORDER BY id -- 2;3;9
+SELECT x.* FROM team, LATERAL (SELECT team.* FROM player WHERE id = 3) x WHERE x.id = 1 -- 1|a
+SELECT id % 2 AS madeat, count(*) FROM (SELECT id, id AS "madeAt" FROM team) x GROUP BY madeat ORDER BY 1 -- 0|1;1|2
+SELECT count(*), t IS NOT NULL FROM team t GROUP BY t ORDER BY t -- 1|t;1|t;1|f
+SELECT int8, id FROM (SELECT ('{1}'::int8[])[1], (SELECT id FROM pair UNION SELECT 1)) x -- 1|1

@@ -28,3 +28,8 @@ SELECT id FROM w WHERE v = 'b'::char(3) -- 2
 SELECT id FROM w WHERE c = 'b '::varchar -- 2
 SELECT id FROM w WHERE v = (SELECT 'b'::char(3)) -- 2
 SELECT x.id FROM w x JOIN w y ON y.v = x.c WHERE x.id = 2 -- 2
+
+SELECT count(*) OVER (ORDER BY d RANGE '2.4' PRECEDING), count(*) OVER (ORDER BY r RANGE 2.4 PRECEDING), count(*) OVER (ORDER BY id ROWS '1' PRECEDING) FROM n ORDER BY id -- 1|1|1;2|2|2;1|1|2
+SELECT count(*) OVER (ORDER BY z RANGE '1 day' PRECEDING), count(*) OVER (ORDER BY z::time RANGE '1 hour' PRECEDING) FROM (VALUES (timestamptz '2024-03-30 11:30'), ('2024-03-31 12:00')) v (z) ORDER BY z -- 1|1;1|2
+SELECT (SELECT i::text) FROM (VALUES (interval '1 month'), ('720 hours')) v (i) -- 1 mon;720:00:00
+SELECT id > ANY ('{NaN,-Infinity}'::real[]) FROM n WHERE id = 1 -- t
