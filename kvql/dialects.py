@@ -84,6 +84,8 @@ class Dialect:
     """INSERT creates a namespace that it names. Otherwise it creates only that of the session."""
     conflicts_on_any_index: bool = False
     """ON CONFLICT without a target covers the unique indexes, even in a namespace without constraints."""
+    assigns_rows_apart: bool = False
+    """Each row of INSERT … VALUES is converted to the columns by itself, even if one has a subquery."""
     returns_all_sources: bool = False
     """After UPDATE … FROM and DELETE … USING, ``RETURNING *`` also has the columns of the other sources."""
 
@@ -163,6 +165,7 @@ class _Postgres(Dialect):
     trims_excess_spaces = True
     insert_creates_namespaces = False
     conflicts_on_any_index = True
+    assigns_rows_apart = True
     returns_all_sources = True
 
     has_implicit_from = False

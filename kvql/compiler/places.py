@@ -15,12 +15,13 @@ from kvql.compiler.expressions import step_spans
 from kvql.compiler.rewrites import grouping_sets, without_named_windows
 from kvql.compiler.sources import From, as_of_in, parts_of
 from kvql.compiler.writes import with_query
+from kvql.dialects import KVQL, Dialect
 from kvql.node import found
 from kvql.span import Span
 from kvql.v1 import kvql_pb2 as pb
 
 
-def span_of(statement: ast.Statement, item: int, part: int, message: str = "") -> Span | None:
+def span_of(statement: ast.Statement, item: int, part: int, message: str = "", dialect: Dialect = KVQL) -> Span | None:
     """Return the position in the text that an error of the server is about, or None if it is unknown.
 
     ``part`` says what is wrong, such as a key or a step of an expression. ``item`` says which one, counted from 1. A
@@ -42,7 +43,7 @@ def span_of(statement: ast.Statement, item: int, part: int, message: str = "") -
         case pb.PART_TTL:
             node = getattr(statement, "ttl", None)
         case pb.PART_STEP:
-            return _step(statement, item)
+            return _step(statement, item, dialect)
         case pb.PART_COLUMN | pb.PART_NAME:
             node = _nth(_names(statement), item)
         case pb.PART_OPTION | pb.PART_OPTION_VALUE if isinstance(statement, ast.Management):
@@ -111,11 +112,11 @@ def _inserted(node: ast.Insert, index: int, part: int) -> object:
     return rows[index][names.index("key")] if index < len(rows) and "key" in names else None
 
 
-def _step(statement: ast.Statement, item: int) -> Span | None:
+def _step(statement: ast.Statement, item: int, dialect: Dialect) -> Span | None:
     statements = [statement]
     for one in statements:
         nested: list[Any] = []
-        for node in _parts(one):
+        for node in _parts(one, dialect):
             if isinstance(node, ast.Select | ast.RowWrite):
                 nested.append(node)
                 continue
@@ -145,7 +146,7 @@ def _names(statement: ast.Statement) -> tuple[ast.Name | ast.Expression | ast.As
     return ()
 
 
-def _parts(statement: ast.Statement) -> Iterator[ast.Expression | ast.Select | ast.RowWrite]:
+def _parts(statement: ast.Statement, dialect: Dialect) -> Iterator[ast.Expression | ast.Select | ast.RowWrite]:
     """Yield the expressions of a statement, and its queries that are not inside expressions, in the order in which they
     are compiled."""
     clause = getattr(statement, "with_", None)
@@ -165,7 +166,7 @@ def _parts(statement: ast.Statement) -> Iterator[ast.Expression | ast.Select | a
             if (as_of := as_of_in(statement.source)) is not None:
                 yield _moment(as_of)
         case ast.CreateView(select=select) | ast.CreateNamespace(select=ast.Select() as select):
-            yield from _parts(select)
+            yield from _parts(select, dialect)
         case ast.Restore():
             yield from filter(None, [statement.where])
             yield _moment(statement.as_of)
@@ -174,10 +175,10 @@ def _parts(statement: ast.Statement) -> Iterator[ast.Expression | ast.Select | a
         case ast.Watch(where=where) | ast.ShowHistory(where=where) | ast.CreateIndex(where=where):
             yield from filter(None, [where])
         case ast.Insert():
-            statement = with_query(statement)
+            statement = with_query(statement, dialect)
             yield from (value for row in statement.rows for value in row if not _is_plain(value))
             if statement.select is not None:
-                yield from _parts(statement.select)
+                yield from _parts(statement.select, dialect)
             conflict = statement.on_conflict
             if conflict is not None:
                 yield from (assignment.value for assignment in conflict.assignments)

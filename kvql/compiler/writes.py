@@ -12,6 +12,7 @@ from kvql.compiler.operands import commented, name_of, pair_value, projections
 from kvql.compiler.parameters import Parameters, encodable, key_of, number_of, ttl_ms_of
 from kvql.compiler.reads import as_of, select
 from kvql.compiler.sources import as_of_in, compile_sources
+from kvql.dialects import Dialect
 from kvql.names import joined
 from kvql.node import changed, found
 from kvql.v1 import kvql_pb2 as pb
@@ -23,7 +24,7 @@ def row_write(statement: ast.RowWrite, bound: Parameters) -> pb.Request:
         bound.nested.define(statement.with_)
     match statement:
         case ast.Insert():
-            _insert(with_query(statement), bound, request.insert)
+            _insert(with_query(statement, bound.dialect), bound, request.insert)
         case ast.Update():
             _assignments(statement.assignments, bound, request.update_rows.assignments)
             _rest(statement, bound, request.update_rows)
@@ -66,8 +67,11 @@ def _insert(statement: ast.Insert, bound: Parameters, command: pb.InsertCommand)
     projections(statement.returning, bound, command.returning)
 
 
-def with_query(statement: ast.Insert) -> ast.Insert:
-    """Return an INSERT whose values contain subqueries as one that inserts the query ``VALUES …``."""
+def with_query(statement: ast.Insert, dialect: Dialect) -> ast.Insert:
+    """Return an INSERT whose values contain subqueries as one that inserts the query ``VALUES …``.
+
+    Return it unchanged if the query would mean something else. The server then computes the subqueries first.
+    """
     computed = [
         one for row in statement.rows for one in row if type(one) is not ast.Literal and type(one) is not ast.Param
     ]
@@ -78,6 +82,8 @@ def with_query(statement: ast.Insert) -> ast.Insert:
     if all(len(row) == len(columns) for row in rows):
         kept = [not all(map(_is_default, values)) for values in zip(*rows, strict=True)]
         columns, rows = tuple(compress(columns, kept)), tuple([tuple(compress(row, kept)) for row in rows])
+    if (len(rows) > 1 and dialect.assigns_rows_apart) or any(_is_default(one) for row in rows for one in row):
+        return statement
     query = ast.Select((ast.Item(ast.Star()),), source=ast.Values(rows))
     made: ast.Insert = changed(statement, columns=columns, rows=(), select=query)
     return made

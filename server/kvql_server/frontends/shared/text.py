@@ -22,6 +22,7 @@ from kvql import errors
 from kvql.ast import Statement
 from kvql.codec import decode_values
 from kvql.commands import COMMANDS
+from kvql.dialects import dialect_of
 from kvql.errors import Error
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
@@ -249,5 +250,6 @@ def located(error: Error, one: TextStatement) -> Error:
     if error.span is None and one.statement is not None:
         from kvql.compiler.places import span_of
 
-        error.at(span_of(one.statement, error.item, error.part) or one.statement.span, one.text)
+        span = span_of(one.statement, error.item, error.part, dialect=dialect_of(one.request))
+        error.at(span or one.statement.span, one.text)
     return error

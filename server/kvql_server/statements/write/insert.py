@@ -174,9 +174,9 @@ async def _insert_all(
     command = call.request.insert
     now, answers = time_of(transaction, call), dict[Any, Any]()
     if command.on_conflict.assignments and call.statement.queries:
-        from kvql_server.statements.write import conflict_queries
+        from kvql_server.statements.write import insert_queries
 
-        answers = await conflict_queries.answers(transaction, call, namespace, rows.base, rows.notices)
+        answers = await insert_queries.of_conflict(transaction, call, namespace, rows.base, rows.notices)
 
     def compiled() -> tuple[Conflicts, Returning]:
         conflicts = Conflicts(transaction, call, namespace, record, rows.base, now, answers.items())

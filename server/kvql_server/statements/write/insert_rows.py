@@ -28,12 +28,13 @@ from kvql_server.request.time_slices import aside
 from kvql_server.sql import expressions
 from kvql_server.sql.costing import costs, count_steps, steps_of
 from kvql_server.sql.expressions import Builder, Item, Scope
+from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.execution import placed
 from kvql_server.sql.expressions.fields import plain
 from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.scope import nearest_column, retired, retired_names
-from kvql_server.sql.expressions.trees import Slot
+from kvql_server.sql.expressions.trees import QUERIES, Slot, of_slot
 from kvql_server.sql.reading.explain import Stage
 from kvql_server.sql.reading.row_keys import key_of, keys_of
 from kvql_server.statements.constraints import declared, defaults
@@ -45,6 +46,7 @@ from kvql_server.statements.write.targets import EXPIRES_AT, TTL
 from kvql_server.transaction import Transaction, write_set
 
 if TYPE_CHECKING:
+    from kvql_server.statements.write.insert_queries import Answers
     from kvql_server.system.temporary import TemporaryFile
     from kvql_server.transaction.spilled import SpilledDict
 
@@ -247,12 +249,19 @@ class Converter:
             error.item, error.part = (number - 1) * len(self.named) + place + 1, pb.PART_VALUE
 
 
-def translated(call: Call, now: int, value: pb.Expression, base: int, field: Field | None) -> tuple[Builder, str]:
-    """Return the Python code of an expression after VALUES, and its builder."""
+def translated(
+    call: Call, now: int, value: pb.Expression, base: int, field: Field | None, answers: Answers | None = None
+) -> tuple[Builder, str]:
+    """Return the Python code of an expression after VALUES, and its builder. ``answers`` are those of subqueries."""
     builder = Builder.of(
         call, Scope(hint="VALUES cannot refer to columns; write text in single quotes"), now, is_checked=True
     )
     builder.clause = "VALUES"
+    if answers:
+        for node in nodes_with(value, QUERIES):
+            name = node.step.op, node.step.argument
+            slot, answer = answers[name]
+            builder.given[name] = of_slot(builder, slot, builder.bind(answer))
     item = builder.program(value, base)
     return builder, (item if field is None else builder.for_field(item, field)).code
 
@@ -292,6 +301,7 @@ class Values:
         self._has_fields = bool(record.fields)
         self._values = values
         self._rows: list[Proposed] = []
+        self._answers: Answers = {}
         columns = len(self._convert.named)
         if command.default_values:
             self._values = [defaults.DEFAULT] * columns
@@ -305,6 +315,11 @@ class Values:
     async def read(self) -> None:
         """Compute the expressions after VALUES, and convert the rows."""
         values = await self._adapted()
+        if self._call.statement.queries:
+            from kvql_server.statements.write import insert_queries
+
+            computed = [one for one in values if type(one) is pb.Expression]
+            self._answers = await insert_queries.of_values(self._transaction, self._call, computed, self.notices)
         for at, value in enumerate(values if self._call.request.insert.values.expressions else ()):
             await self._work.turn()
             if type(value) is pb.Expression:
@@ -332,7 +347,7 @@ class Values:
             self.base += 1
             return defaults.DEFAULT
         field = self._convert.fields[at % len(self._convert.fields)]
-        builder, code = translated(self._call, self._now, value, self.base, field)
+        builder, code = translated(self._call, self._now, value, self.base, field, self._answers)
         self.base += count_steps(value)
         computed = builder.compiled(code)(None, None)
         self.notices += [notice for notice in expressions.notices(builder) if notice not in self.notices]
@@ -342,7 +357,7 @@ class Values:
         yield self._rows
 
     def close(self) -> None:
-        """Do nothing, because VALUES reads no pairs."""
+        """Do nothing, because ``read`` leaves nothing open."""
 
 
 class Selected:

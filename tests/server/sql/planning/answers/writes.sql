@@ -13,3 +13,11 @@ CREATE SEQUENCE one; CREATE SEQUENCE two
 SELECT nextval('one'), nextval('two') -- 1|1
 SELECT setval('one', 50); SELECT lastval() -- 1
 SELECT setval('two', 60); SELECT lastval() -- 60
+
+CREATE TABLE tag (id int PRIMARY KEY, n int DEFAULT 9, label text)
+INSERT INTO tag VALUES (1, (SELECT 2.5), 1), (2, 2.5::float8, 'a') RETURNING * -- 1|3|1;2|2|a
+INSERT INTO tag VALUES ((SELECT max(id) + 1 FROM tag), DEFAULT) RETURNING * -- 3|9|
+INSERT INTO tag (id, n) VALUES (4, DEFAULT), (5, (SELECT count(*) FROM tag)) RETURNING n -- 9;3
+WITH w AS (SELECT 7 AS k) INSERT INTO tag (id) VALUES ((SELECT k FROM w)), (1) ON CONFLICT (id) DO UPDATE SET n = (SELECT k FROM w) RETURNING id, n -- 7|9;1|7
+WITH w AS (INSERT INTO tag (id) VALUES ((SELECT 8)), (9) RETURNING id) SELECT sum(id) FROM w -- 17
+INSERT INTO tag (id) VALUES (10), ((SELECT id FROM tag)) -- 21000

@@ -1,10 +1,10 @@
-"""Compute the subqueries of ON CONFLICT DO UPDATE, once and before the first write."""
+"""Compute the subqueries in the VALUES of an INSERT and in ON CONFLICT DO UPDATE, once and before the first write."""
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable
+from collections.abc import Hashable, Iterable, Sequence
 from contextlib import ExitStack
-from typing import Any
+from typing import Any, TypeAlias
 
 from kvql import errors
 from kvql.full_names import own_name
@@ -20,23 +20,48 @@ from kvql_server.sql.planning.opening import sources_of
 from kvql_server.statements.read.planned import planned
 from kvql_server.transaction import Transaction
 
+Answers: TypeAlias = dict[Hashable, tuple[Slot, Any]]
+
 
 def _inside(expressions: Iterable[pb.Expression]) -> list[int]:
     return [node.step.argument for one in expressions for node in nodes_with(one, QUERIES)]
 
 
-async def answers(
-    transaction: Transaction, call: Call, namespace: str, base: int, told: list[Notice]
-) -> dict[Hashable, tuple[Slot, Any]]:
-    """Return the result of each subquery, and add their notices to ``told``."""
+async def of_values(
+    transaction: Transaction, call: Call, values: Sequence[pb.Expression], told: list[Notice]
+) -> Answers:
+    """Return the result of each subquery in the expressions after VALUES, and add their notices to ``told``."""
+    if not _inside(values):
+        return {}
+    return await _answers(transaction, call, values, 0, total_steps(_of_conflict(call.request.insert)), told)
+
+
+async def of_conflict(transaction: Transaction, call: Call, namespace: str, base: int, told: list[Notice]) -> Answers:
+    """Do the same for ON CONFLICT DO UPDATE, which begins after ``base`` steps."""
     command = call.request.insert
-    expressions = [*[one.expression for one in command.on_conflict.assignments], command.on_conflict.where]
+    expressions = _of_conflict(command)
     if not (indexes := _inside(expressions)):
         return {}
     _refuse_rows(call.statement, indexes, {"excluded", (command.alias or own_name(namespace)).lower()})
+    return await _answers(transaction, call, expressions, base, 0, told)
+
+
+def _of_conflict(command: pb.InsertCommand) -> list[pb.Expression]:
+    return [*[one.expression for one in command.on_conflict.assignments], command.on_conflict.where]
+
+
+async def _answers(
+    transaction: Transaction,
+    call: Call,
+    expressions: Sequence[pb.Expression],
+    base: int,
+    later: int,
+    told: list[Notice],
+) -> Answers:
+    """``later`` is the number of steps between these expressions and RETURNING."""
     *bases, end = starts(expressions, base)
     clauses = [Clause(*both) for both in zip(expressions, bases, strict=True)]
-    steps = range(end, end + total_steps([one.expression for one in command.returning]))
+    steps = range(end, end + later + total_steps([one.expression for one in call.request.insert.returning]))
     with ExitStack() as closing:
         planner, plan = await planned(
             transaction, call, pb.SelectCommand(), steps, closing, lambda p: operands(p, clauses)
