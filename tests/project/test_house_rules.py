@@ -236,6 +236,19 @@ def test_a_hidden_circle_is_found(tmp_path: Path) -> None:
     assert set(circle_in(tmp_path, package)) == {"example", "example.part"}
 
 
+_PROBES_ENGINE = re.compile(
+    r"\b(?:hasattr|getattr|isinstance|type)\((?:\w+\.)*_?engine\b(?!\.)|\bengine\.(?:_\w|lock\.words)"
+    r"|import .*\bForeignEntry\b|from kvql_server\.engines\.(?:hashtable|disk)\b"
+)
+
+
+def test_code_above_the_engines_asks_only_for_abilities() -> None:
+    wrong = ['hasattr(call.engine, "follow")', "engine._store", "from kvql_server.engines.hashtable.store import S"]
+    assert all(map(_PROBES_ENGINE.search, wrong))
+    above = [path for path in _SERVER.rglob("*.py") if path.relative_to(_SERVER).parts[0] not in ("engines", "tools")]
+    assert [(path.name, found) for path in above for found in _PROBES_ENGINE.findall(path.read_text("utf-8"))] == []
+
+
 _METHODS_MAX = 70
 
 

@@ -57,8 +57,8 @@ from kvql_server.engines.index_guards import NoDuplicates as NoDuplicates
 if TYPE_CHECKING:
     from kvql.result import Notice
     from kvql_server.engines.columns.frame import Frame, View
+    from kvql_server.engines.direct_reads import Direct
     from kvql_server.engines.entries import Meta
-    from kvql_server.engines.hashtable.direct import Direct
     from kvql_server.engines.index_entries import Found, Search
     from kvql_server.engines.indexes import Indexes
 
@@ -101,6 +101,21 @@ class Entry(Protocol):
     @property
     def expires_at(self) -> int | None:
         """The time from which readers no longer see the pair, or None if it does not expire."""
+
+
+class PartialEntry(msgspec.Struct, gc=False):
+    """The base of entries that lack some properties of :class:`Entry`, because their store does not keep them. Reading
+    one of these raises 0A000. Such an entry also has the property ``size``: its bytes in the store."""
+
+    size: ClassVar[int]
+
+    def after(self, put: Put) -> Entry:
+        """Return the pair as it will be after a write."""
+        raise NotImplementedError
+
+    def lacks(self, name: str) -> Exception:
+        """Return the error for metadata with this name."""
+        raise NotImplementedError
 
 
 class WholeEntry(msgspec.Struct, frozen=True, gc=False):
@@ -438,7 +453,8 @@ class Snapshot(Protocol):
 
 
 class Abilities(msgspec.Struct, frozen=True, kw_only=True):
-    """The parts of the contract that an engine may lack. The hash tables have all of them, a foreign store none."""
+    """The things in which engines differ. Code above the engines asks for the one that it needs, and never for a kind
+    of engine."""
 
     sorts_keys: bool = True
     """Whether scans return the order that was asked for."""
@@ -455,6 +471,19 @@ class Abilities(msgspec.Struct, frozen=True, kw_only=True):
     is_only_server: bool = True
     """Whether all clients of the store use this server. Otherwise several servers work at the same time, and anything
     that is only in the memory of one of them does not reach the clients of the others."""
+    prefers_batches: bool = False
+    """Whether each read of a pair asks another server unless it is cached, so that keys should be fetched together."""
+    filters_pairs: bool = False
+    """Whether the engine can check a condition itself, and return only the matching pairs."""
+    scans_columns: bool = True
+    """Whether reading a large part of a namespace is faster by a scan than by an index."""
+    has_local_indexes: bool = True
+    """Whether this process builds an index alone, so that it is complete at once. Otherwise the store keeps it under
+    an id, and the commit that creates it adds the last entries."""
+    limits_history_size: bool = True
+    """Whether a history can be limited in bytes, and not only in time."""
+    rewrites_files: bool = True
+    """Whether KVQL itself removes values from the files: see ``management.Rewriting``."""
     waits_for_files: bool = False
     """Whether other requests run while a snapshot reads files. The engine then has ``management.FileReading``."""
     renews_readers: bool = False

@@ -6,13 +6,12 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequenc
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, Protocol, cast
 
-from kvql_server.engines.base import Commit, Engine, Pause, Write
+from kvql_server.engines.base import Commit, Engine, Pause, Snapshot, Write
 from kvql_server.engines.interests import Interest
 from kvql_server.engines.row_layouts import Scrub
 
 if TYPE_CHECKING:
-    from kvql_server.engines.disk.program_lock import Words
-    from kvql_server.engines.hashtable.direct import Direct
+    from kvql_server.engines.direct_reads import Direct
 
 
 class History(Protocol):
@@ -101,7 +100,7 @@ class Rewriting(Protocol):
 
 def rewriting(engine: Engine) -> Rewriting | None:
     """Return the engine unless another database has its files."""
-    return cast(Rewriting, engine) if engine.abilities.is_near and engine.abilities.is_only_server else None
+    return cast(Rewriting, engine) if engine.abilities.rewrites_files else None
 
 
 class Scrubbing(Protocol):
@@ -171,6 +170,14 @@ def pacing(engine: Engine) -> Pacing | None:
     return cast("_Parts", engine).runner if engine.abilities.tends_in_caller else None
 
 
+class Words(Protocol):
+    """Numbers of 64 bits that all programs on a folder see at once."""
+
+    def __getitem__(self, index: int, /) -> int: ...
+
+    def __setitem__(self, index: int, word: int, /) -> None: ...
+
+
 class Sharing(Protocol):
     """Takes turns with the other programs on a folder. ``hashtable.sharing`` explains the methods."""
 
@@ -201,6 +208,17 @@ class Sharing(Protocol):
 
 def sharing(engine: Engine) -> Sharing | None:
     return cast("_Parts", engine).sharing if engine.abilities.is_shared else None
+
+
+class Copy(Protocol):
+    """The pairs and the history that a standby keeps of the leader's store."""
+
+    def newest(self, now: int) -> Snapshot: ...
+
+    def with_history(self) -> set[str]:
+        """Return the namespaces of users that have recent changes."""
+
+    def keep_history(self, namespace: str, keep_us: int, bytes_max: int) -> None: ...
 
 
 class _Parts(Protocol):

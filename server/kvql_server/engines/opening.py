@@ -14,9 +14,9 @@ from kvql_server.engines.management import ManagedEngine
 from kvql_server.system.clock import Clock
 
 if TYPE_CHECKING:
-    from kvql_server.engines.disk.files import Lock
     from kvql_server.engines.foreign import ForeignStore
     from kvql_server.engines.mongodb.engine import MongoEngine
+    from kvql_server.engines.store_lock import Lock
 
 FOREIGN_STORES: Final = dict.fromkeys(
     ("redis", "rediss", "redis+unix"), ("kvql_server.engines.foreign.redis", "RedisStore")

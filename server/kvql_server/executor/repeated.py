@@ -24,7 +24,7 @@ from kvql_server.transaction import Transaction
 from kvql_server.transaction.direct import CHARACTERS, Opened, Reader, Relied
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.direct import Direct
+    from kvql_server.engines.direct_reads import Direct
 
 _WITHOUT_EXECUTOR: Final = Handled(Request=f"{SETTINGS} queries update_rows")
 

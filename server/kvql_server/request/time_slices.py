@@ -14,8 +14,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 from kvql.values import Json
 from kvql_server.engines import peers
-from kvql_server.engines.base import Page
-from kvql_server.engines.foreign import ForeignEntry
+from kvql_server.engines.base import Page, PartialEntry
 from kvql_server.request.context import Call, Work
 
 T = TypeVar("T")
@@ -142,7 +141,7 @@ def _piece(page: Page, start: int, budget: int) -> tuple[int, int]:
     values."""
     size = total = 0
     at = start
-    if len(page) and isinstance(page.entries[start], ForeignEntry):
+    if len(page) and isinstance(page.entries[start], PartialEntry):
         return len(page), 0  # a foreign store is used in process, where no other request waits
     for at in range(start, len(page)):
         entry = page.entries[at]

@@ -24,7 +24,7 @@ import msgspec
 
 from kvql_server.engines.base import HISTORY_BYTES
 from kvql_server.engines.disk import manifest, record
-from kvql_server.engines.disk.files import File, Files, Lock, Reader
+from kvql_server.engines.disk.files import File, Files, Reader
 from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.manifest import Manifest, Segment
 from kvql_server.engines.disk.published import View
@@ -37,6 +37,7 @@ from kvql_server.engines.hashtable.recovery import not_a_crash
 from kvql_server.engines.hashtable.resident import Resident
 from kvql_server.engines.hashtable.saving.checkpoint_job import Job
 from kvql_server.engines.hashtable.store import Store
+from kvql_server.engines.store_lock import Lock
 from kvql_server.tools.copying import copy_file
 from kvql_server.tools.examine import examine
 from kvql_server.tools.sequence import Sequence

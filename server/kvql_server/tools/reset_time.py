@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from kvql_server.catalog import records as catalog
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.disk import manifest
-from kvql_server.engines.disk.files import Files, Lock, Reader
+from kvql_server.engines.disk.files import Files, Reader
 from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.entries import ChangedEntry, Entry
@@ -33,6 +33,7 @@ from kvql_server.engines.hashtable.saving.changes import Changes
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.journal import Journal
 from kvql_server.engines.journal_records import steps_in
+from kvql_server.engines.store_lock import Lock
 from kvql_server.system.clock import ManualClock
 from kvql_server.tools.repair import copy_all
 from kvql_server.tools.status import read_manifest

@@ -11,8 +11,9 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Protocol
 
 from kvql_server.engines.base import Nested
-from kvql_server.engines.disk.files import Files, Lock, Reader
+from kvql_server.engines.disk.files import Files, Reader
 from kvql_server.engines.disk.manifest import refuse_nested
+from kvql_server.engines.store_lock import Lock
 
 if TYPE_CHECKING:
     from kvql_server.engines.etcd import NewStore

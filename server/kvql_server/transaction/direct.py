@@ -36,7 +36,7 @@ from kvql_server.transaction.guards import Parent
 from kvql_server.transaction.statement_writes import DELETED, INSERTED, UPDATED, UPSERTED
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.direct import Direct
+    from kvql_server.engines.direct_reads import Direct
     from kvql_server.transaction import Transaction
 
 _FIRST_PAIRS: Final = 128

@@ -152,7 +152,7 @@ class IndexUse:
             return
         shared: set[str] = set()
         async for some in pages_of(entries, turn):
-            if len(some) >= _MANY_TERMS and self._engine.abilities.is_only_server:
+            if len(some) >= _MANY_TERMS and self._engine.abilities.has_local_indexes:
                 with self._guards.looking():  # the commit checks unique indexes again
                     doubtful = await self._doubtful(storage, definition, sorted(set(map(term_of, some))), turn)
                 some = [entry for entry in some if term_of(entry) in doubtful] if doubtful else []
@@ -297,13 +297,13 @@ class IndexUse:
             is_replaced = is_building and (storage in self._writes.cleared or key in self._writes.of(storage))
             return None if is_replaced else term(key, value)
 
-        if not self._engine.abilities.is_only_server:  # there, the commit adds the entries of its own writes
+        if not self._engine.abilities.has_local_indexes:  # the commit adds the entries of its own writes
             definition = definition._replace(term=of_unchanged)
         index = await self._engine.indexes.build(storage, definition, pause)
         is_building = False
         self.built.append(index)
         is_rewritten = bool(self._writes.of(storage)) or storage in self._writes.cleared
-        if index.duplicates and is_rewritten and self._engine.abilities.is_only_server:
+        if index.duplicates and is_rewritten and self._engine.abilities.has_local_indexes:
             # index only the pairs that the transaction leaves as they are
             index = Index(storage, definition, self._snapshots.revision)
             entries = (
@@ -316,8 +316,8 @@ class IndexUse:
                 if self._writes.write(storage, key_of(entry)) is None:
                     index.add(term_of(entry), key_of(entry))
             self._guards.reads.indexes[NoDuplicates(storage, definition.name, is_known=True)] = None
-        elif definition.unique or definition.conversion or not self._engine.abilities.is_only_server:
-            # with several servers, the guard completes the index
+        elif definition.unique or definition.conversion or not self._engine.abilities.has_local_indexes:
+            # if the store keeps the index, the guard completes it
             self._guards.reads.indexes[NoDuplicates(storage, definition.name)] = None
         return index
 

@@ -8,9 +8,8 @@ from itertools import repeat
 from typing import TYPE_CHECKING, Any, TypeGuard, cast
 
 from kvql_server.engines import base
-from kvql_server.engines.base import Delete, Entry, Order, Page, Put, WholeEntry
+from kvql_server.engines.base import Delete, Entry, Order, Page, PartialEntry, Put, WholeEntry
 from kvql_server.engines.errors import NotLoaded
-from kvql_server.engines.foreign import ForeignEntry
 from kvql_server.engines.management import Figures
 from kvql_server.model.key_ranges import Range
 from kvql_server.transaction.converted import converted
@@ -22,7 +21,7 @@ from kvql_server.transaction.write_set import PAGE_WRITES, Mark, PutNew, WriteSe
 
 if TYPE_CHECKING:
     from kvql_server.engines.columns.frame import Frame, View
-    from kvql_server.engines.hashtable.direct import Direct
+    from kvql_server.engines.direct_reads import Direct
     from kvql_server.engines.peers import Grouping, PeerSnapshot, Test
 
 
@@ -113,7 +112,7 @@ class Reading:
 
     async def expect(self, namespace: str, keys: Iterable[str]) -> None:
         """Announce that these keys will be read one by one, so that an engine can fetch them in one call."""
-        if not self.snapshots.engine.abilities.is_only_server:
+        if self.snapshots.engine.abilities.prefers_batches:
             await self.snapshots.current.get_many(self.names.storage(namespace), list(keys))
 
     async def _own(self, namespace: str, key: str, decided: Decided | None) -> tuple[bool, Entry | None]:
@@ -148,7 +147,7 @@ class Reading:
         return self._after(write, None if type(write) is PutNew else stored) if self.lives(write) else None
 
     def _after(self, put: Put, before: Entry | None) -> Entry:
-        if isinstance(before, ForeignEntry):
+        if isinstance(before, PartialEntry):
             return before.after(put)
         return WholeEntry(
             put.value,
@@ -170,7 +169,7 @@ class Reading:
 
     def can_push(self, namespace: str) -> bool:
         """Return whether ``matching`` can be used: the engine has it, and its pairs are those of the transaction."""
-        if self.snapshots.engine.abilities.is_only_server:
+        if not self.snapshots.engine.abilities.filters_pairs:
             return False
         storage = self.names.storage(namespace)
         return not (self.writes.of(storage) or storage in self.writes.cleared or storage in self.names.reaches)

@@ -8,9 +8,10 @@ import msgspec
 
 from kvql_server.engines import base
 from kvql_server.engines.disk import manifest, record
-from kvql_server.engines.disk.files import Files, Lock, SparingFiles, write_all
+from kvql_server.engines.disk.files import Files, SparingFiles, write_all
 from kvql_server.engines.disk.log import ALLOCATE_MIN, Segment
 from kvql_server.engines.disk.manifest import Manifest
+from kvql_server.engines.store_lock import Lock
 
 
 class Folder:

@@ -17,8 +17,9 @@ from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple, TypeAlias
 
 from kvql_server.engines import base
-from kvql_server.engines.disk.files import File, Lock
+from kvql_server.engines.disk.files import File
 from kvql_server.engines.disk.record import RECORD_EXTRA_BYTES
+from kvql_server.engines.store_lock import Lock
 from kvql_server.system.logs import logger
 
 if TYPE_CHECKING:

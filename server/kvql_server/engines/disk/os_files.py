@@ -16,7 +16,8 @@ from typing import Any, Final, NamedTuple, TypeVar
 from weakref import WeakSet
 
 from kvql_server.engines import base
-from kvql_server.engines.disk.files import Lock, MeasuredFiles, Space, SparingFiles
+from kvql_server.engines.disk.files import MeasuredFiles, Space, SparingFiles
+from kvql_server.engines.store_lock import Lock
 
 T = TypeVar("T")
 

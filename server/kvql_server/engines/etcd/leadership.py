@@ -27,9 +27,9 @@ from typing import Any, Final
 import msgspec
 
 from kvql_server.engines import base
-from kvql_server.engines.disk.files import Lock
 from kvql_server.engines.etcd import etcd_pb2 as pb
 from kvql_server.engines.etcd.cluster import Cluster, delete, get, is_absent, is_value, put
+from kvql_server.engines.store_lock import Lock
 
 _log: Final = logging.getLogger(__name__)
 

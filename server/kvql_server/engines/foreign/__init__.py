@@ -19,7 +19,7 @@ import msgspec
 from kvql import errors
 from kvql.errors import Error
 from kvql.result import Notice
-from kvql_server.engines.base import Absent, Delete, Page, Put, Unchanged
+from kvql_server.engines.base import Absent, Delete, Page, PartialEntry, Put, Unchanged
 
 VALUE: Final = "value"
 EXPIRES_AT: Final = "expires_at"
@@ -46,7 +46,7 @@ def without(name: str) -> Error:
     return errors.error(errors.NOT_SUPPORTED, f"key.{name} is not supported here: the store does not keep it")
 
 
-class ForeignEntry(msgspec.Struct, gc=False):
+class ForeignEntry(PartialEntry, gc=False):
     """The parts of a pair that were read from a foreign store. Each combination of parts has a subclass with these
     fields: see :func:`entry_type`. All others fail with 0A000."""
 
@@ -66,6 +66,9 @@ class ForeignEntry(msgspec.Struct, gc=False):
     def revision(self) -> Any:
         """The entry itself. Guards use it as the revision, so that the store can compare the pair with it."""
         return self
+
+    def lacks(self, name: str) -> Error:
+        return without(name)
 
     def after(self, put: Put) -> ForeignEntry:
         """Return the pair as it will be after a write."""

@@ -108,7 +108,12 @@ class ForeignEngine(HashTableEngine):
 
     def __init__(self, store: ForeignStore, clock: Clock) -> None:
         abilities = base.Abilities(
-            sorts_keys=False, has_snapshots=False, has_history=False, is_near=False, commits_many=False
+            sorts_keys=False,
+            has_snapshots=False,
+            has_history=False,
+            is_near=False,
+            commits_many=False,
+            rewrites_files=False,
         )
         wal = new_log(clock)
         super().__init__(abilities, wal, None, MemoryRunner(wal))

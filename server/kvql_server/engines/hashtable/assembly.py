@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from kvql_server.engines import base
 from kvql_server.engines.disk import manifest
-from kvql_server.engines.disk.files import Files, Lock, Reader, cannot_open
+from kvql_server.engines.disk.files import Files, Reader, cannot_open
 from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.log import Log, SyncMode
 from kvql_server.engines.disk.os_files import OsFiles, OsReader, StoreFiles
@@ -27,6 +27,7 @@ from kvql_server.engines.hashtable.saving import room
 from kvql_server.engines.hashtable.saving.layers import LayerSaver
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.hashtable.wal import WriteAheadLog
+from kvql_server.engines.store_lock import Lock
 from kvql_server.engines.threads import Threads
 from kvql_server.system.clock import Clock, SystemClock
 

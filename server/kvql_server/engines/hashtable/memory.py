@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final, cast
 
 from kvql_server.engines import base
-from kvql_server.engines.disk.files import File, Files, Lock
+from kvql_server.engines.disk.files import File, Files
 from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.log import Log, Segment
 from kvql_server.engines.disk.manifest import Manifest
@@ -19,6 +19,7 @@ from kvql_server.engines.hashtable.recovery import Recovered
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.hashtable.upkeep import is_working, tend_tables
 from kvql_server.engines.hashtable.wal import WriteAheadLog
+from kvql_server.engines.store_lock import Lock
 from kvql_server.system.clock import Clock, SystemClock
 
 FREE_EVERY_US: Final = 300_000_000

@@ -303,6 +303,9 @@ class Store:
             if (definitions := self.journals.get(DEFINITIONS)) is not None:
                 definitions.keep_us = max(definitions.keep_us, keep_us)
 
+    def with_history(self) -> set[str]:
+        return self.journals.keys() - {base.SYSTEM_NAMESPACE, DEFINITIONS}
+
     def _settle(self) -> None:
         """Give the default limits to the journals that have got none, and the longest period to the definitions."""
         if self.unsettled:

@@ -15,7 +15,6 @@ from typing import Any, Final, TypeVar
 from kvql import errors
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, CommitOutcome, Delete, Duplicate, Entry, Guard, Put, Write
-from kvql_server.engines.disk.files import Lock
 from kvql_server.engines.interests import Interest
 from kvql_server.engines.mongodb import database, records
 from kvql_server.engines.mongodb.applying import Applier
@@ -32,6 +31,7 @@ from kvql_server.engines.mongodb.watching import Watches
 from kvql_server.engines.mongodb.window import Logged, Window
 from kvql_server.engines.peers import PROVISIONAL, Alone, Send, too_large
 from kvql_server.engines.sizes import value_bytes
+from kvql_server.engines.store_lock import Lock
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.system.clock import Clock
 
@@ -92,7 +92,15 @@ class _DraftSnapshot(Snapshot):
 
 
 class MongoEngine:
-    abilities = base.Abilities(is_only_server=False)
+    abilities = base.Abilities(
+        is_only_server=False,
+        prefers_batches=True,
+        filters_pairs=True,
+        scans_columns=False,
+        has_local_indexes=False,
+        limits_history_size=False,
+        rewrites_files=False,
+    )
     has_purged = False
     together = nullcontext()  # the group is one record already
 

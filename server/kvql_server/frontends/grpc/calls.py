@@ -21,8 +21,8 @@ from kvql_server.catalog.auth import check_login
 from kvql_server.catalog.records import User
 from kvql_server.catalog.tokens import Claims, Tokens, invalid
 from kvql_server.engines import base, garbage
-from kvql_server.engines.disk.files import Lock
 from kvql_server.engines.management import ManagedEngine
+from kvql_server.engines.store_lock import Lock
 from kvql_server.executor import Executor
 from kvql_server.frontends.grpc.messages import Budget
 from kvql_server.frontends.grpc.session import Session

@@ -8,7 +8,7 @@ import socket
 from typing import Final
 from urllib.parse import quote
 
-from kvql_server.engines.disk.files import Lock
+from kvql_server.engines.store_lock import Lock
 from kvql_server.system.config import is_loopback
 from kvql_server.system.settings import Settings
 

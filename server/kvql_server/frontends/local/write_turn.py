@@ -17,7 +17,7 @@ from kvql import errors
 from kvql_server.engines.management import Sharing
 
 if TYPE_CHECKING:
-    from kvql_server.engines.disk.program_lock import Words
+    from kvql_server.engines.management import Words
     from kvql_server.request.context import Lane, Work
 
 HOLDER, HELD_UNTIL, NEXT, NEXT_UNTIL, LAST, POSTPONED = range(16, 22)

@@ -9,8 +9,7 @@ from functools import lru_cache
 from typing import Any, Final
 
 from kvql.values import Json, encoded_size, from_micros, interval_of, type_of
-from kvql_server.engines.base import Removed
-from kvql_server.engines.foreign import ForeignEntry, without
+from kvql_server.engines.base import PartialEntry, Removed
 from kvql_server.engines.row_layouts import shown_revision
 from kvql_server.model import rules
 from kvql_server.sql.expressions import fields
@@ -31,13 +30,13 @@ def time_of(micros: int | None) -> Any:
 
 def size_of(entry: Any) -> int:
     """Return the size of a value in bytes. For a pair of a foreign store, this is the memory that it takes there."""
-    return entry.size if isinstance(entry, ForeignEntry) else encoded_size(entry.value)
+    return entry.size if isinstance(entry, PartialEntry) else encoded_size(entry.value)
 
 
 def revision_of(entry: Any) -> int | None:
     """Return the revision of the commit that last changed a pair, or None if it is not committed yet."""
-    if isinstance(entry, ForeignEntry):
-        raise without("revision")
+    if isinstance(entry, PartialEntry):
+        raise entry.lacks("revision")
     return shown_revision(entry) or None
 
 

@@ -162,7 +162,7 @@ class History(_Earlier):
         self._transaction.guard(namespace, start, end)
         for first, last in self._transaction.readable(namespace, start, end):
             async for page in self._scan(self._transaction.storage(namespace), first, last):
-                if not self._transaction.abilities.is_only_server:
+                if self._transaction.abilities.prefers_batches:
                     self._count(page)
                 yield page
 

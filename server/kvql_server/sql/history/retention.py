@@ -21,7 +21,6 @@ from kvql.values import display
 from kvql_server.catalog.records import DROPPED, NAMESPACE, ROLE, STORAGE, USER, Catalog, Dropped, Namespace, decode
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put, Write
-from kvql_server.engines.definitions import DEFINITIONS
 from kvql_server.engines.index_entries import Definition
 from kvql_server.engines.management import ManagedEngine, scrubbing
 from kvql_server.model.key_ranges import prefix_end
@@ -30,7 +29,7 @@ from kvql_server.system.logs import logger
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.store import Store
+    from kvql_server.engines.management import Copy
     from kvql_server.engines.peers import PeerEngine
     from kvql_server.statements.watching.running_watches import Watches
 
@@ -60,7 +59,7 @@ def doubt(engine: ManagedEngine, record: Namespace) -> Notice | None:
     if keep_us <= _LONG_US or not bytes_max or engine.history_defaults[1] == base.BY_DISK:
         return None
     period = display(timedelta(microseconds=keep_us))
-    if not engine.abilities.is_only_server:
+    if not engine.abilities.limits_history_size:
         return Notice(f"MongoDB now keeps the old values of all namespaces for {period}, without a limit of size")
     if keep_us * base.HISTORY_BYTES <= _LONG_US * bytes_max:
         return None
@@ -180,7 +179,7 @@ def _take_effect(
     return purged
 
 
-def keep_in_copy(store: Store, catalog: Catalog) -> None:
+def keep_in_copy(store: Copy, catalog: Catalog) -> None:
     """Let the copy of a server that stands by keep as much history as the leader. Otherwise, earlier states would be
     missing after a takeover."""
     snapshot: Any = store.newest(0)
@@ -193,7 +192,7 @@ def keep_in_copy(store: Store, catalog: Catalog) -> None:
         }
     finally:
         snapshot.close()
-    for storage in store.journals.keys() - {SYSTEM_NAMESPACE, DEFINITIONS}:
+    for storage in store.with_history():
         # the others were removed permanently, and their pairs are freed when their history ends
         store.keep_history(storage, *limits.get(storage, IN_MEMORY))
 

@@ -16,7 +16,7 @@ def pairs(transaction: Transaction, engine: ManagedEngine, name: str, record: Na
     keep_us, bytes_max = retention.of(record, engine.history_defaults)
     if not keep_us or not bytes_max:
         return 0
-    if not engine.abilities.is_only_server:  # MongoDB limits the history only by time
+    if not engine.abilities.limits_history_size:
         return None
     if bytes_max == BY_DISK:  # the budget is a multiple of all pairs
         return None

@@ -163,7 +163,7 @@ def choose_index(scan: Scan, where: Condition, most: int = FOUND_MAX) -> bool:
     context, table, transaction = scan.context, scan.table, scan.context.transaction
     lookup = index_choice.for_condition(table.record, where)
     # columns are faster for a large part, but in a transaction with guards they conflict with more commits
-    if transaction.abilities.is_only_server and not transaction.guards.is_tracked:
+    if transaction.abilities.scans_columns and not transaction.guards.is_tracked:
         most = min(most, max(TERMS_MAX, table.size // 8))
     if not lookup or (context.asks_engine and not index_choice.finds_few(transaction, table.namespace, lookup, most)):
         return False

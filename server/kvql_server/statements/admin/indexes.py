@@ -75,7 +75,7 @@ async def create(transaction: Transaction, call: Call) -> Result:
         return schema.result()
     if sum([not index.constraint for index in record.indexes]) >= INDEXES_MAX:
         raise errors.error(errors.LIMIT, f"a namespace has at most {INDEXES_MAX} indexes")
-    unused = "" if transaction.abilities.is_only_server and not record.fields else secrets.token_hex(4)
+    unused = "" if transaction.abilities.has_local_indexes and not record.fields else secrets.token_hex(4)
     index = msgspec.structs.replace(
         index,
         name=command.name or new_name(schema, namespace, record, index),

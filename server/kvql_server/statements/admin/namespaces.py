@@ -69,7 +69,7 @@ def _with_doubt(result: Result, call: Call, record: Namespace, given: dict[str, 
 async def _check_options(transaction: Transaction, call: Call, given: dict[str, Any]) -> None:
     """Raise 42501 if these options make the namespace public, or let browsers run its scripts, and the user may not do
     that. Raise 0A000 for an option that the engine lacks."""
-    if given.get(retention.HISTORY_BYTES) and not transaction.abilities.is_only_server:
+    if given.get(retention.HISTORY_BYTES) and not transaction.abilities.limits_history_size:
         hint = "limit the history by time: history = '10m'"
         raise errors.error(errors.NOT_SUPPORTED, "option history_bytes is not supported in MongoDB", hint=hint)
     if given.get(PUBLIC):

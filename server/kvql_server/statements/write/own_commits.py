@@ -276,7 +276,7 @@ async def _update(batch: Batch) -> None:
     one must see the result of the first, so it belongs to a later group."""
     waiting = list(enumerate(batch.run.bounds()))
     waiting.reverse()
-    if not batch.call.engine.abilities.is_only_server:  # fetch all pairs in one call, not one for each statement
+    if batch.call.engine.abilities.prefers_batches:  # fetch all pairs in one call, not one for each statement
         await batch.call.engine.snapshot().get_many(batch.storage, batch.run.keys)
     tries = batch.call.settings.conflict_retries_max
     while waiting:

@@ -73,6 +73,9 @@ def test_the_budget_reaches_the_store(tmp_path: Path, monkeypatch: pytest.Monkey
         with local.open_folder(str(tmp_path), limits=limits) as store:
             engine: Any = store._shared.engine
             assert engine._saver.resident.budget == budget
+            tables = engine._store
+            engine.sharing._following.reload(engine._folder.files, engine.lock)
+            assert engine._store is not tables and engine._saver.resident.budget == budget
 
 
 def test_the_option_of_the_shell(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:

@@ -157,7 +157,7 @@ def _index_has_all_rows(schema: Schema, table: str) -> bool:
     """Return whether a new unique index has found all duplicates while it was built."""
     transaction = schema.transaction
     is_written = transaction.storage(table) in transaction.writes.writes
-    return transaction.abilities.is_only_server and not (is_written or transaction.is_block)
+    return transaction.abilities.has_local_indexes and not (is_written or transaction.is_block)
 
 
 async def validate(schema: Schema, table: str, constraint: Constraint) -> None:

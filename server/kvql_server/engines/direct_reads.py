@@ -1,0 +1,41 @@
+"""Define reads with plain calls instead of coroutines, for prepared statements. Only annotations need this module."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any, Protocol
+
+if TYPE_CHECKING:
+    from kvql_server.engines.base import Guard, Order
+    from kvql_server.engines.entries import Entry
+    from kvql_server.engines.index_entries import Found, Search
+
+
+class Direct(Protocol):
+    """The pairs at ``revision`` and ``time``. A method raises ``Unusual`` if it would have to wait."""
+
+    revision: int
+    time: int
+    wanted: tuple[str, str | Search] | None
+    """The last look-up for which a server would have to read a file. The caller can add it to ``fetched``."""
+    fetched: dict[tuple[str, str | Search], Any]
+
+    def get(self, namespace: str, key: str) -> Entry | None: ...
+
+    def page(
+        self, namespace: str, start: str, end: str | None, order: Order, limit: int
+    ) -> tuple[Sequence[str], Sequence[Entry], str | None]:
+        """Return the keys and entries of the next pairs, and the key at which to go on, or None at the end."""
+
+    def find(self, namespace: str, search: Search) -> Found | None:
+        """Find pairs by an index, as ``Snapshot.find`` does."""
+
+    def count(self, namespace: str) -> int: ...
+
+    def changed(self, namespace: str) -> int:
+        """Return the revision of the last commit that changed a namespace."""
+
+    def holds(self, guards: Sequence[Guard]) -> bool:
+        """Return whether a commit with these guards would succeed now."""
+
+    def newest(self) -> Direct: ...
