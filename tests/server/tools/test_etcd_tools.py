@@ -24,7 +24,7 @@ from kvql_server.tools import backup as backup_module
 from kvql_server.tools import examine
 
 from kvql.v1 import kvql_pb2 as pb
-from tests.folders import Opener, as_program, as_server, with_checkpoints
+from tests.folders import Opener, as_program, as_server, save, with_checkpoints
 from tests.hash_tables import abandon, commit, killed_store
 from tests.openers import case
 from tests.server.engines.etcd.test_etcd import files, forget_leader, opened
@@ -58,7 +58,7 @@ def test_a_copy_to_etcd_and_back(etcd: FakeEtcd, tmp_path: Path, open_folder: Op
     store = killed_store(tmp_path / "data", open_folder)
     if open_folder is as_server:
         layered = as_program(store)
-        layered.save()
+        save(layered)
         commit(layered, Put("a", "logged", 1))
         layered.close_now()
     done = run("copy", "--from", store, "--to", URL)

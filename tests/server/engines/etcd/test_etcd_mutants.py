@@ -52,7 +52,7 @@ FAULTS: Final = (
     ),
     Fault(
         "a server may die between a run and its outcome", ".statements.write.run_parts", "_write_part",
-        ", call.engine.together", "",
+        "with call.engine.together:", "if True:",
         partial(
             test_repeated_runs.test_a_killed_server_neither_loses_nor_repeats_a_write, UPSERT, False,
             pytest.MonkeyPatch(),

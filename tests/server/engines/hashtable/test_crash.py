@@ -17,7 +17,7 @@ from kvql_server.engines.disk import record
 from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.system.clock import ManualClock
 
-from tests.folders import Opener, add_layer, save
+from tests.folders import Opener, add_layer, merge, save
 from tests.hash_tables import abandon, commit, ends, on_a_layer, state_of, step
 from tests.openers import ALL, both_ways, only_checkpoints, seeds
 from tests.server.engines.fake_disk import Disk, PowerLoss
@@ -403,7 +403,7 @@ def test_a_layer_is_read_back(open_folder: Opener, job: str) -> None:
 
     disk.on_call = lie
     with pytest.raises(base.Corrupted, match=r"\.kvt is damaged at offset 0: it does not contain what was written"):
-        getattr(engine, job)()
+        {"save": save, "merge": merge}[job](engine)
     assert before <= set(disk.names_now)
     assert sum(path.endswith(".kvt") for path in disk.names_now) == 4
     abandon(engine)
