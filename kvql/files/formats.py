@@ -27,6 +27,8 @@ _NOT_TEXT: Final = (
 )
 """The endings that promise a binary format."""
 _JSON_START: Final = re.compile(r'\s*(?:\[\s*)?\{\s*(?:"(?:[^"\\]|\\.)*"\s*:|\})|\s*\[\s*(?:\]\s*\Z|\[\s*")')
+_REMARKS: Final = re.compile(r"\A(?:(?:#|//|```|/\*).*\n)+")
+"""Comments and a fence of Markdown. A pipe has no ending that would show the JSON below them."""
 
 
 def _ending(path: str) -> str:
@@ -81,6 +83,8 @@ def of_source(source: Source, statement: ast.Import, encoding: str | None, has_d
         return JSON
     if form is not None:
         return form
+    if not has_delimiter and _JSON_START.match(_REMARKS.sub("", text)):
+        return JSONL
     if (
         has_delimiter
         or source.is_pipe

@@ -95,7 +95,9 @@ class JsonRows:
     ) -> None:
         self._source, self._options, self._findings = source, options, findings
         self._text_fields = [name for name, kind in declared.items() if kind is Type.TEXT]
-        self._times = MemberTimes(options.date_format, [*key_names, *self._text_fields])
+        timed = [name for name, kind in declared.items() if kind is Type.TIMESTAMP]
+        self._has_declared_times = bool(timed) and options.date_format is None
+        self._times = MemberTimes(options.date_format, [*key_names, *self._text_fields], timed)
         self._changes: dict[str, list[int]] = {}
         """For each kind of change, the number of rows that have it, and the line of the first one."""
         self._left_out: list[str] = []
@@ -142,10 +144,15 @@ class JsonRows:
         self._note()
 
     def __iter__(self) -> Iterator[_Objects]:
-        """JSON has its own types, so its documents are imported as they are unless ``date_format`` is given."""
-        if self._options.date_format:
+        """JSON has its own types, so its documents are imported as they are unless ``date_format`` is given, or
+        the table has columns for times."""
+        if self._options.date_format or self._has_declared_times:
             self._source.passes = 2
-            deque(self._surveyed(), maxlen=0)
+            try:
+                deque(self._surveyed(), maxlen=0)
+            except Error:
+                if self._options.date_format:  # otherwise the rows before the mistake are written first
+                    raise
             self._times.decide(self._findings, is_for_query=self._options.is_for_query)
             self._findings, self._arrays, self._seen = Findings(), None, 0  # the notices must not be repeated
             with closing(self._texts(0)) as pages:

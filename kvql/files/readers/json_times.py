@@ -23,8 +23,9 @@ _encode: Final = msgspec.json.Encoder().encode
 class MemberTimes:
     """Looks at the rows of a file, and then decides which members are converted."""
 
-    def __init__(self, date_format: str | None, kept: Collection[str]) -> None:
-        """The members ``kept`` are never converted."""
+    def __init__(self, date_format: str | None, kept: Collection[str], declared: Collection[str]) -> None:
+        """The members ``kept`` are never converted. Those that are ``declared`` as dates or timestamps always are."""
+        self._declared = set(map(str.lower, declared))
         self._format, self._given = date_format, date_texts.converter(date_format or "")
         self._surveys: dict[str, TimeSurvey] = {}
         self._others = {KEY, *kept}
@@ -65,10 +66,12 @@ class MemberTimes:
             (self._examples if self._given(cell) else self._misfits).setdefault(name, cell)
 
     def decide(self, findings: Findings, *, is_for_query: bool) -> None:
-        """Add the notices. Without a ``date_format``, the members stay as they are."""
+        """Add the notices. Without a ``date_format``, undeclared members stay as they are."""
         for name, survey in self._surveys.items():
             times = self._as_given(name) if name in self._examples else survey.decide(name)
-            if not self._format:
+            if name.lower() in self._declared and not times.is_doubtful:
+                times = times._replace(notice="")
+            elif not self._format:
                 times = times.as_written(name, is_for_query=is_for_query)
             if times.notice:
                 tell = findings.warn if times.is_doubtful else findings.note

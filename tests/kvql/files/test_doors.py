@@ -195,3 +195,15 @@ def test_a_table_is_imported_beside_itself(load, options, schema):
     assert [row[1] for row in run(f"DESCRIBE {schema}second") if row[0] == "index"] == ["by_email"]
     with pytest.raises(kvql.IntegrityError, match="by_email"):
         run(f"INSERT INTO {schema}second VALUES (2, 'A', 2)")
+
+
+def test_a_date_column_takes_the_members_of_json(load):
+    (load.folder / "a.jsonl").write_text('{"id": 1, "day": "31.12.2025"}\n')
+    load.con.execute("CREATE TABLE typed (id int, day date)")
+    for statement in TYPED:
+        load.con.execute(statement.replace("a.csv", "a.jsonl"))
+    assert load.con.execute("SELECT count(*) FROM typed WHERE day = '2025-12-31'").fetchall() == [(len(TYPED),)]
+
+
+def test_json_from_a_pipe_is_recognised_below_a_remark():
+    assert from_pipe(b'```jsonl\n{"a": 1}\n{"a": 2}\n```\n', ["SELECT sum(a)"]) == [[(3,)]]

@@ -59,12 +59,12 @@ def _of_constant(constant: Any) -> Readings:
 
 
 def is_date(constant: Any) -> bool:
-    """Return whether a constant is a text with a date in any spelling, or with a month such as ``2026-01``."""
-    return any(_of_constant(constant))
+    """Return whether a constant may be a text with a date in any spelling, or with a month such as ``2026-01``."""
+    return isinstance(constant, str) and (looks_like_iso(constant) or any(_of_constant(constant)))
 
 
 def is_in_other_spelling(constant: Any) -> bool:
-    return is_date(constant) and not looks_like_iso(constant) and not _MONTH(constant)
+    return isinstance(constant, str) and not looks_like_iso(constant) and not _MONTH(constant) and is_date(constant)
 
 
 class Spellings:
@@ -74,7 +74,8 @@ class Spellings:
 
     def __init__(self, constants: Sequence[Any]) -> None:
         self._constants = constants
-        self._ends = list(zip(*map(_of_constant, constants), strict=True))
+        self._ends: list[Readings] | None = None
+        """For each order, the times of the constants. Most comparisons never need them."""
         self._harmless: set[int] = set()
         """The hashes of values that were compared rightly. A prepared statement must not keep the values."""
         self.are_iso = not any(map(is_in_other_spelling, constants))
@@ -82,6 +83,8 @@ class Spellings:
 
     def _readings(self, value: str) -> list[tuple[str, Readings]]:
         """Return the times that a value can mean, each with those of the constants in the same order."""
+        if self._ends is None:
+            self._ends = list(zip(*map(_of_constant, self._constants), strict=True))
         found = zip(_readings(value), self._ends, strict=True)
         return [(time, ends) for time, ends in found if time is not None and any(ends)]
 

@@ -60,7 +60,7 @@ def time_of(constant: Any) -> datetime | None:
 
 def has_time(*constants: Any) -> bool:
     """Return whether one of the constants is a text with a date, in any spelling."""
-    return any(map(time_of, constants)) or any(map(spellings.is_date, constants))
+    return any(map(spellings.is_date, constants))
 
 
 def doubted(constants: Iterable[Any]) -> list[Any]:
@@ -171,14 +171,20 @@ class Twins:
 class TimeBounds:
     """The constants of ``<``, ``>`` or BETWEEN, of which one at least is a time as a text."""
 
-    __slots__ = ("_constants", "_ends", "_near", "_spellings")
+    __slots__ = ("_constants", "_ends", "_given", "_near", "_spellings")
 
     def __init__(self, *constants: Any) -> None:
-        self._constants = [one for one in constants if time_of(one)]
-        self._ends = [time_of(one) for one in constants]
-        self._near = tuple([day for one in self._constants for day in _days_around(one)])
-        """Texts of other days have the same order as their times, whatever their zones are."""
+        self._given = constants
         self._spellings = Spellings(constants)
+        self._near: tuple[str, ...] | None = None
+        """Texts of other days have the same order as their times, whatever their zones are."""
+
+    def _read_constants(self) -> tuple[str, ...]:
+        """Read the constants as times, which a column of the type TEXT does not need. Return the days near them."""
+        self._ends = [time_of(one) for one in self._given]
+        self._constants = [one for one, end in zip(self._given, self._ends, strict=True) if end]
+        self._near = tuple([day for one in self._constants for day in _days_around(one)])
+        return self._near
 
     def ordered(self, result: bool | None, value: Any, tests: Any, site: Site, skipped: Skipped) -> bool | None:
         """Return ``result``, and report it if it is another for times. ``tests`` compare a time with each constant."""
@@ -187,7 +193,11 @@ class TimeBounds:
         if not (self._spellings.are_iso and looks_like_iso(value)):
             if not site.is_settled(skipped, result) and (other := self._spellings.misordered(value, tests, result)):
                 site.report(skipped, result, datetime, lambda: spellings.notice(site.name, value, other))
-        elif value.startswith(self._near) and not site.is_text and (time := time_of(value)) is not None:
+            return result
+        if site.is_text:
+            return result
+        days = self._read_constants() if self._near is None else self._near
+        if value.startswith(days) and (time := time_of(value)) is not None:
             passes = all(end is None or test(time, end) for test, end in zip(tests, self._ends, strict=True))
             if passes is not result and (not passes or None not in self._ends):
                 near = min(self._constants, key=lambda one: abs((time_of(one) or time) - time))
