@@ -74,8 +74,8 @@ class Creation:
         constraints = [one for one in record.constraints if one not in inline and one not in later]
         key = record.primary_key
         plain_key = key.columns[0] if is_alone and key and self._is_added_later(key) and not key.not_valid else None
-        columns = [self._column(one, is_plain_key=one.name == plain_key) for one in record.fields]
-        elements = [*columns, *sorted(map(self._constraint, constraints))]
+        fields = [self._column(one, is_plain_key=one.name == plain_key) for one in record.fields]
+        elements = [*fields, *sorted(map(self._constraint, constraints))]
         head = f"CREATE {'UNLOGGED ' * record.unlogged}TABLE {self._name}"
         return f"{head} ({', '.join(elements)}){with_tuning(record.tuning)}"
 

@@ -109,7 +109,7 @@ class Spellings:
         for time, ends in self._readings(value):
             passes = all(end is None or test(time, end) for test, end in zip(tests, ends, strict=True))
             if passes is not result and (not passes or None not in ends):
-                return next(one for one, end in zip(self._constants, ends, strict=True) if end)
+                return next(str(one) for one, end in zip(self._constants, ends, strict=True) if end)
         self._remember(value)
         return None
 

@@ -134,7 +134,7 @@ def doubting_spellings(kernel: Kernel, subject: int, tests: Sequence[tuple[int, 
     """Return a kernel that is not the result for the texts in the operand ``subject`` that may be dates in another
     spelling than a constant has. Each test is an operator and a constant."""
     key: Hashable = "spellings"
-    doubters = [lambda text: not looks_like_iso(text)]
+    doubters: list[Callable[[str], bool]] = [lambda text: not looks_like_iso(text)]
     if any(is_in_other_spelling(text) for _, text in tests):
         key = key, *tests
         operators = {op for op, _ in tests}
