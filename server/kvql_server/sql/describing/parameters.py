@@ -49,7 +49,7 @@ class Parameters:
             return None
         null = replace(constant, value=None, name=str(number), identity=-1 - number)
         sql = self.types[number]
-        return null if sql is None else nodes.operator(pb.OP_CAST, [null], sql.key)
+        return null if sql is None else nodes.cast(null, sql)
 
     def expect(self, root: Node, sql: SqlType | None) -> None:
         """Give a type to the parameters that can be the result of an expression."""

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
+from kvql.values.sql_types import SqlType
 from kvql_server.sql.expressions.items import EVERY, HAS_ELSE, HAS_OPERAND, NEGATED, Item
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, OperandType
 from kvql_server.sql.expressions.scope import ARRAY, Columns, Found, source_of
@@ -195,6 +196,12 @@ class Nodes:
         step = pb.Step(op=op, arity=arity or len(children), flags=flags)
         return self.made(Node(step, children, max([child.at for child in children], default=0), name))
 
+    def cast(self, node: Node, sql: SqlType) -> Node:
+        """Return a cast to a type without its length. ``character`` would mean ``character(1)``."""
+        is_padded = (sql.element or sql).name == "bpchar"
+        name = ("bpchar[]" if sql.element else "bpchar") if is_padded else sql.key
+        return self.operator(pb.OP_CAST, [node], name)
+
     def converted(self, slot: Slot, convert: Callable[[Any], Any], name: str) -> Node:
         """Return the values of a slot in another form, but with the same type. ``name`` stands for the function."""
         return self.made(Node(pb.Step(op=pb.OP_CALL, arity=1), [self.of_slot(slot)], name=name, value=convert))
@@ -202,10 +209,10 @@ class Nodes:
     def constant(self, value: Any) -> Node:
         return self.made(Node(pb.Step(op=pb.OP_CONSTANT), value=value))
 
-    def apart(self, constant: Node) -> Node:
-        """Return an expression with the value of a constant, which equal constants elsewhere do not stand for."""
-        call = Node(pb.Step(op=pb.OP_CALL, arity=1), [constant], constant.at, "coalesce")
-        return self.made(call, ("apart", constant.at))
+    def apart(self, node: Node) -> Node:
+        """Return an expression with the value of a node, which equal nodes elsewhere do not stand for."""
+        call = Node(pb.Step(op=pb.OP_CALL, arity=1), [node], node.at, "coalesce")
+        return self.made(call, ("apart", node.at))
 
     def joined(self, op: Any, terms: Sequence[Node]) -> Node:
         """Return conditions that are joined by ``op``, which is AND or OR."""

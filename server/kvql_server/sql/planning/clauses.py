@@ -411,7 +411,7 @@ class ClauseBinder:
                 keys.append(node)
         refuse(keys, AGGREGATE | WINDOW, "GROUP BY")
         if command.grouping_sets:
-            return self._with_constants_apart(keys)
+            return self._with_items_apart(keys)
         # operators on a whole row read its columns
         rows = [self._context.nodes.rows.get(key.identity) for key in keys if self._context.dialect.has_records]
         return [*keys, *[node for row in rows if row for node in (*row.columns, row.exists) if node is not None]]
@@ -423,11 +423,15 @@ class ClauseBinder:
             return None
         return self._by_name(expression)
 
-    def _with_constants_apart(self, keys: Sequence[Node]) -> list[Node]:
-        """Return the keys of grouping sets. A constant result column among them is NULL in a total, unlike equal
-        constants elsewhere."""
-        constants = {node for _, node in self._items if node.op == pb.OP_CONSTANT}.intersection(keys)
-        apart = {node: self._context.nodes.apart(node) for node in constants}
+    def _with_items_apart(self, keys: Sequence[Node]) -> list[Node]:
+        """Return the keys of grouping sets. A result column among them is NULL in a total by itself, even if it is a
+        constant, or equals an earlier such column."""
+        apart, seen, chosen = dict[Node, Node](), set[int](), set(keys)
+        for node in [node for _, node in self._items if node in chosen]:
+            is_repeated = node.identity in seen
+            if node.op == pb.OP_CONSTANT or is_repeated:
+                apart[node] = self._context.nodes.apart(node)
+            seen.add(node.identity)
         self._items = [(name, apart.get(node, node)) for name, node in self._items]
         return [apart.get(key, key) for key in keys]
 

@@ -90,7 +90,7 @@ class Flow:
         """Return the values of each slot as its type in ``types``. With None, a slot stays as it is."""
         nodes = self.context.nodes
         both = zip(map(nodes.of_slot, slots), types, strict=True)
-        return self.slots([node if sql is None else nodes.operator(pb.OP_CAST, [node], sql.key) for node, sql in both])
+        return self.slots([node if sql is None else nodes.cast(node, sql) for node, sql in both])
 
     def comparable(self, slots: Sequence[Slot], others: Sequence[Slot]) -> list[Slot]:
         """Return the values of each slot as ``=`` compares them with those of another, so that they can be hashed."""

@@ -29,7 +29,9 @@ def _wanted(context: Context, column: Sequence[Slot]) -> list[SqlType | None]:
         own = slot.type.sql
         if slot in context.quoted or own is None:
             return slot in context.quoted
-        return implicit.needs_cast(own, sql, rules) or (sql.category == "S" and own.name != sql.name)
+        # the column reports the type of its values, and computes with the range of that type
+        is_other = own.stored is not sql.stored or (sql.element or sql).category == "S"
+        return implicit.needs_cast(own, sql, rules) or (is_other and own.name != sql.name and not slot.type.is_json)
 
     return [sql if needs_cast(slot) else None for slot in column]
 

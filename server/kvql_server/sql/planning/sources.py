@@ -377,7 +377,7 @@ class From:
         if sql is None:
             return sides[0]
         fitting = [node for node in sides if (own := types[node].sql) is not None and own.name == sql.name]
-        return fitting[0] if fitting else context.nodes.operator(pb.OP_CAST, sides[:1], sql.key)
+        return fitting[0] if fitting else context.nodes.cast(sides[0], sql)
 
 
 _JOINED: Final[dict[int, Any]] = {Source.INNER: joining.inner, Source.FULL: joining.full_outer}

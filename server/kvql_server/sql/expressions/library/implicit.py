@@ -15,7 +15,7 @@ from kvql.values import Type
 from kvql.values.sql_types import SQL_TYPES, SqlType
 from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.environment import Rules
-from kvql_server.sql.expressions.library.operand_types import OperandType, common
+from kvql_server.sql.expressions.library.operand_types import OperandType, common, of_type
 
 REAL: Final = SQL_TYPES["float4"]
 _FLOAT8: Final = SQL_TYPES["float8"]
@@ -30,6 +30,10 @@ def common_type(each: Iterable[OperandType]) -> SqlType | None:
     found = common(types)
     if found is not None or not types:
         return found
+    elements = [of_type(one.sql.element) for one in types if one.sql is not None and one.sql.element]
+    if len(elements) == len(types):
+        element = common_type(elements)
+        return element and element.array
     texts = [one.sql for one in types if one.sql is not None and one.sql.category == "S"]
     if len(texts) < len(types):
         return None

@@ -31,3 +31,4 @@ SELECT x.* FROM team, LATERAL (SELECT team.* FROM player WHERE id = 3) x WHERE x
 SELECT id % 2 AS madeat, count(*) FROM (SELECT id, id AS "madeAt" FROM team) x GROUP BY madeat ORDER BY 1 -- 0|1;1|2
 SELECT count(*), t IS NOT NULL FROM team t GROUP BY t ORDER BY t -- 1|t;1|t;1|f
 SELECT int8, id FROM (SELECT ('{1}'::int8[])[1], (SELECT id FROM pair UNION SELECT 1)) x -- 1|1
+SELECT id AS a, id AS b, id FROM pair GROUP BY GROUPING SETS (a, 2) ORDER BY 1 -- 1||1;|1|
