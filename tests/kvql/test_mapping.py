@@ -257,3 +257,9 @@ def test_a_value_that_cannot_be_decoded_is_not_lost(tmp_path: Any) -> None:
         assert list(store) == ["b"]
     with pytest.raises(TypeError, match="encoder must be a function, not str"):
         kvql.open(":memory:", encoder="pickle")
+
+
+def test_a_new_namespace_can_have_the_name_of_a_table() -> None:
+    with kvql.open(":memory:", namespace="user_sessions") as store:
+        store["ann@example.com"] = 1
+        assert dict(store) == {"ann@example.com": 1}

@@ -6,6 +6,7 @@ import gc
 import sqlite3
 import subprocess
 import sys
+import time
 import traceback
 from contextlib import closing, suppress
 
@@ -185,6 +186,37 @@ def test_a_misspelt_setting_warns(name):
         with pytest.warns(RuntimeWarning, match=f"{name} has no effect") as said:
             setattr(con, name, True)
         assert (said[0].filename, con.tenant, con.autocommit) == (__file__, 7, False)
+
+
+@pytest.mark.long
+@pytest.mark.filterwarnings("error::kvql.ResultWarning")
+def test_an_expired_pair_of_an_old_snapshot_warns(target):
+    queries = ["GET token", "GET token, k1", "HAS token", "COUNT", "SHOW KEYS", "SELECT count(*) FROM main"]
+    queries += ["SELECT * FROM main", "SELECT sum(value) FROM main", "SELECT value FROM main WHERE key >= 't'"]
+    with closing(kvql.connect(**target)) as con:
+        con.executemany("PUT ? ?", [(f"k{n}", n) for n in range(5000)])
+        con.commit()
+        for query in queries * 4:  # prepare them
+            con.execute("UPSERT token 1")
+            con.execute(query).fetchall()
+            con.get("token")
+            con.commit()
+        con.execute("UPSERT token 1 TTL 1h")
+        con.commit()
+        assert [con.execute(query).fetchall() for query in queries]
+        con.execute("UPSERT token 1 TTL 2s")
+        con.commit()
+        ends = con.execute("SELECT key.expires_at WHERE key = 'token'").fetchone()[0].timestamp()
+        time.sleep(max(0, ends - time.time()) + 0.05)
+        for query in queries:
+            with pytest.warns(kvql.ResultWarning, match="expired"):
+                con.execute(query).fetchall()
+        for _ in range(4):
+            with pytest.warns(kvql.ResultWarning, match="expired"):
+                assert con.get("token") == 1
+            assert con.get("k1") == 1
+        con.rollback()
+        assert con.get("token") is None
 
 
 def test_a_traceback_is_short():

@@ -395,6 +395,11 @@ class Snapshot(Protocol):
         with the same number show the same pairs, apart from those that have expired."""
         return None
 
+    def may_expire(self, namespace: str, time: int) -> bool:
+        """Return True if a pair that the snapshot shows may have expired by a later ``time``. An engine that cannot
+        see this quickly returns False."""
+        return False
+
     async def count(self, namespace: str, pause: Pause = at_once) -> int:
         """Return the number of pairs in the namespace. This is fast if none of its pairs expires."""
         return await counted(self.scan(namespace, order="entries"), pause)

@@ -507,6 +507,7 @@ class Executor:
             raise
         finally:
             transaction.statement_writes = None
+        _warn_of_expired(transaction, result, writes=writes)
         result.revision = transaction.revision
         return result
 
@@ -660,6 +661,24 @@ class Executor:
                 tried >= TRIES_FREE or time.monotonic() > call.work.begun_s + FREE_S
             ):
                 self.hold.take(call, transaction, outcome)
+
+
+def _warn_of_expired(transaction: Transaction, result: Result, *, writes: bool) -> None:
+    """A write gets no warning: if it has relied on an expired pair, its commit fails."""
+    expired, rows = transaction.reading.expired, result.rows
+    if expired is None:
+        return
+    expired.report([] if writes else result.notices)
+    if writes or not isinstance(rows, Pages):
+        return
+    at_end, notices = rows.at_end, result.notices
+
+    async def after_last_row() -> None:
+        if at_end is not None:
+            await at_end()
+        expired.report(notices)
+
+    rows.at_end = after_last_row
 
 
 async def _finish(transaction: Transaction, call: Call, result: Result) -> None:

@@ -21,6 +21,7 @@ from kvql_server.sql.history import retention
 from kvql_server.system.accounts import Held
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.conflicts import changed_error, conflict_error
+from kvql_server.transaction.expired import Expired
 
 NONE_OPEN: Final = Notice("there is no transaction in progress", sqlstate=errors.NO_TRANSACTION)
 TRANSACTION_BYTES: Final = 4096
@@ -95,6 +96,7 @@ async def _open(call: Call, read_only: bool) -> Transaction:
     transaction.writes.bytes_max = call.settings.transaction_bytes_max
     transaction.writes.savepoints_max = call.settings.savepoints_max
     transaction.last_used_s = time.monotonic()
+    transaction.reading.expired = Expired(call.clock.now)
     call.allow_bulk(transaction)
     if call.lane.keys_off:
         transaction.checks.keys_off = True

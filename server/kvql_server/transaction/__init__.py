@@ -127,6 +127,7 @@ class Transaction:
         twin.guards = Guards(twin.names, twin.snapshots, is_tracked=False)
         twin.guards.reads_committed = self.guards.reads_committed
         twin.reading = Reading(twin.names, twin.snapshots, self.writes, twin.guards, self.user)
+        twin.reading.expired = self.reading.expired
         twin._indexes = self.indexes.for_twin(twin.reading)
         return twin
 

@@ -217,7 +217,7 @@ class TransactionReader(Reader):
         transaction = self._transaction
         name, own = transaction.name(storage), transaction.writes.of(storage)
         ranges = list(transaction.readable(name, start, end))
-        if len(ranges) != 1 or len(own) > _OWN_MAX:
+        if len(ranges) != 1 or len(own) > _OWN_MAX or transaction.reading.may_show_expired(storage):
             raise Unusual
         [(start, end)] = ranges
         pairs = super().range(storage, start, end, order, first)
@@ -278,6 +278,8 @@ class TransactionReader(Reader):
         transaction = self._transaction
         name = transaction.name(storage)
         if transaction.writes.of(storage) or list(transaction.readable(name)) != [("", None)]:
+            raise Unusual
+        if transaction.reading.may_show_expired(storage):
             raise Unusual
         transaction.guard(name)
         return super().count(storage)

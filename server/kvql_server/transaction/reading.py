@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeGuard, cast
 
 from kvql_server.engines import base
 from kvql_server.engines.base import Delete, Entry, Order, Page, PartialEntry, Put, WholeEntry
-from kvql_server.engines.errors import NotLoaded
+from kvql_server.engines.errors import NotLoaded, Unusual
 from kvql_server.engines.management import Figures
 from kvql_server.model.key_ranges import Range
 from kvql_server.transaction.converted import converted
@@ -23,12 +23,13 @@ if TYPE_CHECKING:
     from kvql_server.engines.columns.frame import Frame, View
     from kvql_server.engines.direct_reads import Direct
     from kvql_server.engines.peers import Grouping, PeerSnapshot, Test
+    from kvql_server.transaction.expired import Expired
 
 
 class Reading:
     """Reads pairs for one transaction, and records in its guards what it has read."""
 
-    __slots__ = ("guards", "missed_columns", "names", "snapshots", "used_columns", "user", "writes")
+    __slots__ = ("expired", "guards", "missed_columns", "names", "snapshots", "used_columns", "user", "writes")
 
     def __init__(self, names: Names, snapshots: Snapshots, writes: WriteSet, guards: Guards, user: str) -> None:
         self.names = names
@@ -36,6 +37,8 @@ class Reading:
         self.writes = writes
         self.guards = guards
         self.user = user
+        self.expired: Expired | None = None
+        """Set between BEGIN and COMMIT."""
         self.used_columns = False
         self.missed_columns = False
         """Whether a statement got no columns only because they are not loaded yet. A new transaction will get them."""
@@ -48,6 +51,21 @@ class Reading:
         """Return pairs of the snapshot, without own writes, rights or guards."""
         return self.snapshots.stored(storage, keys, is_large=self.writes.is_spilled)
 
+    def may_show_expired(self, storage: str) -> bool:
+        """Return whether a scan must look at each pair, because one may have expired since the snapshot."""
+        return self.expired is not None and self.expired.is_possible(self.snapshots.current, storage)
+
+    def _noted(self, storage: str, entry: Entry | None) -> Entry | None:
+        if self.expired is not None and self.expired.is_over(storage, entry):
+            self.expired.is_seen = True
+        return entry
+
+    def _usual(self, storage: str, entry: Entry) -> Entry:
+        """Leave an expired pair to the executor, because a prepared function returns no notices."""
+        if self.expired is not None and self.expired.is_over(storage, entry):
+            raise Unusual
+        return entry
+
     # ── single keys ───────────────────────────────────────────────────────────────────────────────────────────
 
     async def get(self, namespace: str, key: str, decided: Decided | None = None) -> Entry | None:
@@ -58,12 +76,12 @@ class Reading:
         if self.writes:
             found, entry = await self._own(namespace, key, decided)
             if found:
-                return entry
+                return self._noted(namespace, entry)
         snapshot = self.snapshots.current if decided is None else self._snapshot_for(namespace, decided)
         read = await snapshot.get(namespace, key)
         if self.guards.is_tracked:
             self.guards.reads.keys[namespace, key] = 0 if read is None else read.revision
-        return read
+        return read if self.expired is None else self._noted(namespace, read)
 
     def get_directly(self, direct: Direct, guards: bool, storage: str, key: str) -> Entry | None:
         """Do the same as ``get``, without a coroutine. No namespace may be cleared."""
@@ -73,8 +91,11 @@ class Reading:
         if own is not None and (write := own.get(key)) is not None:
             if not self.lives(write):
                 return None
-            return self._after(write, None if type(write) is PutNew else direct.get(storage, key))
+            pending = self._after(write, None if type(write) is PutNew else direct.get(storage, key))
+            return pending if write.expires_at is None else self._usual(storage, pending)
         read = direct.get(storage, key)
+        if read is not None and read.expires_at is not None:
+            self._usual(storage, read)
         if guards and self.guards.is_tracked:
             self.guards.reads.keys[storage, key] = 0 if read is None else read.revision
         return read
@@ -108,6 +129,8 @@ class Reading:
                 out[at] = self._over(write, entry)
             elif self.guards.is_tracked and not cleared:
                 self.guards.reads.keys[storage, key] = 0 if entry is None else entry.revision
+        if self.expired is not None:
+            self.expired.note(storage, out)
         return out
 
     async def expect(self, namespace: str, keys: Iterable[str]) -> None:
@@ -197,8 +220,12 @@ class Reading:
         The pages include writes of this transaction: those in ``decided``, or by default all that it has made so far.
         """
         if self.names.reach(namespace) is None:
-            return self._look(namespace, start, end, order, decided)
-        return self._look_within(list(self.names.readable(namespace, start, end)), namespace, order, decided)
+            pages = self._look(namespace, start, end, order, decided)
+        else:
+            pages = self._look_within(list(self.names.readable(namespace, start, end)), namespace, order, decided)
+        if self.expired is not None and self.may_show_expired(storage := self.names.storage(namespace)):
+            return self.expired.watch(storage, pages)
+        return pages
 
     async def _look_within(
         self, ranges: list[Range], namespace: str, order: Order, decided: Decided | None
@@ -257,7 +284,7 @@ class Reading:
     async def view(self, frame: Frame, decided: Decided, pause: base.Pause) -> View | None:
         """Return the rows of a frame that are the pairs with the writes in ``decided``, or None if the pairs must be
         read. The caller must guard them, and leave out those that the user may not read."""
-        if decided.cleared or not isinstance(decided.writes, dict):
+        if decided.cleared or not isinstance(decided.writes, dict) or self.may_show_expired(frame.table.name):
             return None
         own: dict[str, Entry | None] = {}
         for number, (key, write) in enumerate(decided.writes.items(), 1):
@@ -271,7 +298,11 @@ class Reading:
         to let other requests run."""
         self.guards.add_range(namespace, "", None)
         is_spilled = not isinstance(self.writes.of(self.names.storage(namespace)), dict)
-        if self.names.reach(namespace) is not None or is_spilled:
+        if (
+            self.names.reach(namespace) is not None
+            or is_spilled
+            or self.may_show_expired(self.names.storage(namespace))
+        ):
             return await base.counted(self.look(namespace, order="any"), pause)
         namespace = self.names.storage(namespace)
         own = self.writes.of(namespace)

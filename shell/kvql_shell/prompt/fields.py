@@ -23,6 +23,7 @@ _BEFORE_MAX: Final = 500
 """The number of characters before the cursor that are searched. The time for the search grows with their square."""
 _QUALIFIED: Final = frozenset(f"{VALUE}.{name}" for name in RESERVED)
 """The names under which DESCRIBE lists fields that are called like a column."""
+_TEXT_TYPES: Final = ("any", "text", "varchar", "char")
 _USUAL: Final = re.compile(r"('(?:[^']|'')*'|TRUE|FALSE) (?:less than )?\d+ %")
 
 
@@ -48,7 +49,9 @@ def fields(description: Iterable[tuple[Any, ...]]) -> list[Field]:
             of_enums |= {one.name: one._replace(values=labels) for one in typed}
         elif kind == "values" and name not in (None, VALUE):
             own = name if name.removeprefix(f"{VALUE}.") not in found else name.removeprefix(f"{VALUE}.")
-            found[own] = Field(own, text, tuple(_USUAL.findall(text)))
+            # dates and several other types are stored as texts
+            is_misnamed = own in found and text.startswith("text ") and not found[own].text.startswith(_TEXT_TYPES)
+            found[own] = Field(own, found[own].text if is_misnamed else text, tuple(_USUAL.findall(text)))
     return list((found | of_enums).values())
 
 

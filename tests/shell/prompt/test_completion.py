@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from kvql_shell.prompt.completion import KvqlCompleter
-from kvql_shell.prompt.fields import Field
+from kvql_shell.prompt.fields import Field, fields
 from kvql_shell.prompt.highlight import Highlighter
 from prompt_toolkit.completion import CompleteEvent
 from prompt_toolkit.document import Document
@@ -264,3 +264,8 @@ def test_files_and_their_columns(tmp_path: Any, monkeypatch: pytest.MonkeyPatch)
     assert all(
         kind != "column" or text.endswith(("key", "value")) for text, kind in completions("FROM 'no.csv' WHERE ")
     )
+
+
+def test_a_date_column_is_described_by_its_type() -> None:
+    described = [("field", "day", "date"), ("values", "day", "text in 100 %: '2026-01-01T00:00:00Z' 100 %")]
+    assert [one.text for one in fields(described)] == ["date"]

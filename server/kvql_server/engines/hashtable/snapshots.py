@@ -41,11 +41,12 @@ _OTHERS_FREE: Final = 1000
 class Snapshot(base.Snapshot):
     """The pairs as they were when the snapshot was opened."""
 
-    __slots__ = ("_open", "_store", "revision", "time")
+    __slots__ = ("_first_expiry", "_open", "_store", "revision", "time")
 
     def __init__(self, store: Store, revision: int, time: int) -> None:
         self._store = store
         self._open = True
+        self._first_expiry = store.wheel.earliest
         self.revision = revision
         self.time = time
 
@@ -157,6 +158,10 @@ class Snapshot(base.Snapshot):
     def changed(self, namespace: str) -> int | None:
         table = self._store.tables.get(namespace)
         return None if table is None or table.changed > self.revision else table.changed
+
+    def may_expire(self, namespace: str, time: int) -> bool:
+        table = self._store.tables.get(namespace) if self._first_expiry <= time else None
+        return table is not None and (table.expiring > 0 or table.changed > self.revision)
 
     def frame(self, namespace: str, start: str = "", end: str | None = None, *, always: bool = False) -> Frame | None:
         table = self._store.tables.get(namespace)
