@@ -43,10 +43,11 @@ def check_tree(tree: Any) -> None:
 def check_texts(tree: Any) -> None:
     """Raise ``TypeError`` for a text in the place of a tuple, which would pass as a tuple of its letters."""
     for node in tree.walk():
-        for name in _tuples(type(node)):
+        cls: Any = type(node)
+        for name in _tuples(cls):
             value = getattr(node, name)
             if isinstance(value, str) and len(value) > 1:
-                check_field(type(node), name, value)
+                check_field(cls, name, value)
 
 
 @cache

@@ -442,11 +442,11 @@ class AsyncConnection:
         if self.transaction_state == "none":
             try:
                 await self._client.run(statement)
+                self._is_in_block = True
             except (Exception, KeyboardInterrupt):
                 if self.transaction_state != "none":  # a signal handler has raised, so the block will not run
                     await self.rollback()
                 raise
-            self._is_in_block = True
             return self, None
         if statement.read_only:
             raise errors.error(

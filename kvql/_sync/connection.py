@@ -441,11 +441,11 @@ class Connection:
         if self.transaction_state == "none":
             try:
                 self._client.run(statement)
+                self._is_in_block = True
             except (Exception, KeyboardInterrupt):
                 if self.transaction_state != "none":  # a signal handler has raised, so the block will not run
                     self.rollback()
                 raise
-            self._is_in_block = True
             return self, None
         if statement.read_only:
             raise errors.error(

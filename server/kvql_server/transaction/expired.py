@@ -29,8 +29,9 @@ class Expired:
         self.is_seen = False
 
     def is_over(self, storage: str, entry: Entry | None) -> bool:
-        expires_at = None if entry is None else entry.expires_at
-        return expires_at is not None and storage != SYSTEM_NAMESPACE and expires_at <= self._now()
+        if entry is None or entry.expires_at is None or storage == SYSTEM_NAMESPACE:
+            return False
+        return entry.revision > 0 and entry.expires_at <= self._now()  # an own write has the revision 0
 
     def is_possible(self, snapshot: Snapshot, storage: str) -> bool:
         return storage != SYSTEM_NAMESPACE and snapshot.may_expire(storage, self._now())

@@ -55,17 +55,6 @@ class Reading:
         """Return whether a scan must look at each pair, because one may have expired since the snapshot."""
         return self.expired is not None and self.expired.is_possible(self.snapshots.current, storage)
 
-    def _noted(self, storage: str, entry: Entry | None) -> Entry | None:
-        if self.expired is not None and self.expired.is_over(storage, entry):
-            self.expired.is_seen = True
-        return entry
-
-    def _usual(self, storage: str, entry: Entry) -> Entry:
-        """Leave an expired pair to the executor, because a prepared function returns no notices."""
-        if self.expired is not None and self.expired.is_over(storage, entry):
-            raise Unusual
-        return entry
-
     # ── single keys ───────────────────────────────────────────────────────────────────────────────────────────
 
     async def get(self, namespace: str, key: str, decided: Decided | None = None) -> Entry | None:
@@ -76,12 +65,14 @@ class Reading:
         if self.writes:
             found, entry = await self._own(namespace, key, decided)
             if found:
-                return self._noted(namespace, entry)
+                return entry
         snapshot = self.snapshots.current if decided is None else self._snapshot_for(namespace, decided)
         read = await snapshot.get(namespace, key)
         if self.guards.is_tracked:
             self.guards.reads.keys[namespace, key] = 0 if read is None else read.revision
-        return read if self.expired is None else self._noted(namespace, read)
+        if self.expired is not None and self.expired.is_over(namespace, read):
+            self.expired.is_seen = True
+        return read
 
     def get_directly(self, direct: Direct, guards: bool, storage: str, key: str) -> Entry | None:
         """Do the same as ``get``, without a coroutine. No namespace may be cleared."""
@@ -91,11 +82,10 @@ class Reading:
         if own is not None and (write := own.get(key)) is not None:
             if not self.lives(write):
                 return None
-            pending = self._after(write, None if type(write) is PutNew else direct.get(storage, key))
-            return pending if write.expires_at is None else self._usual(storage, pending)
+            return self._after(write, None if type(write) is PutNew else direct.get(storage, key))
         read = direct.get(storage, key)
-        if read is not None and read.expires_at is not None:
-            self._usual(storage, read)
+        if read is not None and read.expires_at is not None and self.expired and self.expired.is_over(storage, read):
+            raise Unusual  # a prepared function returns no notices
         if guards and self.guards.is_tracked:
             self.guards.reads.keys[storage, key] = 0 if read is None else read.revision
         return read
