@@ -34,10 +34,10 @@ class Aggregates:
         overloads = dice.vocabulary.returning(Kind.AGGREGATE, wanted) if wanted else []
         if not overloads:
             names = _USUAL if dice.chance(0.5) else dice.vocabulary.names(Kind.AGGREGATE)
-            overloads = dice.vocabulary.overloads[dice.pick(names)]
+            overloads = dice.vocabulary.overloads[dice.choose(names)]
         types = {column.type for source in scope.sources for column in source.columns} | ITEMS | ARRAYS | {"any"}
         fitting = [one for one in overloads if types.issuperset(one.parameters[-1:])]
-        return dice.pick(fitting if fitting and dice.chance(0.9) else overloads)
+        return dice.choose(fitting if fitting and dice.chance(0.9) else overloads)
 
     def _arguments(self, overload: Overload, scope: Scope, wanted: str) -> tuple[list[Sql], str]:
         # an aggregate of only outer columns would belong to the outer query

@@ -128,7 +128,7 @@ class Expressions:
         if dice.chance(dice.wild):
             overloads = dice.vocabulary.returning(Kind.SCALAR, type)
             if overloads and dice.chance(0.75):
-                return self.call(dice.pick(overloads), scope, depth - 1, type)
+                return self.call(dice.choose(overloads), scope, depth - 1, type)
             return self.cast(type, scope, depth - 1)
         return self.construct(type, scope, depth)
 
@@ -346,15 +346,15 @@ class Expressions:
         """Return a call whose first parameter has the type of a column."""
         type = self.near_type(scope, ordered=False)
         overloads = self.dice.vocabulary.taking(type)
-        return self.call(self.dice.pick(overloads) if overloads else self.overload(Kind.SCALAR), scope, 0)
+        return self.call(self.dice.choose(overloads) if overloads else self.overload(Kind.SCALAR), scope, 0)
 
     def overload(self, kind: Kind) -> Overload:
         """Choose a name first, so that one with many overloads does not push the others aside."""
         vocabulary = self.dice.vocabulary
-        overloads = vocabulary.overloads[self.dice.pick(vocabulary.names(kind))]
+        overloads = vocabulary.overloads[self.dice.choose(vocabulary.names(kind))]
         if kind is Kind.SCALAR and self.dice.chance(0.25):
             overloads = vocabulary.overloads.get(self.dice.pick(("+", "-", "-", "*", "/", "%", "||")), overloads)
-        return self.dice.pick(overloads)
+        return self.dice.choose(overloads)
 
     # ── conditions ────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -440,7 +440,7 @@ class Expressions:
         """Return a call that takes a column, if there is one."""
         vocabulary = self.dice.vocabulary
         fitting = [one for one in vocabulary.taking(self.near_type(scope)) if one.result == "bool"]
-        return self.call(self.dice.pick(fitting or vocabulary.returning(Kind.SCALAR, "bool")), scope, depth, "bool")
+        return self.call(self.dice.choose(fitting or vocabulary.returning(Kind.SCALAR, "bool")), scope, depth, "bool")
 
     def _exists(self, scope: Scope, depth: int) -> Sql:
         query = self._subquery(scope, ["int4"], False)

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cache
 from random import Random
 from typing import Final, NamedTuple, TypeVar
 
 from tests.twin import tree
 from tests.twin.tree import Sql, Trait
-from tests.twin.vocabulary import Vocabulary
+from tests.twin.vocabulary import Overload, Vocabulary
 
 T = TypeVar("T")
+Named = TypeVar("Named", str, Overload)
 SHARED_NAMES: Final = ("team", "player", "item", "a", "b", "t")
 """Names for tables, aliases and columns alike, so that they collide."""
 COLUMN_NAMES: Final = (*SHARED_NAMES, "key", "value", "x", "y", "n", "name", "count", "version", '"madeAt"', "madeat")
@@ -129,6 +132,11 @@ class Dice:
     def pick(self, items: Sequence[T]) -> T:
         return self.random.choice(items)
 
+    def choose(self, items: Sequence[Named]) -> Named:
+        """Pick from the vocabulary. A new function changes only the statements that choose it, so seeds stay useful."""
+        salt = self.random.getrandbits(32)
+        return max(items, key=lambda one: hash((salt, _number_of(one if isinstance(one, str) else one[:2]), salt)))
+
     def some(self, items: Sequence[T], least: int, most: int) -> list[T]:
         return self.random.sample(items, min(len(items), self.random.randint(least, most)))
 
@@ -153,3 +161,9 @@ class Dice:
         if type in ("jsonpath", "name"):
             return "text"
         return f"{type}[]" if self.chance(0.15) else type
+
+
+@cache
+def _number_of(name: object) -> int:
+    """Return a hash that is the same in every process."""
+    return zlib.crc32(repr(name).encode())

@@ -37,16 +37,19 @@ class Queries:
         self.aggregates = Aggregates(self.expressions)
         self.budget = 0
         """The number of inner queries that the current statement may still get."""
-        self._set_operations = 0
-        """The number of set operations around the current query."""
 
     def statement(self, tables: Sequence[Table]) -> Sql:
         self.budget = self.dice.pick((0, 0, 1, 1, 1, 2))
-        make = self.dice.weighted({self._any_query: 14, self._top_rows: 2, self._star: 1, self._unnamed: 0.7})
+        make = self.dice.weighted(
+            {self._any_query: 13, self._groups: 1.5, self._top_rows: 2, self._star: 1, self._unnamed: 0.7}
+        )
         return make(Scope(tables=tables))
 
     def _any_query(self, outer: Scope) -> Sql:
         return self.query(outer, is_top=True).sql
+
+    def _groups(self, outer: Scope) -> Sql:
+        return self.select(outer, shape="groups", is_whole=True).sql
 
     def _top_rows(self, outer: Scope) -> Sql:
         """Sort by expressions that need not be selected. A bare name there means a result's column first."""
@@ -94,9 +97,7 @@ class Queries:
         if dice.chance(0.15) and self._spend():
             head, outer = self.with_clause(outer)
         if dice.chance(0.18) and self._spend():
-            self._set_operations += 1
             body = self._set_operation(outer, types)
-            self._set_operations -= 1
         else:
             body = self.select(outer, types)
         tail = self._order(body.columns, is_top) if dice.chance(0.4 if is_top else 0.15) else None
@@ -243,7 +244,7 @@ class Queries:
         dice = self.dice
         overload = self.expressions.overload(Kind.ROWS)
         if dice.chance(0.5 - dice.wild / 2):
-            overload = dice.pick(dice.vocabulary.overloads[dice.pick(("unnest", "generate_series"))])
+            overload = dice.choose(dice.vocabulary.overloads[dice.pick(("unnest", "generate_series"))])
         call = self.expressions.call(overload, scope, 0)
         if "populate" in overload.name:
             # the first argument must be the row of a table
@@ -350,7 +351,10 @@ class Queries:
 
     # ── SELECT ────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def select(self, outer: Scope, types: Sequence[str] | None = None, shape: str = "") -> Query:
+    def select(
+        self, outer: Scope, types: Sequence[str] | None = None, shape: str = "", *, is_whole: bool = False
+    ) -> Query:
+        """With ``is_whole``, the statement has nothing around this SELECT, and does not sort its result."""
         dice = self.dice
         shape = shape or dice.weighted({"plain": 10, "groups": 3.5, "total": 1.5, "windows": 2.5})
         from_clause, sources = self.from_clause(outer)
@@ -362,7 +366,7 @@ class Queries:
         group = having = None
         preferred: list[Sql] = []
         if shape in ("groups", "total"):
-            keys, group = self._group_by(rows) if shape == "groups" else ([], None)
+            keys, group = self._group_by(rows, is_whole) if shape == "groups" else ([], None)
             totals = [self.aggregates.aggregate(rows, type) for type in types or [""] * dice.random.randint(1, 2)]
             preferred = [*keys, *totals]
             scope = rows._replace(terms=preferred, tables=())
@@ -382,6 +386,8 @@ class Queries:
         if shape == "groups" and group and types is None and dice.chance(0.3):
             group = self._by_results(group, items, columns)
         clauses = sql(select_list, from_clause, where, group, having, window)
+        if is_whole:
+            return Query(sql("SELECT ", clauses, type="query"), columns)
         return Query(self._distinct(clauses, items, can_choose=shape == "plain"), columns)
 
     def _by_results(self, group: Sql, items: Sequence[Sql], columns: Sequence[Column]) -> Sql:
@@ -416,7 +422,7 @@ class Queries:
         for _ in dice.times(0, 1) if scope.terms is not None else dice.times(1, 3):
             items.append(expressions.of(expressions.near_type(scope, ordered=False), scope, dice.pick((0, 0, 1, 2))))
         if has_sets and not preferred and dice.chance(0.05):
-            overload = dice.pick(dice.vocabulary.overloads[dice.pick(("unnest", "generate_series"))])
+            overload = dice.choose(dice.vocabulary.overloads[dice.pick(("unnest", "generate_series"))])
             items.append(expressions.call(overload, scope._replace(tables=()), 0))
         return items
 
@@ -436,18 +442,18 @@ class Queries:
             columns.append(Column(name, item.type))
         return columns, listed(parts)
 
-    def _group_by(self, scope: Scope) -> tuple[list[Sql], Sql]:
+    def _group_by(self, scope: Scope, is_whole: bool) -> tuple[list[Sql], Sql]:
         dice = self.dice
         inner = scope._replace(outer=None, tables=())
+        form = dice.weighted({"": 7, "ROLLUP": 1, "CUBE": 1, "GROUPING SETS": 1})
         keys = []
         for _ in dice.times(1, 2):
             key = self.expressions.of(self.expressions.near_type(inner), inner, dice.pick((0, 0, 0, 1)))
-            if self._set_operations:
-                # there, PostgreSQL does not make a constant NULL in the grouping sets that lack it
+            if form and not is_whole:
+                # when PostgreSQL sorts or converts a constant, it forgets that a grouping set can make it NULL
                 key = self.expressions.column(inner) or key
             # a bare constant would be the number of a column
             keys.append(key if key.parts else sql("(", key, f")::{key.type}", type=key.type))
-        form = dice.weighted({"": 7, "ROLLUP": 1, "CUBE": 1, "GROUPING SETS": 1})
         keyed = [one for one in scope.sources if one.key]
         if not form and keyed and dice.chance(0.2):
             # the primary key decides all other columns of its table

@@ -42,7 +42,7 @@ def messages(results: Results, verdict: Verdict, most: int) -> Iterator[str]:
     if findings:
         yield f"\n{verdict.value}, by message:"
     for one in findings[:most]:
-        yield f"{one.count:>7}  {one.difference.aspect}\n{'':>11}{str(one.case.sql)[:200]}"
+        yield f"{one.count:>7}  {one.difference.aspect} (scene {one.scene})\n{'':>11}{str(one.case.sql)[:200]}"
 
 
 def summary(results: Results) -> Iterator[str]:

@@ -53,7 +53,12 @@ def scene(vocabulary: Vocabulary, seed: int, number: int, focus: Sequence[str] =
     setup = maker.schema.setup()
     tables = [replace(one, columns=[*one.columns]) for one in maker.schema.tables]
     shares = {kind: share for kind, share in FOCUSES.items() if not focus or kind in focus}
-    return Scene(setup, [maker.case(dice.weighted(shares)) for _ in range(count)], tables)
+    cases = []
+    for place in range(count):
+        # a change of the generator for one case leaves the others as they are
+        random.seed(f"{seed} {number} {place}")
+        cases.append(maker.case(dice.weighted(shares)))
+    return Scene(setup, cases, tables)
 
 
 class _Maker:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -68,10 +69,11 @@ class Outcome(NamedTuple):
 class Side:
     """A session with one of the two databases."""
 
-    def __init__(self, options: dict[str, Any], *, backwards: bool = False) -> None:
+    def __init__(self, options: dict[str, Any], *, backwards: bool = False, log: Path | None = None) -> None:
         """With ``backwards``, tables are filled in the opposite order, and PostgreSQL prefers other plans."""
         self._options = options
         self._backwards = backwards
+        self._log = log
         self._connect()
 
     def _connect(self) -> None:
@@ -88,7 +90,20 @@ class Side:
         if raw.status != pq.ConnStatus.OK:
             self._connect()
             return Answer(error=LOST, message="the connection was lost")
-        return _answer(result)
+        answer = _answer(result)
+        return self._with_cause(answer) if answer.error == "XX000" else answer
+
+    def _with_cause(self, answer: Answer) -> Answer:
+        """Replace the id of an internal error by the end of its traceback, which the server has logged."""
+        _, has_id, number = answer.message.partition("id=")
+        if self._log is None or not has_id:
+            return answer
+        lines = [line for line in self._log.read_text().splitlines() if number in line]
+        frames = re.findall(r'(\w+\.py)\\?", line (\d+)', "".join(lines))
+        if not frames:
+            return answer
+        exception = lines[-1].removesuffix('"').removesuffix("\\n").rpartition("\\n")[2]
+        return answer._replace(message=f"in {frames[-1][0]}, line {frames[-1][1]}: {exception}")
 
     def run(self, case: Case) -> Outcome:
         for text in case.before:
@@ -165,7 +180,7 @@ def kvql(checkout: Path | None = None) -> Iterator[tuple[Side, Server]]:
         server.start()
         try:
             place = {"host": "localhost", "port": server.postgres_port, "dbname": "kvql", "sslmode": "disable"}
-            side = Side(place | {"user": ADMIN, "password": PASSWORD})
+            side = Side(place | {"user": ADMIN, "password": PASSWORD}, log=server.logs[0])
             yield side, server
             side.connection.close()
         finally:

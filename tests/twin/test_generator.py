@@ -46,8 +46,11 @@ def test_a_new_function_is_tried_without_being_listed(monkeypatch):
     few |= {name: functions.find(name) for name in ("count", "sum", "min", "max", "avg", "array_agg", "starts_with")}
     functions.every()
     monkeypatch.setattr(functions, "_BY_NAME", few)
+    before = texts(1, ["expressions"])
     functions.define("shout", [Signature([TEXT], Type.TEXT, str.upper)])
-    assert any("shout(" in text for text in texts(1, ["expressions"]))
+    changed = [text for text, old in zip(texts(1, ["expressions"]), before, strict=True) if text != old]
+    assert changed
+    assert all("shout(" in text for text in changed)
 
 
 def test_the_report_names_what_was_not_tried():

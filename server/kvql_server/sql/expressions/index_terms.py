@@ -164,6 +164,7 @@ def _shown(paths: Paths, functions: dict[int, Callable[[Any], Any]], value: Any)
     names = [shown(path) or "value" for path in paths]
     for at, function in functions.items():
         found[at], names[at] = function(value), sql.text(decoded(formula_in(paths[at])))
+    found = [None if one is MISSING else one for one in found]
     texts = [shorten(one) if type(one) is str else short(display(one)) for one in found]
     return ", ".join([f"{name} = {text}" for name, text in zip(names, texts, strict=True)])
 

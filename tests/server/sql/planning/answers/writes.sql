@@ -21,3 +21,6 @@ INSERT INTO tag (id, n) VALUES (4, DEFAULT), (5, (SELECT count(*) FROM tag)) RET
 WITH w AS (SELECT 7 AS k) INSERT INTO tag (id) VALUES ((SELECT k FROM w)), (1) ON CONFLICT (id) DO UPDATE SET n = (SELECT k FROM w) RETURNING id, n -- 7|9;1|7
 WITH w AS (INSERT INTO tag (id) VALUES ((SELECT 8)), (9) RETURNING id) SELECT sum(id) FROM w -- 17
 INSERT INTO tag (id) VALUES (10), ((SELECT id FROM tag)) -- 21000
+
+CREATE TABLE lacking (id int, j jsonb); INSERT INTO lacking (id) VALUES (1), (2)
+ALTER TABLE lacking ADD UNIQUE NULLS NOT DISTINCT (j) -- 23505
