@@ -51,7 +51,7 @@ FAULTS: Final = (
         "revision > self._log.synced_revision or ", "", test_etcd.test_no_write_is_confirmed_before_etcd_has_it,
     ),
     Fault(
-        "a server may die between a run and its outcome", ".statements.write.run_parts", "_write_part",
+        "a server may die between a run and its outcome", ".statements.write.run_parts", "_write_once",
         "with call.engine.together:", "if True:",
         partial(
             test_repeated_runs.test_a_killed_server_neither_loses_nor_repeats_a_write, UPSERT, False,
