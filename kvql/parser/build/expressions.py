@@ -148,6 +148,14 @@ def array(word: str, items: tuple[Expression, ...], *, span: Span) -> Array:
     return Array(items, word if len(items) == 1 else "", span=span)
 
 
+def array_row(items: tuple[Expression, ...], *, span: Span) -> Array:
+    return Array(items, span=span)
+
+
+def array_of_rows(rows: tuple[Expression, ...], *, span: Span) -> Array:
+    return Array(rows, span=span)
+
+
 def as_array(node: Expression) -> Expression:
     """Read ``ARRAY[x]`` as an array even in pairs with a field of this name, for a place that needs an array."""
     return Array(node.items, span=node.span) if type(node) is Array else node

@@ -99,6 +99,10 @@ def array_of(item: ast.TypeName, word: str, *, span: Span) -> ast.TypeName:
 def interval_in(string: str, unit: str, digits: str = "", *, span: Span) -> ast.Cast:
     """Read ``INTERVAL '36' HOUR`` as a cast, because a constant would count 24 hours as a day."""
     literals.interval_in(string, unit, span=span)  # for its error
+    if unit.lower() in ("year", "month", "day", "hour", "minute"):  # such an interval has no smaller fields
+        string = re.sub(
+            r"^('[-+ ]*[0-9]*)\.[0-9]*'$", lambda found: found[1] + ("'" if found[1][-1].isdigit() else "0'"), string
+        )
     return literals.typed_text("interval", f"{string[:-1]} {unit.lower()}'", span=span)
 
 
@@ -154,12 +158,22 @@ def without_nested_comments(text: str) -> str:
     return "".join([*pieces, text[copied:]])
 
 
+def _chain(first: ast.Expression, rest: list[Any], *, span: Span) -> ast.Expression:
+    """Read ``~ a + b`` as ``~ (a + b)``, because this sign binds less tightly than arithmetic in PostgreSQL."""
+    is_bare = first.span is not None and first.span.start == span.start
+    if isinstance(first, ast.Call) and first.name == "~" and is_bare and rest[0] in _ARITHMETIC:
+        return expressions.inverted(expressions.chain(first.arguments[0], rest, span=span), span=span)
+    return expressions.chain(first, rest, span=span)
+
+
+_ARITHMETIC: Final = ("+", "-", "*", "/", "%", "^")
 BUILDERS: Final[dict[str, Builder]] = {
     **build.of_definitions(),
     **build.builders_in(vars(sessions), globals()),
     **{name: partial(_folded, build.BUILDERS[name]) for name in ("name", "table_name", "column", "part")},
     **{name: partial(_word_or_parameter, build.BUILDERS[name]) for name in ("word", "bare_value")},
     **{f"{name}_only": partial(_only, build.BUILDERS[name]) for name in ("table", "update", "delete")},
+    **{name: _chain for name, builder in build.BUILDERS.items() if builder is expressions.chain},
     "table_or_file": queries.table,  # a dot follows the name of a schema
     "type": expressions.plain_type,
     "float": literals.decimal,

@@ -156,6 +156,9 @@ def _arguments(call: Node, operands: Operands) -> Operands:
     parameters = next((taken for taken in possible if all(map(_fits, operands, taken))), possible[0])
     alike = _common([sql for sql, parameter in zip(operands, parameters, strict=False) if parameter.is_alike])
     element = next((one.element for one in operands if one and one.element_oid), None)
+    element = element or next(
+        (sql for sql, one in zip(operands, parameters, strict=False) if one.sql == "anyelement"), None
+    )
     polymorphic = {"any": None, "anyelement": element, "anyarray": (element or TEXT).array}
     # if no argument has a type, only the choice of a signature gives one
     follows_others = alike is not None or len(possible) == 1

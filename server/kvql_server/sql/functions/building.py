@@ -165,11 +165,19 @@ define(
 )
 
 
+def _wrong_dimensions(message: str) -> errors.Error:
+    return errors.error(errors.INVALID, message).about(specific_sqlstate="2202E")
+
+
 def object_of_texts(names: Json, members: Json | None = None) -> Json:
     if members is None:
-        return build_object(*map(text_of, leaves(names)))
+        texts = leaves(names)
+        is_table = len(texts) != arrays.size_of(names)
+        if len(texts) % 2 or (is_table and len(texts) != 2 * arrays.size_of(names)):
+            raise _wrong_dimensions("array must have even number of elements, or two columns")
+        return build_object(*map(text_of, texts))
     if arrays.size_of(names) != arrays.size_of(members):
-        raise errors.error(errors.INVALID, "mismatched array dimensions")
+        raise _wrong_dimensions("mismatched array dimensions")
     return build_object(
         *[text_of(one) for both in zip(items_in(names), items_in(members), strict=True) for one in both]
     )

@@ -53,7 +53,8 @@ define(
 
 def character(code: int) -> str:
     if not 0 < code <= 0x10FFFF or 0xD800 <= code <= 0xDFFF:
-        raise errors.error(errors.INVALID, f"requested character not valid for encoding: {code}")
+        error = errors.error(errors.INVALID, f"requested character not valid for encoding: {code}")
+        raise error if code < 0 else error.about(specific_sqlstate="54000")
     return chr(code)
 
 

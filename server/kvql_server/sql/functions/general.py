@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.values import Type, type_of
-from kvql.values.sql_types import OF_STORED
+from kvql.values.sql_types import OF_STORED, SQL_TYPES
 from kvql_server.sql.expressions import branches, calls, comparands, conditions, own_order
 from kvql_server.sql.expressions.items import PIECE, WIDE, Item, deepest
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
@@ -63,6 +63,7 @@ def _unless_equal(builder: Builder, name: str, operands: list[Item], plain: Plai
     items, sql = conversions.alike(builder, operands, name.upper())
     own, other = map(sql_of, operands)
     if own.category != other.category or own.category not in "NSD":
+        own = SQL_TYPES["inet"] if own.name == "cidr" else own
         return marked(plain(items), own if sql.stored is own.stored else sql)
     value, other_value = [conversions.compared_with(builder, *both) for both in (operands, operands[::-1])]
     if own.category == "S":

@@ -173,7 +173,7 @@ def read_number(text: str, template: str) -> Decimal:
     for field in fields:
         if field in (*_DIGITS, "."):
             rest = rest.removeprefix(" ")
-            if not digits and rest[:1] in ("-", "+", "<"):
+            if not digits and (rest[:1] in ("-", "+") or (rest[:1] == "<" and "PR" in fields)):
                 is_negative, rest = rest[0] != "+", rest[1:]
             if re.match("[0-9]", rest) and ("." not in digits or len(digits.partition(".")[2]) < places):
                 digits += rest[0]

@@ -7,6 +7,7 @@ INTEGER are FLOAT.
 from __future__ import annotations
 
 import math
+from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from decimal import (
     MAX_EMAX,
@@ -26,18 +27,40 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql import errors
 from kvql.errors import Error
 from kvql.functions import Volatility
-from kvql.values import DECIMAL_DIGITS_MAX, EXACT, INTEGER_MAX, Type, check_decimal
+from kvql.values import DECIMAL_DIGITS_MAX, EXACT, INTEGER_MAX, Json, Type, check_decimal
 from kvql.values.limits import too_many_digits
 from kvql_server.sql.expressions import calls, comparands
 from kvql_server.sql.expressions.items import Item
-from kvql_server.sql.expressions.library import functions, operators
+from kvql_server.sql.expressions.library import arrays, functions, operators, types
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
 from kvql_server.sql.expressions.library.operand_types import OperandType
 from kvql_server.sql.expressions.library.operators import scale_of
+from kvql_server.sql.expressions.library.ordering import order_key
 from kvql_server.sql.expressions.library.readings import NUMBERS
-from kvql_server.sql.expressions.library.signatures import DECIMAL, FLOAT, INTEGER, NUMBER, Parameter, Signature, alike
+from kvql_server.sql.expressions.library.signatures import (
+    ARRAY,
+    DECIMAL,
+    FLOAT,
+    INTEGER,
+    NUMBER,
+    VALUE,
+    Parameter,
+    Signature,
+    alike,
+)
 from kvql_server.sql.expressions.postgres.calls import Plain
-from kvql_server.sql.expressions.postgres.conversions import FLOAT8, UNKNOWN, cast, common, computed, marked, sql_of
+from kvql_server.sql.expressions.postgres.conversions import (
+    FLOAT8,
+    INT4,
+    TEXT,
+    UNKNOWN,
+    cast,
+    common,
+    computed,
+    marked,
+    sql_of,
+    typed_null,
+)
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
@@ -173,6 +196,8 @@ define(
 def width_bucket(number: Any, low: Any, high: Any, count: int) -> int:
     if count <= 0:
         raise _invalid("count must be greater than zero", "2201G")
+    if type(number) is float and math.isinf(number) and all(map(math.isfinite, (low, high))) and low != high:
+        return _integer(count + 1) if (number > 0) == (low < high) else 0
     if not all(type(n) is not float or math.isfinite(n) for n in (number, low, high)):
         raise _invalid("operand, lower bound, and upper bound must be finite")
     at, start, end = (Fraction(str(n)) for n in (number, low, high))
@@ -181,16 +206,41 @@ def width_bucket(number: Any, low: Any, high: Any, count: int) -> int:
     return _integer(max(0, min(count + 1, math.floor((at - start) / (end - start) * count) + 1)))
 
 
+def _bucket_among(read: Callable[[Any], Any], value: Any, starts: Json) -> int:
+    items = arrays.items_of(starts) or []
+    if any(map(arrays.is_array, items)):
+        raise _invalid("thresholds must be one-dimensional array", "2202E")
+    if None in items:
+        raise _invalid("thresholds array must not contain NULLs", "22004")
+    return bisect_right(items, order_key(read(value)), key=lambda item: order_key(read(item)))
+
+
+def _typed_buckets(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    if len(operands) != 2:
+        return marked(plain(operands), INT4)
+    value, starts = operands
+    sql = common([value, marked(builder.constant(None), sql_of(starts).element or UNKNOWN)])
+    sql = TEXT if sql is UNKNOWN else sql.sized(())
+    record = types.of(sql, builder.rules)
+    sortable = record.sortable or (lambda one: one)
+    compute = partial(_bucket_among, lambda one: sortable(record.from_item(one)))
+    return computed(builder, compute, INT4, cast(builder, value, sql), cast(builder, starts, sql.array))
+
+
 define(
     "width_bucket",
-    [Signature([NUMBER, NUMBER, NUMBER, INTEGER], Type.INTEGER, width_bucket)],
+    [
+        Signature([NUMBER, NUMBER, NUMBER, INTEGER], Type.INTEGER, width_bucket),
+        Signature([VALUE._replace(sql="anyelement"), ARRAY], Type.INTEGER, partial(_bucket_among, lambda one: one)),
+    ],
     _help(
-        "width_bucket(x, low, high, n)",
+        "width_bucket(x, low, high, n), width_bucket(x, starts)",
         "Divides the range from `low` to `high` into n equal buckets, and returns the number of the bucket of x. "
-        "Outside the range, it is 0 or n + 1.",
+        "Outside the range, it is 0 or n + 1. A sorted array can give the start of each bucket instead.",
         ["width_bucket(35, 0, 100, 10)"],
     ),
     kernel="WIDTH_BUCKET",
+    postgres=_typed_buckets,
 )
 
 
@@ -272,6 +322,8 @@ define(
 _DIGITS: Final = 16
 _ROUGH: Final = Context(prec=20, Emax=MAX_EMAX, Emin=MIN_EMIN, traps=[])
 _USUAL: Final = Context(prec=36, Emax=MAX_EMAX, Emin=MIN_EMIN, traps=[])
+_HYPERBOLIC_MAX: Final = 710.4758600739439
+"""The largest number whose ``sinh`` and ``cosh`` are finite."""
 _USUAL_SCALE: Final = 24
 """Results with at most this scale are first computed in ``_USUAL``. Most then have ten digits to spare already."""
 
@@ -442,6 +494,18 @@ def _in_degrees(builder: Builder, name: str, operands: list[Item], plain: Plain)
     )
 
 
+def _or_infinite(name: str, number: float) -> float:
+    if abs(number) == 1 if name == "atanh" else abs(number) > _HYPERBOLIC_MAX:
+        return math.inf if name == "cosh" else math.copysign(math.inf, number)
+    return _of_floats(getattr(math, name))(number)
+
+
+def _up_to_infinity(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    if sql_of(operands[0]).category != "N":
+        return plain(operands)
+    return computed(builder, partial(_or_infinite, name), FLOAT8, cast(builder, operands[0], FLOAT8))
+
+
 define("cbrt", _of_float(math.cbrt), _help("cbrt(x)", "The cube root.", ["cbrt(8)"]), kernel="OF_FLOAT")
 define(
     "degrees",
@@ -468,12 +532,17 @@ define(
 define(
     "atan", _of_float(math.atan), _help("atan(x)", "The inverse tangent, in radians.", ["atan(0)"]), kernel="OF_FLOAT"
 )
-define("sinh", _of_float(math.sinh), _help("sinh(x)", "The hyperbolic sine.", ["sinh(0)"]))
-define("cosh", _of_float(math.cosh), _help("cosh(x)", "The hyperbolic cosine.", ["cosh(0)"]))
+define("sinh", _of_float(math.sinh), _help("sinh(x)", "The hyperbolic sine.", ["sinh(0)"]), postgres=_up_to_infinity)
+define("cosh", _of_float(math.cosh), _help("cosh(x)", "The hyperbolic cosine.", ["cosh(0)"]), postgres=_up_to_infinity)
 define("tanh", _of_float(math.tanh), _help("tanh(x)", "The hyperbolic tangent.", ["tanh(0)"]))
 define("asinh", _of_float(math.asinh), _help("asinh(x)", "The inverse hyperbolic sine.", ["asinh(0)"]))
 define("acosh", _of_float(math.acosh), _help("acosh(x)", "The inverse hyperbolic cosine.", ["acosh(1)"]))
-define("atanh", _of_float(math.atanh), _help("atanh(x)", "The inverse hyperbolic tangent.", ["atanh(0)"]))
+define(
+    "atanh",
+    _of_float(math.atanh),
+    _help("atanh(x)", "The inverse hyperbolic tangent.", ["atanh(0)"]),
+    postgres=_up_to_infinity,
+)
 define(
     "atan2",
     [Signature([FLOAT, FLOAT], Type.FLOAT, math.atan2)],
@@ -517,6 +586,8 @@ define("~", [Signature([INTEGER], Type.INTEGER, int.__invert__)], postgres=_of_s
 
 def _shift(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     sql = sql_of(operands[0])
+    if not operands[0].types:
+        return typed_null(builder.constant(None), INT4)
     if sql.name not in ("int2", "int4") or operands[1].types != {Type.INTEGER}:
         return plain(operands)
     half, shift = 1 << 8 * sql.size - 1, functions.get(name, Scalar).call

@@ -215,17 +215,7 @@ def of_similar(pattern: str, escape: str = "\\") -> str:
 
 def similar_substring(text: str, pattern: str, escape: str) -> str | None:
     """Compute ``substring(text FROM pattern FOR escape)``."""
-    parts = [""]
-    for token in re.findall(f"(?s){re.escape(escape)}.|." if escape else "(?s).", pattern.removeprefix(POSTGRES)):
-        if escape and token == escape + '"':
-            parts.append("")
-        else:
-            parts[-1] += token
-    if len(parts) > 3:
-        raise errors.error("2200C", "a pattern may not contain more than two escape-double-quote separators")
-    parts = [*parts, ""][:3] if parts[1:] else ["", *parts, ""]
-    before, inside, after = [of_similar(one, escape)[1:-1] for one in parts]
-    return substring(text, f"{POSTGRES}^{before}{{1,1}}?({inside}){{1,1}}{after}$")
+    return substring(text, POSTGRES + of_similar(pattern.removeprefix(POSTGRES), escape))
 
 
 define(

@@ -112,11 +112,11 @@ def _series_in_zone(given: Sequence[OperandType], rules: Rules) -> Callable[...,
 
 
 def _typed_series(rows: Rows, given: Sequence[OperandType], rules: Rules) -> Rows:
-    sql = operand_types.common([one for one in given[:2] if one.stored != {Type.TEXT}])
+    sql = operand_types.common([one for one in given if not one.stored <= {Type.TEXT, Type.INTERVAL}])
     if sql is None:
         return rows
     sql = MOMENT if sql.name == "date" else sql.sized(())
-    if rows.types[0].stored == {sql.stored}:
+    if sql.stored in rows.types[0].stored:
         rows = rows._replace(types=[of_type(sql)])
     return rows._replace(call=_series_in_zone(given, rules)) if rules.zone and sql is MOMENT else rows
 
@@ -381,8 +381,12 @@ def _numbered(value: Any) -> Iterable[tuple[Any, int]] | None:
     return None if items is None else [(item, at) for at, item in enumerate(items, 1)]
 
 
-def _options(value: Any) -> Iterable[tuple[str, ...]]:
-    return [text.partition("=")[::2] for text in _item_texts(value) or () if text]
+def _options(value: Any) -> Iterable[tuple[str, str | None]]:
+    array = arrays.array_in(value)
+    options = [
+        text.partition("=") for text in map(arrays.text_of, arrays.leaves(array) if array else ()) if text is not None
+    ]
+    return [(name, setting if sign else None) for name, sign, setting in options]
 
 
 define_rows(

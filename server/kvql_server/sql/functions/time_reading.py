@@ -172,7 +172,7 @@ class _Reading:
 
     def _year(self) -> int:
         year, century = self._values.get("year", 0), self._values.get("CC", 0)
-        if self._values.get("era"):
+        if self._values.get("era") or (self._values.get("year") == 0 and not century):  # it is before the year 1
             raise ValueError
         has_full_year = any(len(field) > 2 for field in self._fields if _VALUES.get(field) == "year")
         if year and century and not has_full_year:

@@ -108,10 +108,16 @@ def as_time(builder: Builder, item: Item) -> Item:
     return cast(builder, item, MOMENT) if builder.rules.zone and (sql is DATE or Type.TEXT in item.types) else item
 
 
+def _as_offset(interval: timedelta) -> timedelta:
+    if any(parts_of(interval)[:2]):
+        raise errors.error(errors.INVALID, "an interval as a time zone must not include months or days")
+    return truncated_interval("second", interval)
+
+
 def _zone(builder: Builder, item: Item) -> Item:
     """Return the argument that names a zone, or gives its offset in whole seconds."""
     if is_interval(item):
-        return computed(builder, partial(truncated_interval, "second"), conversions.INTERVAL, item)
+        return computed(builder, _as_offset, conversions.INTERVAL, item)
     return computed(builder, zones.abbreviated, conversions.TEXT, item) if item.types == {Type.TEXT} else item
 
 
@@ -235,7 +241,7 @@ def _truncated_in_zone(builder: Builder, name: str, operands: list[Item], plain:
         rest = [_zone(builder, rest[0])]
     elif name == "date_bin":
         rest = [as_time(builder, rest[0]) if sql_of(time).name != "timestamp" else rest[0]]
-        time = placed(builder, time, common([time, *rest]))
+        time = cast(builder, time, sql_of(rest[0])) if not time.types else placed(builder, time, common([time, *rest]))
         rest = [placed(builder, rest[0], sql_of(time))]
     item = plain([unit, time, *rest])
     return (
@@ -271,7 +277,8 @@ def date_bin(stride: timedelta, time: datetime, origin: datetime) -> datetime:
     months, micros = months_and_micros(stride)
     if months:
         message = "timestamps cannot be binned into intervals containing months or years"
-        raise errors.error(errors.INVALID, message, hint="use date_trunc('month', …)")
+        error = errors.error(errors.INVALID, message, hint="use date_trunc('month', …)")
+        raise error.about(specific_sqlstate=errors.NOT_SUPPORTED)
     if micros <= 0:
         error = errors.error(errors.INVALID, "stride must be greater than zero")
         raise error.about(specific_sqlstate=errors.TIME_OVERFLOW)

@@ -74,12 +74,14 @@ define_window(
 
 
 def _ntile(rows: Partition, call: Call, frame: Frame) -> Iterator[Any]:
-    given, count = rows.batch[call.arguments[0]][rows.start], rows.end - rows.start
-    if given is None:
-        yield from [None] * count
+    """The first argument that is not NULL counts, and the parts begin at its row, as in PostgreSQL."""
+    arguments, count = rows.batch[call.arguments[0]], rows.end - rows.start
+    first = next((at for at in range(rows.start, rows.end) if arguments[at] is not None), rows.end)
+    yield from [None] * (first - rows.start)
+    if first == rows.end:
         return
-    size, larger = divmod(count, _whole(given, "ntile", is_positive=True))
-    for at in range(count):
+    size, larger = divmod(count, _whole(arguments[first], "ntile", is_positive=True))
+    for at in range(rows.end - first):
         yield 1 + (at // (size + 1) if at < larger * (size + 1) else (at - larger) // size)
 
 

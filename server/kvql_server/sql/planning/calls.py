@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from datetime import timedelta
 from decimal import Decimal
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 from kvql import errors
@@ -27,7 +28,7 @@ from kvql_server.sql.expressions.items import (
     WITHIN_GROUP,
     malformed,
 )
-from kvql_server.sql.expressions.library import casts, functions
+from kvql_server.sql.expressions.library import casts, functions, sql_arrays
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, of_type
 from kvql_server.sql.expressions.library.types import of as record_of
 from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, VOLATILE, WINDOW, Node, Slot, blamed, walk
@@ -360,6 +361,14 @@ def _chooses_by_order(node: Node) -> bool:
     return isinstance(function, functions.Aggregate) and function.chooses_by_order
 
 
+def _with_literals_cast(flow: Flow, node: Node, slots: list[Slot]) -> list[Slot]:
+    from kvql_server.sql.expressions.postgres.calls import literal_types
+
+    direction = -1 if node.step.flags & WITHIN_GROUP else 1  # its signature has the sorted value last
+    given = [None if slot in flow.context.quoted else slot.type for slot in slots]
+    return flow.cast(slots, literal_types(_function(node), given[::direction])[::direction])
+
+
 def _computes_in_double(node: Node) -> bool:
     """Return whether an aggregate takes a ``real`` as ``double precision``."""
     function = _function(node)
@@ -375,6 +384,8 @@ def _call(flow: Flow, node: Node) -> Call:
     if node.name == "string_agg" and not order and is_unordered:
         message = "string_agg is not supported here: the store does not sort its keys"
         raise errors.error(errors.NOT_SUPPORTED, message, hint="write string_agg(… ORDER BY key)")
+    if context.dialect.resolves_overloads and any(slot in context.quoted for slot in slots):
+        slots = _with_literals_cast(flow, node, slots)
     if context.dialect.resolves_overloads and _computes_in_double(node):
         slots = flow.cast(
             slots, [SQL_TYPES["float8"] if slot.type.sql is SQL_TYPES["float4"] else None for slot in slots]
@@ -420,11 +431,18 @@ def _finish(flow: Flow, calls: Sequence[Call]) -> None:
             if call.arguments[1:] and call.arguments[1].type.only is Type.JSON:  # an array of fractions
                 record = record_of(record.sql.array, context.builder.rules)
             node = nodes.converted(call.result, record.restored, "restored")
+        elif call.name == "array_agg" and context.dialect.resolves_overloads and _is_array(call.arguments[0]):
+            record = record_of(call.arguments[0].type.declared, context.builder.rules)
+            node = nodes.converted(call.result, partial(sql_arrays.accumulated, record), "accumulated")
         elif call.name == "sum" and context.dialect.resolves_overloads and _is_small(call.arguments[0]):
             node = nodes.operator(pb.OP_CAST, [nodes.of_slot(call.result)], "int8")
         else:
             continue
         flow.known[call.node.identity] = context.results[call.node.identity] = flow.slots([node])[0]
+
+
+def _is_array(slot: Slot) -> bool:
+    return slot.type.declared is not None and slot.type.declared.name.startswith("_")
 
 
 def _is_small(slot: Slot) -> bool:

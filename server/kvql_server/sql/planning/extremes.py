@@ -43,7 +43,7 @@ def _ordering(field: Found, call: Call) -> Ordering:
 def _has_order(scan: Scan, call: Call, *, has_filter: bool) -> bool:
     """Return whether the keys or an index have the order for a call, and also decide the whole condition."""
     node, *clauses = call.node.children
-    if own_order.sortable(call.arguments[0].type):
+    if own_order.sortable(call.arguments[0].type, scan.context.builder.rules):
         return False  # the call expects the sortable form
     if clauses or (field := scan.field_of(node)) is None:
         return not (clauses or has_filter) and node.plain is scan.keys and scan.context.transaction.abilities.sorts_keys

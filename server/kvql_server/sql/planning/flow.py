@@ -9,7 +9,7 @@ from typing import Any
 from kvql import errors
 from kvql.functions import takes
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Json
+from kvql.values import Json, Type
 from kvql.values.sql_types import SqlType, named
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.items import DISTINCT, FILTER
@@ -145,6 +145,8 @@ class Flow:
 
     def as_item(self, slot: Slot) -> Slot:
         """Return a slot that has the values of this one as an array stores them."""
+        if slot.type.only is Type.BYTES and self.context.dialect.has_exact_types:
+            return self.cast([slot], [named("text")])[0]
         if not (slot.type.is_json and self.context.dialect.has_json_scalars):
             return slot
         return self.slots([self.context.nodes.converted(slot, json_scalars.to_item, "as_item")])[0]

@@ -90,7 +90,9 @@ def normal(value: Any) -> Any:
 
 def normal_text(value: Any) -> str | None:
     """Return a part of ``jsonb`` as ``->>`` gives it."""
-    return value if type(value) is str else arrays.text_of(normal(value))
+    if type(value) is str:
+        return value
+    return arrays.text_of(value.copy_abs() if type(value) is Decimal and not value else normal(value))
 
 
 def text_function(document: OperandType, rules: Rules) -> Callable[[Any], str | None]:

@@ -44,7 +44,15 @@ def of_similar(pattern: str, escape: str) -> str:
         raise error.about(specific_sqlstate=errors.INVALID_ESCAPE)
     signs = {"%": ".*", "_": ".", "(": "(?:", ".": r"\.", "^": r"\^", "$": r"\$", "\\": r"\\"}
 
+    separators = ["){1,1}?(", "){1,1}(?:"]  # they enclose the part that ``substring`` returns
+
     def translated(part: re.Match[str]) -> str:
+        if escape and part[0] == escape + '"':
+            if not separators:
+                raise errors.error("2200C", "a pattern may not contain more than two escape-double-quote separators")
+            return separators.pop(0)
+        if part[0] == escape:  # at the end
+            return ""
         return f"\\{part[0][1:]}" if part[0][0] == escape else signs.get(part[0], part[0])
 
     escaped = f"{re.escape(escape)}.|" if escape else ""

@@ -69,11 +69,24 @@ def prepended(record: Array, item: Any, array: Json | None) -> Json:
 
 def stacked(record: Array, rows: Json) -> Json:
     """Return the result of ``ARRAY[a, b]`` for arrays."""
+    record.check_dimensions_allowed()
     shapes = {() if row is None else tuple(record.sizes(row)) for row in arrays.items_of(rows) or ()}
     if len(shapes) > 1:
         message = "multidimensional arrays must have array expressions with matching dimensions"
         raise errors.error(_SUBSCRIPT_ERROR, message)
     return rows if any(shapes) else EMPTY
+
+
+def accumulated(record: Array, rows: Json | None) -> Json | None:
+    """Check the result of ``array_agg`` for arrays."""
+    if rows is None:
+        return None
+    pieces = item_pieces(rows)
+    if "null" in pieces:
+        raise errors.error("22004", "cannot accumulate null arrays")
+    if EMPTY.text in pieces:
+        raise errors.error(_SUBSCRIPT_ERROR, "cannot accumulate empty arrays")
+    return stacked(record, rows)
 
 
 def _positions(record: Array, array: Json, item: Any) -> list[int]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, TypeAlias
 
+from kvql.extensions import check_not_text_search
 from kvql.names import CLOCKS
 from kvql.values import Json, Type
 from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType
@@ -27,6 +28,7 @@ from kvql_server.sql.expressions.postgres.conversions import (
     is_quoted,
     marked,
     sql_of,
+    typed_null,
 )
 
 if TYPE_CHECKING:
@@ -45,6 +47,8 @@ def translated(builder: Builder, name: str, operands: list[Item], plain: Plain) 
             return cast(builder, now, sql.sized([operands[0].value]))
     if not isinstance(function, Scalar) or not function.takes(len(operands)):
         return plain(operands)
+    if name == "@@" and sql_of(operands[0]).category == "S":
+        check_not_text_search("tsquery")
     operands = [
         item if not item.type.is_json or _takes_scalars(function, len(operands), at) else as_plain(builder, item)
         for at, item in enumerate(arguments(builder, function, operands))
@@ -57,6 +61,12 @@ def translated(builder: Builder, name: str, operands: list[Item], plain: Plain) 
     item = plain(operands) if function.postgres is None else function.postgres(builder, name, operands, plain)
     if function.postgres_type:
         return marked(item, SQL_TYPES[function.postgres_type])
+    if (
+        not item.types
+        and len(operands) == 1
+        and any(_takes_double(one.parameters[0]) for one in function.signatures if one.parameters)
+    ):
+        return typed_null(item, FLOAT8)
     is_plain_integer = item.type.declared is None and item.types == {Type.INTEGER} and function.postgres is None
     return marked(item, INT4) if is_plain_integer and not function.takes_call else item
 
@@ -118,6 +128,8 @@ def _type_for(parameter: Parameter, others: list[tuple[OperandType, Parameter]],
             return None  # it can be an interval, too
         return SQL_TYPES["date" if parameter.sql == "date" else "timestamptz"]
     if Type.TEXT in accepts:
+        if Type.BYTES in accepts and any(own.only is Type.BYTES for own, _ in others):
+            return SQL_TYPES["bytea"]
         return SQL_TYPES[parameter.sql] if parameter.sql in ("bytea", "interval") else None
     alike = common([own for own, one in others if one.is_alike]) if parameter.is_alike else None
     if alike is not None and alike.stored in accepts:

@@ -67,6 +67,11 @@ def marked(item: Item, sql: SqlType) -> Item:
     return replace(item, type=item.type.with_sql(sql) if is_mixed else of_type(sql))
 
 
+def typed_null(item: Item, sql: SqlType) -> Item:
+    """Give NULL a type for a result column. It still fits beside all others, because it may be a parameter's value."""
+    return replace(item, type=item.type.with_sql(sql))
+
+
 def literal(builder: Builder, item: Item) -> Item:
     """Mark a literal with its type, where that of its value does not say it."""
     if item.known is not None and item.kind is str:

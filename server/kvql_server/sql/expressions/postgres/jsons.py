@@ -14,11 +14,12 @@ from kvql.values.json_text import is_json_null
 from kvql.values.sql_types import SQL_TYPES, SqlType
 from kvql_server.sql.expressions import calls, comparands, fields
 from kvql_server.sql.expressions.items import Item
-from kvql_server.sql.expressions.library import arrays, casts, json_scalars, operators
+from kvql_server.sql.expressions.library import arrays, casts, json_scalars, operators, types
 from kvql_server.sql.expressions.postgres.conversions import (
     INT4,
     JSONB,
     JSONS,
+    TEXT,
     cast,
     computed,
     is_quoted,
@@ -34,6 +35,8 @@ Plain = Callable[[list[Item]], Item]
 
 def as_item(builder: Builder, item: Item) -> Item:
     """Return an operand as an array stores it."""
+    if item.types == {Type.BYTES}:
+        return computed(builder, types.of(sql_of(item)).to_item, TEXT, item)
     return computed(builder, json_scalars.to_item, sql_of(item), item) if item.type.is_json else item
 
 
@@ -127,13 +130,14 @@ def _item(value: Any, step: Any) -> Any:
 
 
 def field_of_record(builder: Builder, record: SqlType, name: str, field: Item) -> Item:
-    """Give ``(jsonb_each(x)).value`` or ``(ROW(x)).f1`` its type if this is JSON."""
-    types = {f"f{at}": sql for at, sql in enumerate(record.fields, 1)}
-    sql = types.get("f2" if name == "value" else name)
-    if sql is None or sql.name not in JSONS:
+    """Give ``(jsonb_each(x)).value`` or ``(ROW(x)).f1`` its type."""
+    known = {f"f{at}": sql for at, sql in enumerate(record.fields, 1)}
+    sql = known.get("f2" if name == "value" else name)
+    if sql is None or sql.stored is Type.NULL or (name == "value" and sql.name not in JSONS):
         return field
     builder.needs_rows = True
-    return computed(builder, json_scalars.from_item, sql, field)
+    read = json_scalars.from_item if sql.name in JSONS else types.of(sql, builder.rules).from_item
+    return computed(builder, read, sql, field)
 
 
 def normal(builder: Builder, item: Item) -> Item:

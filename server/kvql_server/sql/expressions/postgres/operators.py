@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
+from operator import methodcaller
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
@@ -29,7 +30,7 @@ from kvql_server.sql.expressions.library import (
 from kvql_server.sql.expressions.library.functions import Scalar
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, of_type
 from kvql_server.sql.expressions.library.types import of as record_of
-from kvql_server.sql.expressions.postgres import calls, jsons, subscripts
+from kvql_server.sql.expressions.postgres import addresses, calls, jsons, subscripts
 from kvql_server.sql.expressions.postgres.calls import Plain
 from kvql_server.sql.expressions.postgres.conversions import (
     BOOL,
@@ -61,6 +62,7 @@ from kvql_server.sql.expressions.postgres.conversions import (
     placed,
     shown,
     sql_of,
+    typed_null,
 )
 
 if TYPE_CHECKING:
@@ -92,7 +94,11 @@ def translated(builder: Builder, step: pb.Step, name: str, operands: list[Item],
         return plain(converted)
 
     builder.is_special = False
-    if step.op == pb.OP_CALL and name == "array_slice" and len(operands) == 3 and subscripts.is_array(operands[0]):
+    if (
+        sign := name if step.op == pb.OP_CALL else _ARITHMETIC.get(step.op, "")
+    ) in addresses.OPERATORS and addresses.are_meant(operands):
+        item = addresses.translated(builder, sign, operands)
+    elif step.op == pb.OP_CALL and name == "array_slice" and len(operands) == 3 and subscripts.is_array(operands[0]):
         array, first, last = operands
         item = subscripts.translated(builder, array, first, last, continues=bool(step.flags & AS_WRITTEN))
     elif step.op == pb.OP_CALL:
@@ -200,6 +206,11 @@ def _logic(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) 
 def _search(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
     if (sql := sql_of(operands[0])).category in "ABDENT":
         raise _no_operator(sql.title, "~" if step.op == pb.OP_MATCH else "~~", "text")
+    if step.op == pb.OP_LIKE and any(item.types == {Type.BYTES} for item in operands):
+        letters = methodcaller("decode", "latin-1")  # one character for each byte
+        operands = [
+            computed(builder, letters, TEXT, cast(builder, one, SQL_TYPES["bytea"])) for one in operands[:2]
+        ] + operands[2:]
     text, *rest = [as_plain(builder, item) for item in operands]
     return plain([padded(builder, text), *([calls.pattern(builder, rest[0])] if step.op == pb.OP_MATCH else rest)])
 
@@ -217,9 +228,18 @@ def _case(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -
 # ── arithmetic ────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+def _as_amount(builder: Builder, item: Item) -> Item:
+    """Return an operand of an operator that a time of day lacks, so that it is an interval."""
+    return cast(builder, item, INTERVAL) if sql_of(item).name == "time" else as_plain(builder, item)
+
+
 def _sign(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
-    if step.op == pb.OP_NEGATE and sql_of(operands[0]).category == "T":
-        return computed(builder, interval_parts.negate, INTERVAL, *operands)
+    if step.op == pb.OP_PLUS and not operands[0].types:
+        return typed_null(plain(operands), FLOAT8)
+    if step.op == pb.OP_PLUS and is_quoted(operands[0]):
+        return cast(builder, operands[0], FLOAT8)
+    if step.op == pb.OP_NEGATE and sql_of(operands[0]).name in ("interval", "time"):
+        return computed(builder, interval_parts.negate, INTERVAL, _as_amount(builder, operands[0]))
     return marked(plain([as_plain(builder, item) for item in operands]), sql_of(operands[0]).sized(()))
 
 
@@ -234,7 +254,7 @@ def _arithmetic(builder: Builder, step: pb.Step, operands: list[Item], plain: Pl
     sign = _ARITHMETIC[step.op]
     if sign == "-" and jsons.removes(*operands):
         return computed(builder, jsons.without, JSONB, *operands)
-    operands = [as_plain(builder, item) for item in operands]
+    operands = [_as_amount(builder, item) if sign in "*/" else as_plain(builder, item) for item in operands]
     a, b = [
         cast(builder, item, sql.sized(()))
         if (is_quoted(item) or not item.types) and (sql := _beside(sql_of(other), sign)) is not UNKNOWN
@@ -298,12 +318,15 @@ def _joined_arrays(builder: Builder, sql: SqlType, a: Item, b: Item) -> Item:
 def _concat(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
     each = [*map(sql_of, operands)]
     if any(sql.element_oid for sql in each):
-        sql = operand_types.common([of_type(one.array) for one in each if one is not UNKNOWN]) or next(
-            one for one in each if one.element_oid
-        )
+        sql = operand_types.common(
+            [of_type(one if one.element else one.array) for one in each if one is not UNKNOWN]
+        ) or next(one for one in each if one.element_oid)
         both = [placed(builder, item, sql) for item in operands]
         has_items = sql.element is not None and sql.element.name in JSONS
-        both = [jsons.as_array(builder, item) if has_items else as_plain(builder, item) for item in both]
+        both = [
+            jsons.as_array(builder, item) if has_items else jsons.as_item(builder, as_plain(builder, item))
+            for item in both
+        ]
         if all(not item.types or sql_of(item).element or Type.JSON not in item.types for item in both):
             return _joined_arrays(builder, sql.sized(()), *both)
         for item in both:

@@ -70,6 +70,11 @@ class Array(DataType):
             return items
         return [one for item in items for one in (self.leaves(item) if self.is_dimension(item) else [item])]
 
+    def check_dimensions_allowed(self) -> None:
+        """Raise error 0A000 if a second dimension could not be told from an item."""
+        if self.element.stored is Type.JSON:
+            raise errors.error(errors.NOT_SUPPORTED, f"{self.sql.title} with several dimensions is not supported")
+
     def _is_rectangular(self, value: Json) -> bool:
         level = self._items(value)
         while any(map(self.is_dimension, level)):
@@ -98,8 +103,11 @@ class Array(DataType):
         texts = arrays.texts_in(text)
         if texts is None:
             return self.convert(text)
-        if self.rules.dialect.has_exact_types and texts.text.find("[", 1) > 0 and not self._is_rectangular(texts):
-            raise errors.error(errors.BAD_CAST, f"malformed array literal: {shorten(text)}")
+        if self.rules.dialect.has_exact_types and texts.text.find("[", 1) > 0:
+            if any(map(arrays.is_array, self._items(texts))):
+                self.check_dimensions_allowed()
+            if not self._is_rectangular(texts):
+                raise errors.error(errors.BAD_CAST, f"malformed array literal: {shorten(text)}")
         return self.map(partial(self._stored, self.element.expression_cast), texts)
 
     def convert(self, value: Any) -> Json:

@@ -61,8 +61,8 @@ class Reference(Unsigned):
         return decoded(data)
 
 
-@define("int2vector", oid=22, element_oid=21)
-@define("oidvector", oid=30, element_oid=26)
+@define("int2vector", oid=22, array_oid=1006, element_oid=21)
+@define("oidvector", oid=30, array_oid=1013, element_oid=26)
 class Vector(Array):
     """An array that is written with spaces between its items."""
 

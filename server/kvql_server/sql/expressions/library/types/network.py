@@ -19,22 +19,22 @@ class Inet(Ordered):
     width = 2
 
     def spell(self, text: str) -> str:
-        address = _interface(text)
+        address = interface(text)
         return str(address.ip if address.network.prefixlen == address.max_prefixlen else address)
 
     @property
     def cast_to_text(self) -> Conversion:
-        return lambda value: str(_interface(value))  # it always has the length of the mask
+        return lambda value: str(interface(value))  # it always has the length of the mask
 
     def sort_key(self, value: str) -> str:
         """Sort by family, network, length of the mask, and whole address (``network_cmp`` in PostgreSQL)."""
-        address = _interface(value)
+        address = interface(value)
         bits = f"{int(address):0{address.max_prefixlen}b}"
         length = address.network.prefixlen
         return f"{address.version}{bits[:length]}/{bits[length:]}"
 
     def pack(self, value: str) -> bytes:
-        address = _interface(value)
+        address = interface(value)
         family = 2 if address.version == 4 else 3
         return bytes([family, address.network.prefixlen, isinstance(self, Cidr), len(address.packed), *address.packed])
 
@@ -55,16 +55,20 @@ class Cidr(Inet):
         address, slash, length = text.partition("/")
         if slash and ":" not in address:  # as in 10/8
             address += ".0" * (3 - address.count("."))
-        given = _interface(address + slash + length)
+        given = interface(address + slash + length)
         if given.ip != given.network.network_address:
             raise ValueError(text)
         return super().spell(str(given))
 
     def adapter(self, source: DataType) -> Conversion | None:
-        return (lambda value: str(_interface(value).network)) if isinstance(source, Inet) else None
+        return (lambda value: str(interface(value).network)) if isinstance(source, Inet) else None
+
+    @property
+    def has_json_spelling(self) -> bool:
+        return True
 
     def format(self, value: str) -> str:
-        return str(_interface(value))
+        return str(interface(value))
 
     def format_all(self, values: Sequence[str]) -> None:
         return None
@@ -84,7 +88,7 @@ class MacAddress(Spelt):
         return self.spell(data.hex())
 
 
-def _interface(text: str) -> Any:
+def interface(text: str) -> Any:
     from ipaddress import ip_interface
 
     return ip_interface(text)

@@ -362,4 +362,5 @@ def _shortest_single(value: float) -> float:
     exact = _single(value)
     if math.isinf(exact) != math.isinf(value) or (value and not exact):
         raise errors.error(errors.OVERFLOW, "value out of range for type real")
-    return next((near for digits in range(5, 9) if _single(near := float(f"{exact:.{digits}e}")) == exact), exact)
+    fewest = 5 if abs(exact) > 1e-37 else 0  # the smallest numbers have fewer bits
+    return next((near for digits in range(fewest, 9) if _single(near := float(f"{exact:.{digits}e}")) == exact), exact)

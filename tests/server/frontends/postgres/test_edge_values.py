@@ -1,0 +1,78 @@
+"""Functions and operators have PostgreSQL's results for NULL, two dimensions, padding and constants without casts."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.server.frontends.postgres.test_statements import fails, firsts
+
+LINES = Path(__file__).with_name("edge_values.txt").read_text(encoding="utf-8").splitlines()
+
+
+def cases():
+    """Return the expressions of each subject, with the text of their results or the code of their errors."""
+    found = {}
+    for line in LINES[1:]:
+        if line.startswith("#"):
+            subject = found[line[2:]] = {}
+        else:
+            expression, result = line.split(" → ")
+            subject[expression] = result
+    return found
+
+
+def result_of(con, expression):
+    try:
+        value = con.execute(f"SELECT {expression}".encode()).pgresult.get_value(0, 0)
+    except con.Error as e:
+        return e.sqlstate
+    return "NULL" if value is None else repr(value.decode())
+
+
+@pytest.mark.parametrize("subject", cases())
+def test_results(con, subject):
+    con.execute("SET TimeZone = 'Europe/Berlin'")
+    expected = cases()[subject]
+    assert {expression: result_of(con, expression) for expression in expected} == expected
+
+
+@pytest.mark.long
+def test_columns_and_indexes_agree_with_single_rows(con):
+    con.execute("CREATE TABLE docs (id int PRIMARY KEY, a int[], c char(3), j jsonb)")
+    arrays = "CASE n % 3 WHEN 0 THEN '{{1,2},{3,4}}'::int[] WHEN 1 THEN '{1,NULL}' ELSE '{3}' END"
+    document = """'{"x": {"bb": 1, "a": 2}}'"""
+    con.execute(f"INSERT INTO docs SELECT n, {arrays}, 'a', {document} FROM generate_series(1, 3000) n")
+    for index in ("a", "c", "j"):
+        assert firsts(con, "SELECT count(*) FROM docs WHERE a @> '{3}'") == [2000]
+        assert firsts(con, "SELECT count(*) FROM docs WHERE a < '{1,5}'") == [1000]
+        assert firsts(con, "SELECT count(*) FROM docs WHERE c LIKE 'a  '") == [3000]
+        assert firsts(con, "SELECT max(a) FROM docs") == [[3]]
+        assert firsts(con, "SELECT DISTINCT j ->> 'x' FROM docs") == ['{"a": 2, "bb": 1}']
+        con.execute(f"CREATE INDEX ON docs ({index})")
+
+
+def test_the_clocks_move_in_a_transaction(con):
+    clocks = ["now", "statement_timestamp", "clock_timestamp"]
+    con.execute(f"CREATE TABLE docs (id int, {', '.join(f'{one} timestamptz DEFAULT {one}()' for one in clocks)})")
+    with con.transaction():
+        for number in range(5):  # the later ones could be prepared
+            con.execute(f"INSERT INTO docs (id) VALUES ({number})")
+        con.execute("INSERT INTO docs (id) VALUES (5), (6)")
+        assert firsts(con, "SELECT statement_timestamp() > max(clock_timestamp) FROM docs") == [True]
+    assert [firsts(con, f"SELECT count(DISTINCT {one}) FROM docs") for one in clocks] == [[1], [6], [7]]
+    assert firsts(con, "SELECT statement_timestamp() = now()") == [True]
+
+
+def test_the_catalog_suits_tools(con):
+    con.execute("CREATE TABLE docs (a boolean DEFAULT '0', b boolean DEFAULT 'yes', c boolean DEFAULT TRUE)")
+    defaults = "SELECT column_default FROM information_schema.columns WHERE table_name = 'docs' ORDER BY column_name"
+    assert firsts(con, defaults) == ["false", "true", "true"]
+    assert firsts(con, "SELECT oid >= 16384 FROM pg_database") == [True]
+    with con.transaction(force_rollback=True):
+        con.execute("CREATE VIEW seen AS SELECT a FROM docs")
+        assert firsts(con, "SELECT deptype::text FROM pg_depend WHERE refobjid = 'seen'::regclass") == ["i"]
+
+
+def test_an_array_of_json_has_one_dimension(con):
+    with fails("0A000", "several dimensions"):
+        con.execute("SELECT '{{1},{2}}'::jsonb[]")
