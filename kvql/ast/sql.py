@@ -92,7 +92,17 @@ class Source(Node):
         times = [one.source.as_of for one in made if isinstance(one, JoinStep) and isinstance(one.source, Source)]
         if any(as_of != getattr(whole, "as_of", None) for as_of in times):
             raise TypeError("AS OF holds for all tables of a join; give it to the first table, too")
+        if isinstance(whole, Source) and len(whole.joins) == len(joins):
+            once = list(map(_changed_once, self.joins, joins, whole.joins))
+            return whole if all(map(is_, once, whole.joins)) else whole.replace(joins=once)
         return whole
+
+
+def _changed_once(written: Join, given: Join, returned: Join) -> Join:
+    """Undo the second change of a table, by a function that also changes the ``joins`` of each ``Source``."""
+    if given.source in (written.source, returned.source):
+        return returned
+    return returned.replace(namespace=given.namespace, alias=given.alias)
 
 
 def _short(made: Any, before: Join) -> Any:

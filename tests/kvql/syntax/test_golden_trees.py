@@ -146,6 +146,17 @@ def test_each_table_of_a_join_can_get_the_same_time():
     assert kvql.parse_statement(text).transform(earlier) == kvql.parse_statement(f"{text} AS OF REVISION 3")
 
 
+def test_a_function_that_renames_the_joins_of_a_source_renames_each_table_once():
+    def renamed(node):
+        return node.replace(namespace=ast.Name(f"old_{node.namespace.text}"))
+
+    def rename(node):
+        return renamed(node).replace(joins=list(map(renamed, node.joins))) if isinstance(node, ast.Source) else node
+
+    query = kvql.parse_statement("SELECT 1 FROM a JOIN b x ON true LEFT JOIN c ON false").transform(rename)
+    assert query == kvql.parse_statement("SELECT 1 FROM old_a JOIN old_b x ON true LEFT JOIN old_c ON false")
+
+
 def test_a_text_is_no_tuple():
     query = ast.Select((ast.Item(ast.Column("name")),))
     with pytest.raises(TypeError, match=r"such as \('name',\)"):
