@@ -204,7 +204,7 @@ class ConnectionPool:
         except Error:
             connection.close()
             return
-        connection._reset(autocommit=self._autocommit)
+        connection._reset(autocommit=self._autocommit, isolation_level=self._options.get("isolation_level", ""))
         connection._client.namespace = self._namespace or ""
         now, surplus = time.monotonic(), []
         with self._lock:

@@ -117,9 +117,11 @@ class Connection:
             self.commit()
         self._autocommit = True
 
-    def _reset(self, *, autocommit: bool) -> None:
+    def _reset(self, *, autocommit: bool, isolation_level: str | None) -> None:
         """Undo the settings of the last user of a pooled connection. No transaction may be open."""
         vars(self).update(_autocommit=autocommit, _isolation_level="", _is_in_block=False, row_factory=None)
+        if isolation_level != "":
+            self.isolation_level = isolation_level
 
     def _set_attribute(self, name: str, value: Any) -> None:
         if name[:1] != "_" and not hasattr(self, name):

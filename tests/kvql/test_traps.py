@@ -110,6 +110,13 @@ def test_a_pool_warns_and_keeps_its_connection(target):
     assert paid(target) == 1
 
 
+def test_a_pool_keeps_the_isolation_level_of_its_arguments():
+    with kvql.ConnectionPool(":memory:", max_size=1, isolation_level=None) as pool:
+        for _ in range(2):
+            with pool.connection() as con:
+                assert (con.autocommit, con.isolation_level) == (True, None)
+
+
 @pytest.mark.parametrize("end", ["COMMIT", "ROLLBACK", "ROLLBACK TO before"])
 def test_an_explicit_end_is_quiet(end):
     with closing(kvql.connect(":memory:")) as con:
