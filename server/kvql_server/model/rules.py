@@ -178,6 +178,11 @@ def check_keys(keys: Sequence[str], rule: KeyRule) -> None:
 # ── names ─────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+def is_namespace_name(name: str) -> bool:
+    """Return whether CREATE NAMESPACE accepts this name. CREATE TABLE accepts more."""
+    return _NAMESPACE.fullmatch(name) is not None
+
+
 def is_table_name(name: str) -> bool:
     """Return whether a table, view or sequence can have this name. Every name of a namespace is allowed."""
     return _TABLE.fullmatch(name) is not None and _MAYBE_INVISIBLE.search(name) is None
@@ -198,7 +203,7 @@ def check_known(name: str) -> None:
 
 def check_namespace(name: str) -> None:
     """Raise error 22023 if the name is invalid for CREATE NAMESPACE, or for a write that creates a namespace."""
-    if _NAMESPACE.fullmatch(name) is None:
+    if not is_namespace_name(name):
         raise namespace_error(name)
 
 

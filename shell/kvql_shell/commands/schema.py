@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Mapping
 from typing import Final
 
@@ -32,17 +31,11 @@ def schema(client: Client, name: ast.Name | None, *, without: str = "") -> tuple
     notices: list[Notice] = []
     for one in names:
         result = client.run(ast.ShowCreate(one))
-        texts[one.text] = [_runnable(text, one) for (text,) in result.rows if name is not None or text != _BUILT_IN]
+        texts[one.text] = [text for (text,) in result.rows if name is not None or text != _BUILT_IN]
         notices += result.notices
     first = [*_schemas_and_enums(client), *_lone_sequences(client, texts)] if name is None else []
     script = "\n\n".join(["\n".join(group) for group in (first, *_in_order(texts)) if group])
     return reformat(iter((script,)))[1], notices
-
-
-def _runnable(text: str, name: ast.Name) -> str:
-    """Let CREATE TABLE make a namespace whose name only a table may have."""
-    is_plain = name.text.isascii() and name.text.isalnum()
-    return text if is_plain else re.sub(r"^CREATE NAMESPACE ", "CREATE TABLE ", text)
 
 
 def _lone_sequences(client: Client, texts: Mapping[str, list[str]]) -> list[str]:

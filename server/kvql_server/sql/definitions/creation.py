@@ -11,6 +11,7 @@ from kvql.printer.definitions import collate
 from kvql.values import literal
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import ALWAYS, BY_DEFAULT, ON_NULL, Constraint, Field, Index, Namespace, Sequence
+from kvql_server.model.rules import is_namespace_name
 from kvql_server.sql.definitions.printing import Printer, with_tuning
 
 _SERIALS: Final = {"int2": "smallserial", "int4": "serial", "int8": "bigserial"}
@@ -68,7 +69,7 @@ class Creation:
             columns = printer.names([one.name for one in record.fields])
             return f"CREATE VIEW {self._name} {columns} AS {printer.view(self._records)}"
         if not record.fields:
-            return f"CREATE {'TABLE' if '.' in printer.table else 'NAMESPACE'} {self._name}"
+            return f"CREATE {'NAMESPACE' if is_namespace_name(printer.table) else 'TABLE'} {self._name}"
         inline = [self._counting_key(one) for one in record.fields]
         later = [] if is_alone else list(filter(self._is_added_later, record.constraints))
         constraints = [one for one in record.constraints if one not in inline and one not in later]
