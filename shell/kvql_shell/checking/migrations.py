@@ -5,16 +5,21 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from itertools import islice
+from typing import TYPE_CHECKING, Final
 
+from kvql import errors
 from kvql.errors import Error
 from kvql.migrations import scripts
 from kvql.migrations.scripts import Migration
 from kvql.scripts.reading import Text
-from kvql_shell.checking.script import Checker, Mistake
+from kvql_shell.checking.script import ERRORS_MAX, Checker, Mistake
 
 if TYPE_CHECKING:
     from kvql_shell.checking.schema import Schema
+
+_DUPLICATES: Final = (errors.DUPLICATE_NAMESPACE, errors.DUPLICATE_INDEX, errors.DUPLICATE_USER)
+"""The codes for an object of any kind that exists already."""
 
 
 def is_numbered(path: str) -> bool:
@@ -23,6 +28,10 @@ def is_numbered(path: str) -> bool:
 
 def _version(name: str) -> int | None:
     return None if scripts.is_down_file(name) else scripts.version_of(name)
+
+
+def _is_duplicate(mistake: Mistake) -> bool:
+    return mistake.error.sqlstate in _DUPLICATES
 
 
 class Series:
@@ -44,6 +53,8 @@ class Series:
         self._is_for_pending = False
         self._checked: list[str] = []
         """The scripts that the checker has seen, in order."""
+        self.are_independent = False
+        """Whether a script creates something again, as dumps and lessons do. From then on, each is checked alone."""
 
     def close(self) -> None:
         if self._checker is not None:
@@ -65,18 +76,34 @@ class Series:
     def order(path: str) -> int:
         return scripts.version_of(os.path.basename(path)) or 0
 
-    def mistakes(self, path: str, text: Text) -> Iterator[Mistake]:
-        """Yield the errors of a script. It is fastest to ask in the order of the numbers."""
+    def mistakes(self, path: str, text: Text, content: str | None = None) -> Iterator[Mistake]:
+        """Yield the errors of a script. ``content`` is that of ``text``, if it differs from the file.
+
+        It is fastest to ask in the order of the numbers.
+        """
         is_pending = self.status(path) == "pending"
         checker = self._after_earlier(path, is_pending=is_pending)
+        is_first = not self._checked
         self._checked.append(os.path.basename(path))
         # only a store can tell migrations from other numbered scripts, which may contain BEGIN
-        is_migration = is_pending and any(status != "pending" for status in self._statuses.values())
-        yield from checker.mistakes(text, follows=True, refusal=scripts.refusal if is_migration else None)
+        are_migrations = any(status != "pending" for status in self._statuses.values())
+        refusal = scripts.refusal if are_migrations and is_pending else None
+        found = list(islice(checker.mistakes(text, follows=True, refusal=refusal), ERRORS_MAX + 1))
+        one = self._script(path, content)
+        if one is None or is_first or are_migrations or not any(map(_is_duplicate, found)):
+            yield from found
+            return
+        self.are_independent = True
+        again = one.text()
+        for mistake in self._after_earlier(path, is_pending=True).mistakes(again, follows=True):
+            yield mistake._replace(text=text) if mistake.text is again else mistake
+
+    def _script(self, path: str, content: str | None) -> Migration | None:
+        return self._scripts.get(os.path.basename(path)) if content is None else Migration(0, path, content)
 
     def down_section(self, path: str, content: str | None = None) -> Error | None:
         """Return the error for a pending script with a down section. ``content`` replaces the text of its file."""
-        one = self._scripts.get(os.path.basename(path)) if content is None else Migration(0, path, content)
+        one = self._script(path, content)
         return one.down_section() if one is not None and self.status(path) == "pending" else None
 
     def checker(self) -> Checker:
@@ -91,6 +118,9 @@ class Series:
             for name, one in self._scripts.items()
             if one.version < self.order(path) and (self._statuses[name] == "pending" or not is_pending)
         ]
+        if self.are_independent:
+            self.close()
+            earlier = []
         if (
             self._checker is None
             or is_pending != self._is_for_pending

@@ -44,7 +44,7 @@ def check(
         with closing(Checker(schema)) as checker:
             return Findings(_own(document, text, checker.mistakes(text)), checker.descriptions())
     with closing(migrations.Series(os.path.dirname(path), schema)) as series:
-        diagnostics = _own(document, text, series.mistakes(path, text))
+        diagnostics = _own(document, text, series.mistakes(path, text, document.text))
         if (error := series.down_section(path, document.text)) is not None:
             diagnostics.append(_diagnostic(document, error, 0))
         return Findings(diagnostics, series.checker().descriptions())

@@ -89,8 +89,12 @@ def _check_migration(series: Series, path: str, report: _Report) -> None:
         return
     if status == "changed":
         report.output.notice(Notice(f"{path} has changed since it was applied, so kvql migrate will refuse it"))
+    were_independent = series.are_independent
     with sources.opener(path) as text:
         report.add(series.mistakes(path, text), text)
+    if series.are_independent and not were_independent:
+        message = f"{path} creates something that exists already, so it and the later scripts are checked alone"
+        report.output.notice(Notice(message, "as a migration, it would fail; if it is none, add --alone"))
     if (error := series.down_section(path)) is not None:
         report.reported.add((path, 0, error.span, error.message))
         report.output.error(error, error.file, error.first)

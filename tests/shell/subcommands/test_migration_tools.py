@@ -152,6 +152,26 @@ def test_check_follows_the_scripts_in_order(capsys):
     assert main(with_store) == 4
 
 
+def test_numbered_scripts_that_create_the_same_table_are_checked_alone(capsys):
+    write("2.kvql", "CREATE TABLE pay (n int); SELECT n FROM pay;")
+    write("3.kvql", "CREATE TABLE pay (m int); SELECT m FROM pay;")
+    assert main(["check", "db"]) == main(["check", "db/2.kvql"]) == main(["check", "db/3.kvql"]) == 0
+    assert capsys.readouterr().err.count("checked alone") == 2
+    write("2.kvql", "CREATE TABLE pay (n int); SELECT amount FROM pay;")
+    assert main(["check", "db"]) == 4
+    assert "ERROR 42703 at db/2.kvql:1:34" in capsys.readouterr().err
+    assert main(MIGRATE) != 0
+    write("2.kvql", "CREATE TABLE pay (n int);")
+    assert main(["check", "db/2.kvql", "--store", "./store"]) == 4
+
+
+@pytest.mark.parametrize("name", ["a_b", '"a b"', "größe"])
+def test_show_create_runs_for_a_namespace_with_the_name_of_a_table(name):
+    shown = ask(f"CREATE TABLE {name} WITH (keys = 'text'); SHOW CREATE TABLE {name}")
+    script = "".join([text for (text,) in shown])
+    assert ask(f"DROP TABLE {name}; {script} SHOW CREATE TABLE {name}") == shown
+
+
 def test_the_schema_is_the_baseline_of_an_existing_store(capsys):
     ask("""CREATE SCHEMA s; CREATE TYPE mood AS ENUM ('ok'); CREATE SEQUENCE s.lone AS int START 5 INCREMENT 2 CYCLE;
         CREATE SEQUENCE used; CREATE TABLE user_sessions; CREATE NAMESPACE plain;
