@@ -60,7 +60,7 @@ class Reading(NamedTuple):
     is_declared: bool = False
     """Whether the type is that of a declared column. Then JSON need not be an object or an array."""
     date_hint: str = ""
-    """What to do about dates that cannot be converted, if the column shows it."""
+    """The hint for dates that cannot be converted, if the column shows one."""
 
 
 def _keeps(reading: Reading, types: set[Type]) -> bool:
