@@ -121,6 +121,7 @@ class CreateIndex(Node):
     """The storage parameters, such as ``fillfactor=70``."""
     nulls_equal: bool = False
     """NULLS NOT DISTINCT."""
+    concurrently: bool = False
 
 
 @node
@@ -324,6 +325,7 @@ class Drop(Node):
     if_exists: bool = False
     cascade: bool = False
     purge: bool = False
+    concurrently: bool = False
 
 
 @node

@@ -167,6 +167,8 @@ def _create_index(statement: ast.CreateIndex, bound: Parameters) -> pb.CreateInd
         included=[encodable(one.text, one.span) for one in statement.included],
         tuning=[encodable(one, statement.span) for one in statement.tuning],
         nulls_equal=statement.nulls_equal,
+        # directly before ON, the word is also the name of the index
+        concurrently=statement.concurrently or (name is not None and name.text.lower() == "concurrently"),
     )
     for at, column in enumerate(statement.columns):
         indexed = out.columns.add(

@@ -63,7 +63,9 @@ def definition(node: ast.Definition) -> str:
             return _joined("ALTER", node.kind, node.if_exists and "IF EXISTS", _object(node.kind, node.name), actions)
         case ast.Drop():
             names = ", ".join([_object(node.kind, one) for one in node.names])
-            head = _joined("DROP", node.kind, node.if_exists and "IF EXISTS", names)
+            head = _joined(
+                "DROP", node.kind, node.concurrently and "CONCURRENTLY", node.if_exists and "IF EXISTS", names
+            )
             return _joined(head, node.cascade and "CASCADE", node.purge and "PURGE")
         case ast.CommentOn():
             what, part = _object(node.kind, node.name), node.part and name(node.part.text)

@@ -2839,6 +2839,7 @@ class CreateIndexCommand(_message.Message):
     INCLUDED_FIELD_NUMBER: _builtins.int
     TUNING_FIELD_NUMBER: _builtins.int
     NULLS_EQUAL_FIELD_NUMBER: _builtins.int
+    CONCURRENTLY_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     name: _builtins.str
     """Empty if the server chooses the name."""
@@ -2849,6 +2850,8 @@ class CreateIndexCommand(_message.Message):
     """Language 3. The word after USING, such as gin. Empty for btree."""
     nulls_equal: _builtins.bool
     """Language 3. NULLS NOT DISTINCT."""
+    concurrently: _builtins.bool
+    """CONCURRENTLY: let others write meanwhile. An older server ignores this, and stops them."""
     @_builtins.property
     def columns(self) -> _containers.RepeatedCompositeFieldContainer[Global___IndexedColumn]: ...
     @_builtins.property
@@ -2874,10 +2877,11 @@ class CreateIndexCommand(_message.Message):
         included: _abc.Iterable[_builtins.str] | None = ...,
         tuning: _abc.Iterable[_builtins.str] | None = ...,
         nulls_equal: _builtins.bool = ...,
+        concurrently: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["where", b"where"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["columns", b"columns", "if_not_exists", b"if_not_exists", "included", b"included", "method", b"method", "name", b"name", "namespace", b"namespace", "nulls_equal", b"nulls_equal", "tuning", b"tuning", "unique", b"unique", "where", b"where"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["columns", b"columns", "concurrently", b"concurrently", "if_not_exists", b"if_not_exists", "included", b"included", "method", b"method", "name", b"name", "namespace", b"namespace", "nulls_equal", b"nulls_equal", "tuning", b"tuning", "unique", b"unique", "where", b"where"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3531,11 +3535,14 @@ class DropCommand(_message.Message):
     IF_EXISTS_FIELD_NUMBER: _builtins.int
     CASCADE_FIELD_NUMBER: _builtins.int
     PURGE_FIELD_NUMBER: _builtins.int
+    CONCURRENTLY_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
     """TABLE, VIEW, SEQUENCE, INDEX, SCHEMA or TYPE."""
     if_exists: _builtins.bool
     cascade: _builtins.bool
     purge: _builtins.bool
+    concurrently: _builtins.bool
+    """For indexes, as in CreateIndexCommand."""
     @_builtins.property
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
@@ -3546,10 +3553,11 @@ class DropCommand(_message.Message):
         if_exists: _builtins.bool = ...,
         cascade: _builtins.bool = ...,
         purge: _builtins.bool = ...,
+        concurrently: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cascade", b"cascade", "if_exists", b"if_exists", "kind", b"kind", "names", b"names", "purge", b"purge"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cascade", b"cascade", "concurrently", b"concurrently", "if_exists", b"if_exists", "kind", b"kind", "names", b"names", "purge", b"purge"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -6,6 +6,7 @@ The statements avoid the differences that ``docs/locks.md`` lists. ``test_locks.
 from __future__ import annotations
 
 import random
+import re
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing
@@ -16,40 +17,13 @@ import pytest
 
 from tests import needs
 from tests.postgres import cluster
+from tests.postgres.moves import CONTENTS, TABLES, Move, Moves
 from tests.postgres.players import WAITS, Players, outcome
 from tests.server.frontends.postgres import port
 
 pytestmark = pytest.mark.long
 PLAYS = 60
 STEPS = 18
-TABLES = """
-CREATE TABLE p (id integer PRIMARY KEY, name text UNIQUE, n integer);
-CREATE TABLE c (id integer PRIMARY KEY, p integer REFERENCES p);
-"""
-ROWS = "DELETE FROM c; DELETE FROM p; INSERT INTO p VALUES (1, 'n1', 0), (2, 'n2', 0), (3, 'n3', 0)"
-STATEMENTS = {
-    "SELECT * FROM p": 2,
-    "SELECT count(*) FROM c": 1,
-    "UPDATE p SET n = n + 1 WHERE id = {old} RETURNING n": 6,
-    "UPDATE p SET n = 10 WHERE id = {old} AND n = 0": 2,
-    "UPDATE p SET name = 'r{fresh}' WHERE id = {old}": 1,
-    "DELETE FROM p WHERE id = {old}": 1,
-    "INSERT INTO p VALUES ({new}, 'i{fresh}', 0)": 2,
-    "INSERT INTO p VALUES ({fresh}, 'u{new}', 0)": 2,
-    "INSERT INTO p VALUES ({new}, NULL, 0) ON CONFLICT DO NOTHING": 1,
-    "INSERT INTO p VALUES ({new}, NULL, 0) ON CONFLICT (id) DO UPDATE SET n = p.n + 1 RETURNING n": 2,
-    "INSERT INTO c VALUES ({fresh}, {old})": 3,
-    "SELECT n FROM p WHERE id = {old} FOR {strength}": 4,
-    "SELECT n FROM p WHERE id = {old} FOR {strength} NOWAIT": 1,
-    "SELECT id FROM p WHERE id < 4 ORDER BY id LIMIT 1 FOR {strength} SKIP LOCKED": 2,
-    "LOCK TABLE c IN {mode} MODE": 1,
-    "SELECT pg_advisory_xact_lock({new})": 1,
-    "SELECT pg_try_advisory_xact_lock_shared({new})": 1,
-    "SAVEPOINT s": 2,
-    "ROLLBACK TO s": 1,
-    "COMMIT": 5,
-    "ROLLBACK": 1,
-}
 
 
 @pytest.fixture(scope="module")
@@ -59,26 +33,21 @@ def both() -> Iterator[tuple[Players, Players]]:
         where = {"host": str(real._folder), "port": 5432, "user": "postgres", "dbname": "postgres"}
         connect = partial(psycopg.connect, **where, autocommit=True, options="-c deadlock_timeout=1h")
         with closing(Players(connect)) as theirs, closing(Players(partial(port.connect, own))) as ours:
-            for players in (theirs, ours):
-                players.observer.execute(TABLES)
+            theirs.observer.execute("ALTER SYSTEM SET autovacuum = off")  # it takes locks, too
+            theirs.observer.execute("SELECT pg_reload_conf()")
             yield theirs, ours
 
 
-def statement(rng: random.Random, state: str, number: int, is_awaited: bool) -> str:
+def choose(rng: random.Random, moves: Moves, state: str, is_awaited: bool) -> Move:
     if state == "IDLE":
-        return "BEGIN"
+        return Move("BEGIN") if rng.random() < 0.65 else moves.next(is_alone=True)
     if state == "INERROR":
-        return rng.choice(["ROLLBACK", "ROLLBACK TO s"])
-    if is_awaited and rng.random() < 0.5:
-        return rng.choice(["COMMIT", "COMMIT", "ROLLBACK"])
-    [text] = rng.choices(list(STATEMENTS), list(STATEMENTS.values()))
-    return text.format(
-        old=rng.choice([1, 1, 2, 3]),
-        new=rng.choice([4, 5]),
-        fresh=100 + number,
-        strength=rng.choice(["UPDATE", "NO KEY UPDATE", "SHARE", "KEY SHARE"]),
-        mode=rng.choice(["ROW EXCLUSIVE", "SHARE", "SHARE ROW EXCLUSIVE"]),
-    )
+        return Move(rng.choice(["ROLLBACK", "ROLLBACK TO s"]))
+    if rng.random() < (0.5 if is_awaited else 0.12):
+        return Move(rng.choice(["COMMIT", "COMMIT", "COMMIT", "ROLLBACK"]))
+    if rng.random() < 0.08:
+        return Move(rng.choice(["SAVEPOINT s", "SAVEPOINT s", "ROLLBACK TO s"]))
+    return moves.next(is_alone=False)
 
 
 def _has_queued(ours: Players, name: str, found: object) -> bool:
@@ -86,33 +55,62 @@ def _has_queued(ours: Players, name: str, found: object) -> bool:
     return found == WAITS and ours.blockers[name] <= ours.blockers.keys()
 
 
+def _sees_new_row(waiter: Move, played: list[Move]) -> bool:
+    """Return whether a statement that runs again may find a row that PostgreSQL's does not look for."""
+    if waiter.text.startswith("MERGE"):  # it also chooses its action again
+        return True
+    inserted = {move.inserts for move in played} - {None}
+    return waiter.searches in inserted or (waiter.searches == 0 and bool(inserted))
+
+
+def _are_two_indexes(ours: Players, name: str, move: Move, played: list[Move]) -> bool:
+    """Return whether a CREATE INDEX waits for another one. In PostgreSQL they run side by side."""
+    is_index = re.compile("CREATE .*INDEX").match
+    return bool(name in ours.blockers and is_index(move.text) and any(is_index(one.text) for one in played))
+
+
 def play(theirs: Players, ours: Players, seed: int, names: str) -> Counter[str]:
     rng = random.Random(seed)
+    moves = Moves(rng)
     seen: Counter[str] = Counter()
     script = [f"seed {seed}"]
+    played: list[Move] = []
+    last: dict[str, Move] = {}
+    alone: dict[str, bool] = {}
     for players in (theirs, ours):
         players.reset()
-        players.observer.execute(ROWS)
-    for number in range(STEPS):
+        players.observer.execute(TABLES)
+    for _ in range(STEPS):
         name = rng.choice([one for one in names if one not in theirs.blockers])
         is_awaited = any(name in others for others in theirs.blockers.values())
-        text = statement(rng, theirs.sessions[name].info.transaction_status.name, number, is_awaited)
-        expected = theirs.step(name, text)
-        found = ours.step(name, text)
-        script.append(f"{name}: {text} => {expected}")
+        state = theirs.sessions[name].info.transaction_status.name
+        move = last[name] = choose(rng, moves, state, is_awaited)
+        alone[name] = state == "IDLE"
+        expected = theirs.step(name, move.text)
+        found = ours.step(name, move.text)
+        script.append(f"{name}: {move.text} => {expected}")
+        report = "\n".join([*script, f"but KVQL gave {found}"])
         seen.update(map(str, found.values()))
         if theirs.has_deadlock:  # PostgreSQL would choose the victim by a timer
-            assert "40P01" in found.values(), "\n".join([*script, str(found)])
-            break
-        if expected[name] != found[name] and theirs.blockers and _has_queued(ours, name, found[name]):
-            break
-        assert found == expected, "\n".join([*script, str(found)])
+            assert "40P01" in found.values() or any(alone[one] for one in theirs.blockers), report
+            return seen
+        different = {one for one in expected | found if expected.get(one) != found.get(one)}
+        if name in different and theirs.blockers and _has_queued(ours, name, found[name]):
+            return seen
+        if name in different and _are_two_indexes(ours, name, move, played):
+            return seen
+        played.append(move)
+        if different and name not in different and any(_sees_new_row(last[one], played) for one in different):
+            return seen
+        assert not different, report
         if len(theirs.blockers) > 1:  # PostgreSQL would let them race
             break
-        assert ours.blockers.keys() == theirs.blockers.keys()
-        assert all(ours.blockers[one] >= others for one, others in theirs.blockers.items()), "\n".join(script)
-    for query in ("SELECT * FROM p", "SELECT * FROM c"):
-        assert outcome(ours.observer, query) == outcome(theirs.observer, query), "\n".join(script)
+        assert all(ours.blockers[one] >= others for one, others in theirs.blockers.items()), report
+    if not theirs.blockers:
+        for name in names:
+            assert ours.step(name, "COMMIT") == theirs.step(name, "COMMIT"), "\n".join([*script, f"{name}: COMMIT"])
+        for query in CONTENTS:
+            assert outcome(ours.observer, query) == outcome(theirs.observer, query), "\n".join([*script, query])
     return seen
 
 

@@ -215,6 +215,7 @@ def index_column(
 
 def create_index(
     unique: bool,
+    concurrently: bool,
     if_not_exists: bool,
     name: Name | None,
     namespace: Name,
@@ -247,6 +248,7 @@ def create_index(
         other_nulls=tuple([at for at, one in enumerate(columns) if one.has_other_nulls]),
         tuning=_tuning(storage),
         nulls_equal=bool(nulls_equal),
+        concurrently=concurrently,
         span=span,
     )
 
@@ -385,6 +387,10 @@ def drop_table(
     if kind == "TABLE" and len(names) == 1 and not cascade:
         return ast.DropNamespace(names[0], if_exists, purge, table, span=span)
     return ast.Drop(kind, names, if_exists, cascade, purge, span=span)
+
+
+def drop_concurrently(if_exists: bool, names: _Names, cascade: bool, *, span: Span) -> ast.Drop:
+    return ast.Drop("INDEX", names, if_exists, cascade, concurrently=True, span=span)
 
 
 def comment_on_column(dotted: _Names, text: ast.Operand | None, *, span: Span) -> ast.CommentOn:

@@ -19,9 +19,10 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE
 from kvql_server.engines.base import SYSTEM_NAMESPACE, IndexUnchanged, NoDuplicates, RangeUnchanged, Unchanged
 from kvql_server.executor import renewing
-from kvql_server.executor.locking import MANY_ROWS, Locking, Written
+from kvql_server.executor.locking import MANY_ROWS, Locking, Obstacles, Written, obstacles_of
 from kvql_server.request import lock_modes
 from kvql_server.request.context import Call, Lane, Statement, Work
+from kvql_server.request.errors import Restart
 from kvql_server.request.locks import ONE_SERVER, AskedRows, Locker
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.conflicts import changed_error
@@ -135,6 +136,10 @@ class Block(ABC):
     async def _attempt(self, call: Call, statement: Statement, finish: Finish, attempts: _Attempts) -> Result | None:
         """Run a statement once, and take its locks. Return None if it must be undone and run again."""
 
+    @abstractmethod
+    async def _catch_up(self, attempts: _Attempts, work: Work) -> None:
+        """Choose the snapshot for a statement that has stopped to wait."""
+
     @property
     def _waits(self) -> int:
         return 0 if self.locker is None else self.locker.waits
@@ -149,7 +154,12 @@ class Block(ABC):
                 locks = 0 if locker is None else len(locker.taken)
                 waits = self._waits
                 call.work.saw(self.transaction.revision)
-                if (result := await self._attempt(call, statement, finish, attempts)) is not None:
+                try:
+                    result = await self._attempt(call, statement, finish, attempts)
+                except Restart:
+                    result = None
+                    await self._catch_up(attempts, call.work)
+                if result is not None:
                     if self.first is None and not (attempts.has_waited or call.request.locks_rows):
                         self.first = attempts.left
                         attempts.left = None
@@ -189,6 +199,10 @@ class Block(ABC):
             some = listed[at : at + PAGE_WRITES]
             for key, entry in zip(some, await transaction.snapshot.get_many(storage, some), strict=True):
                 reads.keys[storage, key] = 0 if entry is None else entry.revision
+
+    @property
+    def _obstacles(self) -> Obstacles:
+        return obstacles_of(self.transaction)
 
     def _has_table(self, storage: str) -> bool:
         return self.locker is None or bool(self.locker.modes((lock_modes.TABLE, storage, None)) & lock_modes.WHOLE)
@@ -234,9 +248,18 @@ def with_all_rows(statement: Statement, locker: Locker | None) -> Statement:
     """Return a statement that records the rows of its locking clauses in ``Lane.asked_rows``."""
     from kvql_server.statements.write.sequences import whole
 
+    undo_effects: Callable[[], None] | None = None
+
     async def recording(transaction: Transaction, call: Call) -> Result:
-        asked = call.lane.asked_rows = AskedRows(locker)
+        nonlocal undo_effects
+        lane = call.lane
+        if undo_effects is not None:  # the statement runs again
+            undo_effects()
+        undo_effects = None if lane.mark_effects is None else lane.mark_effects()
+        asked = lane.asked_rows = AskedRows(locker)
         result = await whole(await statement(transaction, call), call)
+        if lane.await_wanted is not None and await lane.await_wanted(call.work):
+            raise Restart
         if asked.keys and not call.engine.abilities.is_only_server:
             result.notices.append(ONE_SERVER)
         return result
@@ -263,11 +286,14 @@ class Serializable(Block):
             return None
         if (newer := transaction.snapshots.newer()) is None:
             return None
+        read = transaction.guards.reads.keys
+        records = {(SYSTEM_NAMESPACE, key): read[SYSTEM_NAMESPACE, key] for key in transaction.guards.catalog_keys}
         try:
             if not self.reads_comments:
                 await renewing.renew(transaction, newer.snapshot, work)
             self._is_doomed = not await transaction.guards.hold(work.turn)
             if self._is_doomed:
+                read.update(records)  # later statements still use the old definitions
                 return None
             newer.hold()
         finally:
@@ -310,7 +336,7 @@ class Serializable(Block):
         except _Taken:
             attempts.vain = 0
             return None
-        if not (transaction.writes or call.lane.asked_rows):
+        if not (transaction.writes or call.lane.asked_rows or (attempts.has_waited and self._obstacles)):
             return result
         holds = await transaction.guards.hold(call.work.turn)
         if holds and locking is not None and attempts.has_waited:
@@ -321,6 +347,9 @@ class Serializable(Block):
         if not holds and call.lane.asked_rows is not None:
             await self._check_asked(call.lane.asked_rows, call.work)
         return result
+
+    async def _catch_up(self, attempts: _Attempts, work: Work) -> None:
+        await self._move_within(attempts, work)
 
     async def _move_within(self, attempts: _Attempts, work: Work) -> bool:
         """Move in the middle of a statement, whose own reads do not count."""
@@ -451,7 +480,11 @@ class ReadCommitted(Block):
         transaction = self.transaction
         transaction.guards.exchange(Reads())
         written = {*transaction.writes.writes, *transaction.writes.cleared}
+        locks = 0 if self.locker is None else len(self.locker.taken)
+        waits = self._waits
         result = await self._repeat(call, statement, finish)
+        if self._waits != waits:
+            await self._release_vanished(locks, call.work)
         reads = transaction.guards.exchange(Reads())
         for (storage, key), revision in reads.keys.items():
             if storage == SYSTEM_NAMESPACE and self._kept.keys.get((storage, key)) != revision:
@@ -460,6 +493,21 @@ class ReadCommitted(Block):
             self._anchor = transaction.share()
         self._kept.add(reads)
         return result
+
+    async def _release_vanished(self, kept: int, work: Work) -> None:
+        """Release the locks on rows that were deleted while the statement waited. Others may insert their keys."""
+        transaction = self.transaction
+        locker = self.locker
+        assert locker is not None
+        locker.tentative.clear()
+        for name, _ in locker.taken[kept:]:
+            await work.turn()
+            kind, storage, key = name
+            if kind != lock_modes.ROW or transaction.writes.write(storage, key) is not None:
+                continue
+            if await transaction.snapshot.get(storage, key) is None:
+                locker.tentative.add(name)
+        locker.release_tentative(kept)
 
     async def _keep_record(self, key: str, written: Collection[str]) -> None:
         """Remember a record that a statement has read. It replaces an older one if the earlier statements fit it."""
@@ -477,8 +525,6 @@ class ReadCommitted(Block):
         waits = self._waits
         try:
             result = await statement(transaction, call)
-            if call.request.insert.HasField("on_conflict"):
-                await self._await_duplicates(call)
             if not self._relies_on_rows(call, attempts):
                 self._forget(SYSTEM_NAMESPACE.__eq__)
             await finish(transaction, call, result)
@@ -486,8 +532,6 @@ class ReadCommitted(Block):
             if not e.sqlstate.startswith("23") or self.locker is None:
                 raise
             # the cause may be a row that another transaction is about to change
-            if e.sqlstate == errors.KEY_EXISTS:
-                await self._await_duplicates(call)
             call.lane.asked_rows = None
             written = transaction.writes.keys_since(attempts.mark)
             locking = await self._lock(call, written)
@@ -525,9 +569,8 @@ class ReadCommitted(Block):
         await self.refresh(work)
         return None
 
-    async def _await_duplicates(self, call: Call) -> None:
-        if self.locker is not None and self.locker.table.has_others(call.lane):
-            await Locking(self.transaction, call, self.locker, is_firm=True).await_duplicates()
+    async def _catch_up(self, attempts: _Attempts, work: Work) -> None:
+        await self.refresh(work)
 
     def _relies_on_rows(self, call: Call, attempts: _Attempts) -> bool:
         """Return whether a statement checks rows itself, so that all its reads must stay guarded."""
@@ -545,6 +588,9 @@ class ReadCommitted(Block):
         for storage, keys in written.items():
             if storage != SYSTEM_NAMESPACE:
                 await self._guard_rows(storage, keys, work)
+        for (storage, mode), found in self._obstacles.items():
+            if mode != lock_modes.OUTCOME:
+                await self._guard_rows(storage, found, work)
         for (storage, mode, _), locked in () if asked is None else asked.keys.items():
             if mode != lock_modes.FOR_KEY_SHARE:
                 await self._guard_rows(storage, locked, work)
@@ -585,7 +631,7 @@ class ReadCommitted(Block):
 def _only_inserts(request: pb.Request) -> bool:
     """Return whether a statement reads no rows. It is not repeated needlessly, because that would use up ids."""
     insert = request.insert
-    reads = request.queries or insert.HasField("select") or insert.HasField("on_conflict")
+    reads = request.queries or insert.HasField("select") or insert.HasField("on_conflict") or insert.resolution
     return request.HasField("insert") and not reads
 
 

@@ -472,8 +472,9 @@ class Executor:
                 from kvql_server.request import idempotency
 
                 raise idempotency.refused_inside()
-            if writes and transaction.read_only and call.request.mode not in _WRITE_NOTHING:
-                raise errors.error(errors.READ_ONLY, "cannot write in a read-only transaction")
+            is_refused = writes and transaction.read_only and call.request.mode not in _WRITE_NOTHING
+            if is_refused and not call.lane.path.temporary:
+                raise _read_only()
             rules.check_comment(call.request.comment)
             if writes and call.request.mode in (pb.MODE_RUN, pb.MODE_EXPLAIN_ANALYZE):
                 transaction.writes.comment = call.request.comment or transaction.writes.comment
@@ -488,6 +489,11 @@ class Executor:
                 from kvql_server.sql import resolving
 
                 await resolving.resolve(transaction, call)
+            if is_refused:
+                from kvql_server.executor import naming
+
+                if not naming.writes_only_temporary(call):
+                    raise _read_only()
             if writes:
                 transaction.statement_writes = StatementWrites()
             block.reads_comments |= command in ("describe", "show_create")
@@ -564,7 +570,7 @@ class Executor:
                     lane.asked_rows = None
                     lane.locker.release()
 
-    async def _lock(self, transaction: Transaction, call: Call, tried: int) -> bool:
+    async def _lock(self, transaction: Transaction, call: Call, tried: int, *, has_failed: bool = False) -> bool:
         """Take the locks of a statement outside BEGIN … COMMIT. Return False if it must run again."""
         from kvql_server.executor.locking import lock_alone
 
@@ -575,7 +581,7 @@ class Executor:
             if tried >= TRIES_ALONE and self.peers is None:
                 raise Restart
 
-        return await lock_alone(transaction, call, before_wait)
+        return await lock_alone(transaction, call, before_wait, has_failed)
 
     async def _repeated(self, call: Call, statement: Statement, key: Remembered | None, tried: int = 0) -> Result:
         is_served = call.lane.account is not None
@@ -596,14 +602,19 @@ class Executor:
             try:
                 if key is not None and (known := await key.outcome(transaction)) is not None:
                     return known
-                result = await statement(transaction, call)
-                if transaction.has_checks:
-                    from kvql_server.statements import constraints
+                try:
+                    result = await statement(transaction, call)
+                    if transaction.has_checks:
+                        from kvql_server.statements import constraints
 
-                    await constraints.finish(transaction, call)
+                        await constraints.finish(transaction, call)
+                except Error as e:  # the cause may be a row that another transaction is about to change
+                    may_wait = is_served and e.sqlstate.startswith("23") and self.locks.has_others(call.lane)
+                    if may_wait and not await self._lock(transaction, call, tried, has_failed=True):
+                        continue
+                    raise
                 if transaction.statement_writes:  # with BATCHES, the result has the changes of the earlier commits
                     result.changes = summed(result.changes, await changes_of(transaction, call))
-                transaction.statement_writes = None
                 if call.lane.path.temporary:
                     from kvql_server.executor import naming
 
@@ -614,6 +625,7 @@ class Executor:
                     self.locks.unlocked.add(call)
                 elif takes_locks and not await self._lock(transaction, call, tried):
                     continue
+                transaction.statement_writes = None
                 has_writes = bool(transaction.writes)
                 if key is not None:
                     key.remember(transaction, result)
@@ -700,6 +712,10 @@ def _only_reads_pairs(request: pb.Request) -> bool:
     listed = [item.expression for item in request.select.projections]
     are_columns = all(uses_only(one, (pb.OP_COLUMN,)) for one in listed)
     return are_columns and not request.queries and clauses <= {"namespace", "from_session", "projections", "where"}
+
+
+def _read_only() -> Error:
+    return errors.error(errors.READ_ONLY, "cannot write in a read-only transaction")
 
 
 def _unknown(command: str | None) -> Error:

@@ -1,23 +1,23 @@
-"""Take the locks for a statement that has run: on the rows and unique terms that it wrote, their parents and tables.
+"""Take the locks for a statement that has run: on the rows and unique terms that it wrote or found in its way, on
+their parents and tables, and on its sequences and definitions.
 
-Only then is it known what the statement writes. The caller must check afterwards whether these rows have changed.
+Only then is it known on what the statement relies. The caller must check afterwards whether these rows have changed.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Final
 
-from msgspec.structs import replace
-
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.catalog.records import NAMESPACE, Namespace, decode, decode_entry
+from kvql_server.catalog.records import NAMESPACE, SEQUENCES, Namespace, decode, decode_entry
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Guard, IndexUnchanged, Put
 from kvql_server.engines.index_entries import Index, entries_of, is_null
+from kvql_server.executor import definition_locks
 from kvql_server.request import lock_modes as modes
 from kvql_server.request.context import Call
-from kvql_server.request.lock_modes import ROW, TABLE, TERM, Name, term_lock
+from kvql_server.request.lock_modes import ROW, SEQUENCE, TABLE, Name, term_lock
 from kvql_server.request.locks import AskedRows, Locker
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.write_set import PAGE_WRITES
@@ -26,11 +26,19 @@ MANY_ROWS: Final = 5_000
 """The number of locks above which a transaction locks a table instead of its rows, if nobody else writes to it."""
 _RESTARTS_FREE: Final = 2
 _OF_ROWS: Final = frozenset({"insert", "update_rows", "delete_rows", "merge"})
+_COUNTING: Final = _OF_ROWS | {"writing_select"}
+"""The commands that take numbers from sequences."""
 _NOT_DEFINING: Final = frozenset({"grant", "comment_on", "drop_user", "drop_role"})
 """The commands that change the record of a table without waiting for its writers. Nobody may delay a REVOKE."""
 
 Written = Mapping[str, Collection[str] | None]
 """The keys that a statement has written, by storage. None stands for too many to list."""
+Obstacles = Mapping[tuple[str, int], Collection[str] | None]
+"""As ``StatementWrites.obstacles``."""
+
+
+def obstacles_of(transaction: Transaction) -> Obstacles:
+    return {} if transaction.statement_writes is None else transaction.statement_writes.obstacles
 
 
 class Locking:
@@ -42,6 +50,8 @@ class Locking:
         self._locker = locker
         self._is_firm = is_firm
         locker.tentative.clear()
+        self._with_deletions: dict[str, None] = {}
+        """The storages of which the statement may have deleted rows."""
         self.new_terms: list[Guard] = []
         """The conditions that nobody has committed one of the statement's unique values since its snapshot."""
 
@@ -55,28 +65,53 @@ class Locking:
         opened = self._transaction.names.opened
         return name in opened and ((reach := opened[name]) is None or reach.may_write(None))
 
-    def _covers(self, storage: str, count: int, *, is_firm: bool) -> bool:
-        """Return whether a lock on the table stands for those of ``count`` rows. Take it if they are many."""
+    async def _covers(self, storage: str, keys: Collection[str], *, is_firm: bool) -> bool:
+        """Return whether a lock on the table stands for those of these rows. Take it if they are many."""
         name = (TABLE, storage, None)
-        if self._locker.modes(name) & (modes.WHOLE << modes.COUNT if is_firm else modes.WHOLE):
+        held = self._locker.modes(name) >> (modes.COUNT if is_firm else 0)
+        if held & (modes.EXCLUSIVE | modes.ACCESS_EXCLUSIVE):
             return True
-        if count + self._locker.rows.get(storage, 0) <= MANY_ROWS or not self._may_lock_table(storage):
-            return False
-        return self._locker.try_take(name, modes.EXCLUSIVE, is_firm=is_firm)
+        if not held & modes.ALL_ROWS:
+            if len(keys) + self._locker.rows.get(storage, 0) <= MANY_ROWS or not self._may_lock_table(storage):
+                return False
+            if not self._locker.try_take(name, modes.ALL_ROWS, is_firm=is_firm):
+                return False
+        await self._cover(storage, keys, is_firm=is_firm)
+        return True
+
+    async def _cover(self, storage: str, keys: Collection[str] | None, *, is_firm: bool) -> None:
+        """Let the lock ALL_ROWS stand for these rows. Wait for any that NOWAIT or SKIP LOCKED has picked."""
+        locker = self._locker
+        writes = self._transaction.writes
+        covered = locker.covered.setdefault(storage, set())
+        if covered is None or keys is None or writes.is_spilled:
+            locker.covered[storage] = None
+        else:
+            covered.update(keys)
+        if len(locker.table.holders[TABLE, storage, None]) == 1:
+            return
+        given = set(keys or ())
+        for name in self._locked_rows(storage):
+            await self._call.work.turn()
+            if name[2] in given or (keys is None and writes.write(storage, name[2]) is not None):
+                await locker.take(name, modes.FOR_UPDATE, self._call.work, is_firm=is_firm)
+
+    def _locked_rows(self, storage: str) -> list[Name]:
+        return [name for name in self._locker.table.holders if name[1] == storage and name[0] == ROW]
 
     async def asked(self, rows: AskedRows) -> bool:
         """Lock the rows of the locking clauses. Return False if SKIP LOCKED must look for others."""
         locker = self._locker
         work = self._call.work
         for (storage, mode, wait), keys in rows.keys.items():
-            await locker.take((TABLE, storage, None), modes.ROW_SHARE, work, is_firm=True)
-            is_plain = wait == pb.RowLock.WAIT and mode == modes.FOR_UPDATE
-            if is_plain and self._covers(storage, len(keys), is_firm=True):
+            waits = wait == pb.RowLock.WAIT
+            await locker.take((TABLE, storage, None), modes.ROW_SHARE if waits else modes.PICKING, work, is_firm=True)
+            if waits and mode == modes.FOR_UPDATE and await self._covers(storage, keys, is_firm=True):
                 continue
             for key in keys:
                 await work.turn()
                 name = (ROW, storage, key)
-                if locker.try_take(name, mode, is_firm=True):
+                if (waits or not locker.covering(storage, key)) and locker.try_take(name, mode, is_firm=True):
                     continue
                 if wait == pb.RowLock.SKIP_LOCKED:
                     return False
@@ -87,60 +122,119 @@ class Locking:
         return True
 
     async def written(self, written: Written, whole: Collection[str] = ()) -> None:
-        """Lock what the statement has written. In the storages ``whole``, keep all other writers out."""
+        """Lock what the statement has written or relied on. In the storages ``whole``, keep all other writers out."""
         transaction = self._transaction
-        if SYSTEM_NAMESPACE in written:
-            await self._definitions(written[SYSTEM_NAMESPACE] or transaction.writes.of(SYSTEM_NAMESPACE))
+        command = self._call.request.WhichOneof("command")
+        defined: list[str] = []
+        if SYSTEM_NAMESPACE in written and command not in _NOT_DEFINING:
+            defined = sorted(written[SYSTEM_NAMESPACE] or transaction.writes.of(SYSTEM_NAMESPACE))
+        for key in defined:
+            if key.startswith(NAMESPACE):
+                await self._definition(key)
         for storage in sorted(transaction.writes.cleared):
             await self._take((TABLE, storage, None), modes.ACCESS_EXCLUSIVE)
-        for storage, keys in (written or self._target()).items():
+        for (storage, mode), keys in obstacles_of(transaction).items():
+            await self._obstacles(storage, mode, keys)
+        for storage in self._targets():
+            if storage not in written:
+                await self._take((TABLE, storage, None), modes.ROW_EXCLUSIVE)
+        for storage, keys in written.items():
             if storage != SYSTEM_NAMESPACE:
                 await self._table(storage, keys, storage in whole)
+        for storage in self._with_deletions:
+            await self._children(storage)
+        if command in _COUNTING:
+            await self._sequences(transaction.guards.catalog_keys, modes.ROW_EXCLUSIVE)
+        else:
+            await self._sequences(defined, modes.SHARE_ROW_EXCLUSIVE)
         for parent in transaction.guards.reads.parents:
             await self._call.work.turn()
             await self._take((TABLE, parent.storage, None), modes.ROW_SHARE)
             await self._take((ROW, parent.storage, parent.key), modes.FOR_KEY_SHARE)
 
-    def _target(self) -> Written:
-        """Return the table of a write that has found no rows. It waits for LOCK TABLE all the same."""
+    def _targets(self) -> Iterator[str]:
+        """Yield the storages that the statement names for writing. Even without rows, it waits for LOCK TABLE."""
         request = self._call.request
-        command = request.WhichOneof("command")
-        if command is None or command not in _OF_ROWS:
-            return {}
-        return {self._transaction.storage(self._call.namespace(getattr(request, command).namespace)): ()}
+        for write in (request, *[query.write for query in request.queries]):
+            command = write.WhichOneof("command")
+            if command is not None and command in _OF_ROWS:
+                yield self._transaction.storage(self._call.namespace(getattr(write, command).namespace))
 
-    async def _definitions(self, keys: Iterable[str]) -> None:
-        if self._call.request.WhichOneof("command") in _NOT_DEFINING:
+    async def _definition(self, key: str) -> None:
+        """Lock a table whose record the statement has written."""
+        transaction = self._transaction
+        locker = self._locker
+        work = self._call.work
+        of_record = (ROW, SYSTEM_NAMESPACE, key)
+        entry = await transaction.snapshot.get(SYSTEM_NAMESPACE, key)
+        if entry is None:
+            await self._take(of_record, modes.WRITE_KEY)
             return
-        for key in sorted([key for key in keys if key.startswith(NAMESPACE)]):
-            entry = await self._transaction.snapshot.get(SYSTEM_NAMESPACE, key)
-            if entry is None:
-                await self._take((ROW, SYSTEM_NAMESPACE, key), modes.WRITE_KEY)
-                continue
-            record = decode_entry(entry, Namespace)
-            table = (TABLE, record.storage_of(key.removeprefix(NAMESPACE)), None)
-            if self._changes_only_views(key, record):  # this needs only the right to read, so it must stop no writer
-                await self._locker.take(table, modes.ACCESS_SHARE, self._call.work, is_firm=False)
-                await self._locker.take((ROW, SYSTEM_NAMESPACE, key), modes.WRITE, self._call.work, is_firm=False)
-            else:
-                await self._take(table, modes.ACCESS_EXCLUSIVE)
+        name = key.removeprefix(NAMESPACE)
+        before = decode_entry(entry, Namespace)
+        write = transaction.writes.write(SYSTEM_NAMESPACE, key)
+        after = decode(write.value, Namespace) if isinstance(write, Put) else None
+        storage = before.storage_of(name)
+        table = (TABLE, storage, None)
+        if definition_locks.changes_only_views(before, after, is_writable=self._may_lock_table(storage)):
+            # this needs only the right to read, so it must stop no writer
+            await locker.take(table, modes.ACCESS_SHARE, work, is_firm=False)
+            await locker.take(of_record, modes.WRITE, work, is_firm=False)
+            return
+        request = self._call.request
+        mode = definition_locks.mode_of(request, name, before, after)
+        is_concurrent = request.create_index.concurrently or request.drop.concurrently
+        if is_concurrent and transaction.writes.of(storage):  # the index is checked together with the own rows
+            mode = modes.SHARE
+        is_first = not locker.modes(table) & mode
+        await self._take(table, mode)
+        if mode != modes.ACCESS_EXCLUSIVE:  # the weaker modes admit other changes of the record
+            await self._take(of_record, modes.WRITE)
+        if is_concurrent and is_first:  # a second wait would be for later writers, and might never end
+            await locker.await_writers(table, work)
 
-    def _changes_only_views(self, key: str, before: Namespace) -> bool:
-        write = self._transaction.writes.write(SYSTEM_NAMESPACE, key)
-        if not isinstance(write, Put):
-            return False
-        after = decode(write.value, Namespace)
-        if after == before:  # a view was replaced, or a child has got another foreign key
-            return not self._may_lock_table(before.storage_of(key.removeprefix(NAMESPACE)))
-        return replace(after, readers=before.readers) == before
+    async def _children(self, storage: str) -> None:
+        """Lock the tables in which the statement has looked for the children of its deleted rows."""
+        transaction = self._transaction
+        catalog = self._call.access.catalog
+        with transaction.looking():
+            parent = await catalog.namespace(transaction, transaction.name(storage))
+            children = (
+                [(name, await catalog.namespace(transaction, name)) for name in parent.children] if parent else []
+            )
+        for name, child in children:
+            if child is not None:
+                await self._take((TABLE, child.storage_of(name), None), modes.PICKING)
+
+    async def _sequences(self, keys: Sequence[str], mode: int) -> None:
+        """Lock the sequences among some keys of the catalog. Nobody else can use one that is not committed."""
+        for key in keys:
+            if key.startswith(SEQUENCES) and await self._transaction.snapshot.get(SYSTEM_NAMESPACE, key) is not None:
+                await self._take((SEQUENCE, "", key.removeprefix(SEQUENCES)), mode)
+
+    async def _obstacles(self, storage: str, mode: int, keys: Collection[str] | None) -> None:
+        """Lock the rows that were in the way of new ones. With OUTCOME, only wait for their writers."""
+        await self._take((TABLE, storage, None), modes.ROW_EXCLUSIVE)
+        if mode != modes.OUTCOME:
+            if keys is None:
+                await self._table(storage, None, is_whole=False)
+            if keys is None or await self._covers(storage, keys, is_firm=self._is_firm):
+                return
+            self._locker.rows[storage] = self._locker.rows.get(storage, 0) + len(keys)
+        for name in self._locked_rows(storage) if keys is None else [(ROW, storage, key) for key in keys]:
+            await self._call.work.turn()
+            await self._take(name, mode)
 
     async def _table(self, storage: str, keys: Collection[str] | None, is_whole: bool) -> None:
         name = (TABLE, storage, None)
         if (keys is None or is_whole) and self._may_lock_table(storage):
-            mode = modes.EXCLUSIVE if keys is None else modes.SHARE_ROW_EXCLUSIVE
-            await self._take(name, mode)
+            await self._take(name, modes.ALL_ROWS if keys is None else modes.SHARE_ROW_EXCLUSIVE)
+            if keys is None:
+                await self._cover(storage, None, is_firm=self._is_firm)
         await self._take(name, modes.ROW_EXCLUSIVE)
-        if not keys or self._covers(storage, len(keys), is_firm=self._is_firm):
+        if keys is None or (keys and await self._covers(storage, keys, is_firm=self._is_firm)):
+            if self._call.request.HasField("delete_rows"):
+                self._with_deletions[storage] = None
             return
         self._locker.rows[storage] = self._locker.rows.get(storage, 0) + len(keys)
         indexes = [index for index in self._call.engine.indexes.named(storage).values() if index.unique]
@@ -167,25 +261,15 @@ class Locking:
                         self.new_terms.append(guard)
             self._locker.tentative.update(terms if old is not None else [*terms, (ROW, storage, key)])
             keeps_key = type(write) is Put and not terms
+            if type(write) is not Put:
+                self._with_deletions[storage] = None
             await self._take((ROW, storage, key), modes.WRITE if keeps_key else modes.WRITE_KEY)
             for term in terms:
                 await self._take(term, modes.WRITE_KEY)
 
-    async def await_duplicates(self) -> None:
-        """Wait for those who write the rows that an INSERT has found in its way. They may remove them."""
-        reads = self._transaction.guards.reads
-        names: list[Name] = [(ROW, *read) for read, revision in reads.keys.items() if revision]
-        names += [(TERM, one.namespace, (one.index, one.start)) for one in reads.indexes if type(one) is IndexUnchanged]
-        for storage in self._target():
-            await self._take((TABLE, storage, None), modes.ROW_EXCLUSIVE)
-            for name in names:
-                await self._call.work.turn()
-                if name[1] == storage:
-                    await self._take(name, modes.OUTCOME)
 
-
-async def lock_alone(transaction: Transaction, call: Call, before_wait: Callable[[], None]) -> bool:
-    """Take the locks of a statement outside BEGIN … COMMIT. Return False if it must run again before it commits.
+async def lock_alone(transaction: Transaction, call: Call, before_wait: Callable[[], None], has_failed: bool) -> bool:
+    """Take the locks of a statement outside BEGIN … COMMIT. Return False if it must run again before it ends.
 
     In a deadlock, this raises ``Restart``. After a few of them it locks whole tables, so that it gets through."""
     locker = call.sessions.locks.locker(call.lane)
@@ -196,11 +280,13 @@ async def lock_alone(transaction: Transaction, call: Call, before_wait: Callable
     locker.before_wait = before_wait
     locker.idle_since_s = math.inf
     try:
-        if call.lane.asked_rows is not None and not await locking.asked(call.lane.asked_rows):
+        asked = None if has_failed else call.lane.asked_rows
+        if asked is not None and not await locking.asked(asked):
             return False
         written = transaction.writes.keys_since(None)
         await locking.written(written, written if call.restarts > _RESTARTS_FREE else ())
     finally:
         locker.can_restart = False
         locker.before_wait = None
-    return bool(transaction.writes) or locker.waits == waits  # without writes, no guard is checked
+    checks_guards = bool(transaction.writes) and not has_failed
+    return checks_guards or locker.waits == waits

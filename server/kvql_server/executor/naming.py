@@ -12,6 +12,7 @@ from kvql_server.catalog.records import NAMESPACE
 from kvql_server.executor.growth import Growth
 from kvql_server.request.context import Call, Statement
 from kvql_server.sql import resolving
+from kvql_server.sql.describing.writes import WRITES, command_of
 from kvql_server.statements.admin.schemas import temporary
 from kvql_server.transaction import Transaction
 
@@ -33,6 +34,17 @@ async def define(statement: Statement, transaction: Transaction, call: Call) -> 
     if call.lane.path.temporary and is_temporary(new):
         await temporary.prepare(transaction, call)
     return await statement(transaction, call)
+
+
+def writes_only_temporary(call: Call) -> bool:
+    """Return whether a statement changes only rows of temporary tables, as a read-only transaction may."""
+    request = call.request
+    writes = [query.write for query in request.queries if query.HasField("write")]
+    if not request.HasField("writing_select"):
+        writes.append(request)
+    if not writes or any(one.WhichOneof("command") not in WRITES for one in writes):
+        return False
+    return all(is_temporary(call.namespace(command_of(one).namespace)) for one in writes)
 
 
 async def end_block(call: Call) -> None:

@@ -1,17 +1,17 @@
 """Accept newer versions of pairs whose change does not concern a transaction.
 
-These are the record of a table with another comment or other views, and a parent that still has the referenced values.
-The guard then names the new revision, so any further change fails the commit.
+These are the record of a table with another comment, other views or other indexes; that of a table which the
+transaction does not write, with further foreign keys; and a parent that still has the referenced values. The guard then
+names the new revision, so any further change fails the commit.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from typing import Any
 
 from msgspec.structs import replace
 
-from kvql_server.catalog.records import NAMESPACE, Namespace, decode_entry
+from kvql_server.catalog.records import NAMESPACE, Index, Namespace, decode_entry
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Snapshot
 from kvql_server.request.context import Work
 from kvql_server.transaction import Transaction
@@ -61,15 +61,49 @@ def is_harmless(
     before = decode_entry(old, Namespace)
     after = decode_entry(new, Namespace)
     storage = before.storage_of(key.removeprefix(NAMESPACE))
-    is_used = storage in written or any(parent.storage == storage for parent in reads.parents)
+    is_written = storage in written
+    if not is_written:
+        after = _without_new_constraints(transaction, before, after, written)
+    if transaction.abilities.is_only_server:  # then a commit changes and checks the indexes that exist at its time
+        after = _with_old_indexes(before, after, also_unique=transaction.reads_committed or not is_written)
+    is_used = is_written or any(parent.storage == storage for parent in reads.parents)
+    before = _essence(before)
+    after = _essence(after)
     if transaction.reads_committed and not is_used:
         return all(getattr(before, one) == getattr(after, one) for one in ("storage", "grants", "foreign_keys"))
-    return _essence(before) == _essence(after)
+    return before == after
+
+
+def _with_old_indexes(before: Namespace, after: Namespace, *, also_unique: bool) -> Namespace:
+    """Undo CREATE INDEX and DROP INDEX in a record, unless another index has changed."""
+
+    def needed(record: Namespace) -> list[Index]:
+        return [one for one in record.indexes if one.constraint or (one.unique and not also_unique)]
+
+    return replace(after, indexes=before.indexes) if needed(before) == needed(after) else after
+
+
+def _without_new_constraints(
+    transaction: Transaction, before: Namespace, after: Namespace, written: Collection[str]
+) -> Namespace:
+    """Undo new foreign keys from or to a table in its record, unless the transaction has written their parents."""
+    old = {one.name for one in before.constraints}
+    new = [one for one in after.foreign_keys if one.name not in old and transaction.storage(one.parent) not in written]
+    indexes = {one.index_name for one in new}
+    return replace(
+        after,
+        constraints=tuple([one for one in after.constraints if one not in new]),
+        indexes=tuple([one for one in after.indexes if one.name not in indexes]),
+        children=tuple([one for one in after.children if one in before.children]),
+    )
 
 
 def _essence(record: Namespace) -> Namespace:
-    parts: dict[str, Any] = {
-        name: tuple([replace(one, comment="") for one in getattr(record, name)])
-        for name in ("fields", "indexes", "constraints")
-    }
-    return replace(record, comment="", readers=(), **parts)
+    return replace(
+        record,
+        comment="",
+        readers=(),
+        fields=tuple([replace(one, comment="") for one in record.fields]),
+        indexes=tuple([replace(one, comment="") for one in record.indexes]),
+        constraints=tuple([replace(one, comment="", not_valid=False) for one in record.constraints]),
+    )

@@ -282,6 +282,7 @@ class Lane:
         "account",
         "asked_rows",
         "audited",
+        "await_wanted",
         "block",
         "group",
         "has_waited",
@@ -314,6 +315,8 @@ class Lane:
         """In process: whether the running statement has got the write turn from another thread or program."""
         self.mark_effects: Callable[[], Callable[[], None]] | None = None
         """Returns a function that undoes what a statement does to its session from now on, such as NOTIFY."""
+        self.await_wanted: Callable[[Work], Awaitable[bool]] | None = None
+        """Waits for the advisory locks that the running statement wants, and returns whether there were any."""
         self.temporary: Quota | None = None
         """Counts the temporary files in a store without a server."""
         self.keys_off = False

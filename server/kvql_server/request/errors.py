@@ -63,4 +63,4 @@ class NotAdmitted(Exception):
 
 
 class Restart(Exception):
-    """Tells a statement outside a transaction to release its locks and begin again."""
+    """Tells a statement to begin again. Outside a transaction, it also releases its locks."""

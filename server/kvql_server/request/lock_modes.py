@@ -15,6 +15,7 @@ TABLE: Final = "table"
 ROW: Final = "row"
 TERM: Final = "term"
 ADVISORY: Final = "advisory"
+SEQUENCE: Final = "sequence"
 IMMEDIATE: Final = "immediate"
 """The lock by which the BEGIN IMMEDIATE of one user exclude each other, even before a table exists."""
 
@@ -40,7 +41,16 @@ WRITE: Final = 1 << 14
 WRITE_KEY: Final = 1 << 15
 OUTCOME: Final = 1 << 16
 """Waits for the end of a write to a row or term. It is never held."""
-COUNT: Final = 17
+ALL_ROWS: Final = 1 << 17
+"""A table's lock in place of those on very many rows. It is EXCLUSIVE, except that it admits PICKING."""
+PICKING: Final = 1 << 18
+"""ROW SHARE that does not wait for ALL_ROWS: for NOWAIT and SKIP LOCKED, and for the children of a deleted row."""
+EARLIER_WRITERS: Final = 1 << 19
+"""Waits for those who write a table now, and lets later writers pass. It is never held."""
+# advisory locks that are kept while their statement runs again
+RESERVED_SHARE: Final = 1 << 20
+RESERVED_EXCLUSIVE: Final = 1 << 21
+COUNT: Final = 22
 
 STRENGTHS: Final = (FOR_KEY_SHARE, FOR_SHARE, FOR_NO_KEY_UPDATE, FOR_UPDATE)
 """The modes by ``pb.RowLock.Strength``."""
@@ -54,11 +64,13 @@ OF_TABLES: Final = {
     "EXCLUSIVE": EXCLUSIVE,
     "ACCESS EXCLUSIVE": ACCESS_EXCLUSIVE,
 }
-WHOLE: Final = EXCLUSIVE | ACCESS_EXCLUSIVE
+WHOLE: Final = EXCLUSIVE | ACCESS_EXCLUSIVE | ALL_ROWS
 """The modes of a table that make locks on its rows unnecessary."""
 
-_ALL: Final = (1 << COUNT) - 1
-_AGAINST_SHARE: Final = ROW_EXCLUSIVE | SHARE_UPDATE_EXCLUSIVE | SHARE_ROW_EXCLUSIVE | WHOLE | SESSION_EXCLUSIVE
+_ALL: Final = ((1 << COUNT) - 1) & ~EARLIER_WRITERS
+_AGAINST_SHARE: Final = (
+    ROW_EXCLUSIVE | SHARE_UPDATE_EXCLUSIVE | SHARE_ROW_EXCLUSIVE | WHOLE | SESSION_EXCLUSIVE | RESERVED_EXCLUSIVE
+)
 _UPDATES: Final = FOR_NO_KEY_UPDATE | FOR_UPDATE | WRITE | WRITE_KEY
 CONFLICTS: Final = {
     ACCESS_SHARE: ACCESS_EXCLUSIVE,
@@ -78,6 +90,11 @@ CONFLICTS: Final = {
     WRITE: _UPDATES | FOR_SHARE,
     WRITE_KEY: _ALL,
     OUTCOME: WRITE | WRITE_KEY,
+    ALL_ROWS: _ALL & ~(ACCESS_SHARE | PICKING),
+    PICKING: EXCLUSIVE | ACCESS_EXCLUSIVE,
+    EARLIER_WRITERS: ROW_EXCLUSIVE,
+    RESERVED_SHARE: _AGAINST_SHARE,
+    RESERVED_EXCLUSIVE: _ALL,
 }
 
 

@@ -18,7 +18,18 @@ from typing import TYPE_CHECKING, Final
 from kvql import errors
 from kvql.result import Notice
 from kvql_server.request.errors import Restart
-from kvql_server.request.lock_modes import CONFLICTS, COUNT, OUTCOME, ROW, ROW_EXCLUSIVE, TABLE, WRITE_KEY, Name
+from kvql_server.request.lock_modes import (
+    ALL_ROWS,
+    CONFLICTS,
+    COUNT,
+    EARLIER_WRITERS,
+    OUTCOME,
+    ROW,
+    ROW_EXCLUSIVE,
+    TABLE,
+    WRITE_KEY,
+    Name,
+)
 from kvql_server.system.figures import Figures
 
 if TYPE_CHECKING:
@@ -57,6 +68,8 @@ class Wait:
         self.passes_advice = False
         self.passes_queue = False
         self.must_restart = False
+        self.only: set[Locker] | None = None
+        """The holders that count, if not all do. One that has released the lock does not count again."""
         self.woken: asyncio.Future[None] | None = None
 
     def wake(self) -> None:
@@ -110,9 +123,13 @@ class LockTable:
         """Return the holders for which a request must wait."""
         against = CONFLICTS[wait.mode]
         idle_before_s = monotonic() - self.idle_s
+        holders = self.holders.get(wait.name, {})
+        if wait.only is not None:
+            holders = {other: modes for other, modes in holders.items() if other in wait.only and modes & against}
+            wait.only = set(holders)
         return [
             other
-            for other, modes in self.holders.get(wait.name, {}).items()
+            for other, modes in holders.items()
             if other is not wait.locker
             and modes & against
             and (modes >> COUNT & against or not (wait.passes_advice or other.is_idle(idle_before_s)))
@@ -172,6 +189,8 @@ class Locker:
         """The locks of the transaction in their order, each with the bits that it has added."""
         self.rows: dict[str, int] = {}
         """The number of writes for which rows were locked, by storage."""
+        self.covered: dict[str, set[str] | None] = {}
+        """The keys for which its locks ALL_ROWS stand, by storage. None stands for too many to list."""
         self.tentative: set[Name] = set()
         """The terms and new rows of the running attempt. The next one may not need them, and others may wait."""
         self.lasting = 0
@@ -210,6 +229,17 @@ class Locker:
         queue = self.table.queues.get(name)
         return queue is None or self in holders or not any(wait.mode & against for wait in queue)
 
+    def covering(self, storage: str, key: str) -> Locker | None:
+        """Return the other locker whose lock on the table stands for one on this row."""
+        for other, modes in self.table.holders.get((TABLE, storage, None), {}).items():
+            if modes & ALL_ROWS and other is not self and not self.modes((ROW, storage, key)):
+                keys = other.covered.get(storage)
+                return other if keys is None or key in keys else None
+        return None
+
+    def is_row_free(self, storage: str, key: str, mode: int) -> bool:
+        return self.is_free((ROW, storage, key), mode) and self.covering(storage, key) is None
+
     def try_take(self, name: Name, mode: int, *, is_firm: bool, lasts: bool = False) -> bool:
         """Take a lock if it is free. One that ``lasts`` needs ``drop``. Raise 53400 if the user has no memory left."""
         if name in self.table.holders or name in self.table.queues:
@@ -245,6 +275,23 @@ class Locker:
         for other in self._rivals(name, mode) if is_firm else ():
             other.is_overtaken = True
         self._grant(name, mode, is_firm, lasts)
+
+    async def await_free(self, name: Name, mode: int, work: Work) -> bool:
+        """Wait as for a lock, but do not take it. Return whether there was a wait."""
+        kept = len(self.taken)
+        waits = self.waits
+        if not self.is_free(name, mode):
+            await self.take(name, mode, work, is_firm=False)
+            self.release(kept)
+        return self.waits != waits
+
+    async def await_writers(self, table: Name, work: Work) -> None:
+        """Wait for the end of the transactions that have written a table so far. Nobody queues behind this wait."""
+        wait = Wait(self, table, EARLIER_WRITERS)
+        wait.only = set(self._rivals(table, EARLIER_WRITERS))
+        wait.passes_queue = True
+        if self.table.is_blocked(wait):
+            await self._queue(wait, work)
 
     async def give_way(self, work: Work) -> None:
         """Wait for the firm locks that have passed those of this transaction. Call this before it commits."""
@@ -336,6 +383,8 @@ class Locker:
     def refusal(self, name: Name, mode: int, message: str, sqlstate: str = errors.LOCK_NOT_AVAILABLE) -> errors.Error:
         """Return the error for a lock that is not free. It names the session in the way."""
         holders = self._rivals(name, mode)
+        if name[0] == ROW and (large := self.covering(name[1], name[2])) is not None:
+            holders.append(large)
         number = self.table.number_of(holders[0] if holders else self.table.queues[name][0].locker)
         hint = f"SHOW SESSIONS shows who waits for whom; to roll that session back: CANCEL {number}"
         what = "holds the lock" if holders else "waits for the lock, and came first"
@@ -349,6 +398,7 @@ class Locker:
             self.table.lockers.discard(self)
             self.is_overtaken = False
             self.rows.clear()
+            self.covered.clear()
             self.tentative.clear()
 
     def release_tentative(self, kept: int) -> None:

@@ -42,7 +42,17 @@ class Setting(NamedTuple):
     reported: bool = False
 
     @property
+    def unit(self) -> str | None:
+        return "ms" if self.read is _duration else None
+
+    def in_unit(self, value: str) -> str:
+        """Return a value as ``pg_settings`` shows it."""
+        return value if self.unit is None else str(milliseconds(value))
+
+    @property
     def type(self) -> str:
+        if self.unit is not None:
+            return "integer"
         return "bool" if self.default in ("on", "off") else "integer" if self.default.isdigit() else "string"
 
 
@@ -116,6 +126,7 @@ _TABLE: Final = (
     Setting("application_name", "", lambda text: text[:63], True),
     Setting("client_encoding", "UTF8", _encoding, True),
     Setting("client_min_messages", "notice", _among(*_LEVELS)),
+    Setting("deadlock_timeout", "1s", _duration),  # it has no effect: a deadlock is found at once
     Setting("default_transaction_isolation", "serializable", _isolation),
     Setting("default_transaction_read_only", "off", _truth, True),
     Setting("idle_in_transaction_session_timeout", "0", _duration),

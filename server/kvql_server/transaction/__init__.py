@@ -285,6 +285,11 @@ class Transaction:
         """Write a pair, as ``Writing.put`` does."""
         self.writing.put(namespace, key, value, expires_at, is_checked, effect)
 
+    def add_obstacle(self, storage: str, key: str, mode: int) -> None:
+        """Record a row that was in the way of a new one. The executor locks it, or waits for its writer."""
+        if self.statement_writes is not None:
+            self.statement_writes.add_obstacle(storage, key, mode)
+
     def delete(self, namespace: str, key: str, effect: int | None = DELETED) -> None:
         self.writing.delete(namespace, key, effect)
 

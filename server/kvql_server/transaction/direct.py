@@ -164,6 +164,9 @@ class Reader:
         """Return whether a row exists. Its other columns may change before the commit."""
         return self.look_up(storage, key) is not None
 
+    def add_obstacle(self, storage: str, key: str, mode: int) -> None:
+        """Record a row that was in the way of a new one, and stays as it is. Only a transaction takes locks."""
+
     def advance(self, counter: str, following: Callable[[int], int], writes: list[Put]) -> int:
         """Change a counter in the system namespace, and return its new number."""
         if (entry := self.get(SYSTEM_NAMESPACE, counter)) is None:
@@ -263,7 +266,12 @@ class TransactionReader(Reader):
             self._transaction.guards.need_parent(Parent(storage, key))
         return entry is not None
 
+    def add_obstacle(self, storage: str, key: str, mode: int) -> None:
+        self._transaction.add_obstacle(storage, key, mode)
+
     def advance(self, counter: str, following: Callable[[int], int], writes: list[Put]) -> int:
+        if self._transaction.read_only:
+            raise Unusual
         if not self.is_block or self._transaction.writes.write(SYSTEM_NAMESPACE, counter) is not None:
             return super().advance(counter, following, writes)
         if self.counters or (entry := self.direct.newest().get(SYSTEM_NAMESPACE, counter)) is None:

@@ -13,12 +13,14 @@ from kvql_server.model.key_ranges import Reach
 INSERTED, UPDATED, DELETED, UPSERTED, _UNDONE, _MOVED = range(6)
 _AFTER_PUT: Final = {DELETED: UPDATED, _UNDONE: INSERTED}
 _PAGE: Final = 2048
+OBSTACLES_MAX = 50_000
+"""The number of keys above which a statement records only that a table had rows in its way."""
 
 
 class StatementWrites:
     """The net effect of one statement on each key, by the name of the table."""
 
-    __slots__ = ("_effects", "_unlisted", "altered", "has_cascades")
+    __slots__ = ("_effects", "_unlisted", "altered", "has_cascades", "obstacles")
 
     def __init__(self) -> None:
         self.clear()
@@ -31,6 +33,9 @@ class StatementWrites:
         """The number of rows in each table whose columns were changed without writing them. They count as updated."""
         self.has_cascades = False
         """Whether a foreign key has changed rows. The user may have no right to read them."""
+        self.obstacles: dict[tuple[str, int], dict[str, None] | None] = {}
+        """The keys of the rows that were in the way of a new row, by storage and mode of their lock. None stands for
+        too many to list."""
 
     def __bool__(self) -> bool:
         return bool(self._effects or self._unlisted or self.altered)
@@ -51,6 +56,13 @@ class StatementWrites:
             effects[key] = _UNDONE if earlier in (INSERTED, _UNDONE) else DELETED
         else:
             effects[key] = _AFTER_PUT.get(earlier, earlier)
+
+    def add_obstacle(self, storage: str, key: str, mode: int) -> None:
+        keys = self.obstacles.setdefault((storage, mode), {})
+        if keys is not None:
+            keys[key] = None
+            if len(keys) > OBSTACLES_MAX:
+                self.obstacles[storage, mode] = None
 
     def add_new(self, table: str, keys: Iterable[str], effect: int = INSERTED) -> None:
         """Record writes to keys that the statement has not written before."""

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from kvql import errors
 from kvql.changes import Changes
+from kvql.full_names import is_temporary
 from kvql.values import Json, encoded_size
 from kvql_server.engines.base import Delete, Put
 from kvql_server.model.key_ranges import denied
@@ -174,7 +175,7 @@ class Writing:
     def _check_writable(self, namespace: str, key: str | None = None) -> None:
         """Raise an error if the transaction is read-only, or if the user may not write the key. Without ``key``, the
         user must have the right to write all keys."""
-        if self.read_only:
+        if self.read_only and not is_temporary(namespace):
             raise errors.error(errors.READ_ONLY, "cannot write in a read-only transaction")
         if self._names.reaches and (reach := self._names.reach(namespace)) is not None and not reach.may_write(key):
             raise denied(namespace, key)

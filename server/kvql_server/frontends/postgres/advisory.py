@@ -1,6 +1,7 @@
 """Take advisory locks for a session. Tools for migrations exclude each other with them.
 
 A function cannot wait, so it only notes the lock that it wants. The statement waits before it sends the row.
+One that also locks rows must wait before it locks them: it *reserves* the advisory locks, and runs again.
 """
 
 from __future__ import annotations
@@ -28,6 +29,14 @@ class _Lock(NamedTuple):
             return lock_modes.SESSION_SHARE if self.is_shared else lock_modes.SESSION_EXCLUSIVE
         return lock_modes.SHARE if self.is_shared else lock_modes.EXCLUSIVE
 
+    @property
+    def reserved_mode(self) -> int:
+        return lock_modes.RESERVED_SHARE if self.is_shared else lock_modes.RESERVED_EXCLUSIVE
+
+
+def _too_many() -> errors.Error:
+    return errors.error(errors.LIMIT, f"a session has at most {LOCKS_MAX:,} advisory locks")
+
 
 class Locks:
     """The advisory locks of one session. Use them in the event loop."""
@@ -39,6 +48,7 @@ class Locks:
         """How often each lock that outlives the transaction was taken."""
         self.wanted: list[_Lock] = []
         self._of_transaction: set[_Lock] = set()
+        self._reserved: set[tuple[lock_modes.Name, int]] = set()
 
     def _try(self, lock: _Lock) -> bool:
         is_taken = self.locker.try_take(lock.name, lock.mode, is_firm=True, lasts=lock.lasts)
@@ -66,7 +76,7 @@ class Locks:
             self.release(Counter([lock]))
             return was_held
         if len(self.held) + len(self._of_transaction) + len(self.wanted) >= LOCKS_MAX:
-            raise errors.error(errors.LIMIT, f"a session has at most {LOCKS_MAX:,} advisory locks")
+            raise _too_many()
         if "try" in name:
             return self._try(lock)
         if self.wanted or not self._try(lock):
@@ -80,6 +90,22 @@ class Locks:
             lock = self.wanted.pop(0)
             await self.locker.take(lock.name, lock.mode, work, is_firm=True, lasts=lock.lasts)
             self._count(lock)
+
+    async def reserve(self, work: Work) -> bool:
+        """Wait for the wanted locks, and reserve them until ``end_statement``. Return whether any is wanted."""
+        wanted = self.wanted
+        self.wanted = []
+        for lock in wanted:
+            await work.turn()
+            if len(self._reserved) >= LOCKS_MAX:
+                raise _too_many()
+            await self.locker.take(lock.name, lock.reserved_mode, work, is_firm=True, lasts=True)
+            self._reserved.add((lock.name, lock.reserved_mode))
+        return bool(wanted)
+
+    def end_statement(self) -> None:
+        while self._reserved:
+            self.locker.drop(*self._reserved.pop())
 
     def release(self, locks: Counter[_Lock]) -> None:
         rest = self.held - locks

@@ -200,6 +200,7 @@ class Session(LaneSession):
         self.lane = self.new_lane()
         self.lane.mark_effects = self._mark_effects
         self.locks = Locks(self.lane, self.executor.locks.locker(self.lane))
+        self.lane.await_wanted = self.locks.reserve
         self.locks.locker.timeout_s = lambda: milliseconds(self.settings.values["lock_timeout"]) / 1000
 
     def _mark_effects(self) -> Callable[[], None]:
@@ -287,7 +288,10 @@ class Session(LaneSession):
         if one.request.HasField("alter_user") and not self.principal.login:
             # A login needs a name to go on after it has changed its own password. Those without one share caches.
             self.principal = replace(self.principal, login=secrets.token_hex(16))
-        return await self.carry_out(one, work, lane or self.lane, steps)
+        try:
+            return await self.carry_out(one, work, lane or self.lane, steps)
+        finally:
+            self.locks.end_statement()
 
     def keep(self, name: str, statement: Prepared | None) -> None:
         """Give a statement its name, or remove the one with this name."""
@@ -337,7 +341,7 @@ class Session(LaneSession):
 
     def tell(self, notice: Notice) -> None:
         # PostgreSQL also warns about statements of transactions that have no effect (class 25)
-        severity = "WARNING" if notice.sqlstate.startswith("25") else notice.severity
+        severity = "WARNING" if notice.sqlstate.startswith(("01", "25")) else notice.severity
         if severity == "WARNING" and notice.sqlstate == "00000":
             notice = notice._replace(sqlstate=errors.WARNING)
         level = self.settings.values["client_min_messages"]

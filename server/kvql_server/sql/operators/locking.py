@@ -12,7 +12,6 @@ from kvql import errors
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import WRITE
-from kvql_server.request import lock_modes
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Batches, Context, Operator
 from kvql_server.sql.operators.tables import Table
@@ -83,7 +82,7 @@ class SkipLocked(_OnRows):
             start = 0
             async for piece in whole.pieces([slot], self.work):
                 for at, key in enumerate(piece[slot], start):
-                    if locker.is_free((lock_modes.ROW, self._storage, key), mode) or not self._may_write(key):
+                    if locker.is_row_free(self._storage, key, mode) or not self._may_write(key):
                         rows.append(at)
                 start += piece.size
             if rows:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 
 from kvql import errors
@@ -14,6 +14,8 @@ from kvql_server.sql.operators.base import Context, Operator
 from kvql_server.sql.operators.locking import Target, locking, skipping, warn
 from kvql_server.sql.planning.clauses import Clauses
 from kvql_server.sql.planning.flow import Flow
+from kvql_server.sql.planning.names import Member, Pairs
+from kvql_server.sql.planning.sources import SET_OPERATIONS
 
 
 def begin(flow: Flow, clauses: Clauses, *, keeps_rows: bool) -> Callable[[Operator], Operator] | None:
@@ -27,15 +29,29 @@ def begin(flow: Flow, clauses: Clauses, *, keeps_rows: bool) -> Callable[[Operat
     return None
 
 
+def _members_called(name: str, members: Sequence[Member]) -> list[Member]:
+    """Return the sources with this alias. If there is none, the name may be that of a table with another alias."""
+    found = [one for one in members if own_name(one.name) == name]
+    return found or [one for one in members if isinstance(one, Pairs) and own_name(one.table.namespace) == name]
+
+
+def _reads_set_operation(context: Context, query: pb.SelectCommand) -> bool:
+    queries = context.call.statement.queries
+    inner = [queries[source.query] for source in query.sources if source.kind == pb.Source.QUERY]
+    return any(source.kind in SET_OPERATIONS for one in inner for source in one.sources)
+
+
 def _targets(context: Context, clauses: Clauses) -> list[Target]:
     """Return the targets. If several clauses name a source, the strongest mode and the least patience count."""
     locks = clauses.command.locks
     members = clauses.names.members
+    named: dict[str, list[Member]] = {}
     for lock in locks:
         if lock.strength not in pb.RowLock.Strength.values() or lock.wait not in pb.RowLock.Wait.values():
             raise malformed("a locking clause is unknown")
         for name in lock.of:
-            if not any(own_name(member.name) == name for member in members):
+            named[name] = _members_called(name, members)
+            if not named[name]:
                 message = f'relation "{name}" in the locking clause not found in FROM clause'
                 raise errors.error(errors.UNKNOWN_TABLE, message)
     if not context.call.statement.locks_rows:
@@ -43,10 +59,12 @@ def _targets(context: Context, clauses: Clauses) -> list[Target]:
         return []
     targets: list[Target] = []
     for member in members:
-        if own := [lock for lock in locks if not lock.of or own_name(member.name) in lock.of]:
+        if own := [lock for lock in locks if not lock.of or any(member in named[name] for name in lock.of)]:
             mode = STRENGTHS[max(lock.strength for lock in own)]
             wait = max(lock.wait for lock in own)
             targets += [Target(table, keys, mode, wait) for table, keys in member.origins]
     if members and not targets:
         warn(context, "no rows are locked, because they are not the present rows of a table")
+    elif any(not lock.of for lock in locks) and _reads_set_operation(context, clauses.command):
+        warn(context, "the rows of UNION, INTERSECT and EXCEPT are not locked")
     return targets

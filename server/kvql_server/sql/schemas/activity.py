@@ -19,6 +19,7 @@ _TYPES: Final = {
     modes.TABLE: "relation",
     modes.ROW: "tuple",
     modes.TERM: "tuple",
+    modes.SEQUENCE: "relation",
     modes.ADVISORY: "advisory",
     modes.IMMEDIATE: "userlock",
 }
@@ -32,6 +33,11 @@ _MODES: Final = {mode: f"{name.title().replace(' ', '')}Lock" for name, mode in 
     modes.WRITE: "ExclusiveLock",
     modes.WRITE_KEY: "AccessExclusiveLock",
     modes.OUTCOME: "ShareLock",
+    modes.ALL_ROWS: "ExclusiveLock",
+    modes.PICKING: "RowShareLock",
+    modes.EARLIER_WRITERS: "ShareLock",
+    modes.RESERVED_SHARE: "ShareLock",
+    modes.RESERVED_EXCLUSIVE: "ExclusiveLock",
 }
 
 

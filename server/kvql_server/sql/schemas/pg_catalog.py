@@ -300,7 +300,8 @@ def _settings(schema: Schema) -> Rows:
     for key, one in SETTINGS.items():
         value = schema.settings.values[key]
         yield {
-            "name": one.name, "setting": value, "vartype": one.type, "context": "user" if one.read else "internal",
+            "name": one.name, "setting": one.in_unit(value), "unit": one.unit, "vartype": one.type,
+            "context": "user" if one.read else "internal",
             "source": "default" if value == one.default else "session",
-            "boot_val": one.default, "reset_val": schema.settings.first[key],
+            "boot_val": one.in_unit(one.default), "reset_val": one.in_unit(schema.settings.first[key]),
         }  # fmt: skip

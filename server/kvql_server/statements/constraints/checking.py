@@ -22,6 +22,7 @@ from kvql_server.catalog.records import CASCADE, NAMESPACE, NO_ACTION, RESTRICT,
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Delete, Put
 from kvql_server.model.key_ranges import denied
 from kvql_server.model.rules import value_error
+from kvql_server.request.lock_modes import OUTCOME
 from kvql_server.sql.expressions.library.assigning import assigned, of_member
 from kvql_server.sql.expressions.library.environment import OWN, Rules, rules_of
 from kvql_server.sql.expressions.library.ordering import json_python
@@ -222,6 +223,7 @@ class _Checker:
         for old, (new, effect, (before, row)) in moved.items():
             await self._turn()
             if await transaction.get(table.name, new) is not None:
+                transaction.add_obstacle(table.storage, new, OUTCOME)
                 shown = values_of([row], table.key.columns)[0] if self._shows(table, old, new) else None
                 raise violations.duplicate(table.name, table.key.name, table.key.columns, shown)
             transaction.writing.move_to(table.name, new, puts[old].value, puts[old].expires_at, effect)
@@ -319,6 +321,8 @@ class _Checker:
             key = given if given in holders else holders[0]
             entry: Any = (await self._transaction.reading.look_up(table.name, [key]))[0]
             if not self._defers(table, table.constraints.get(index.name), (key, entry.value.text)):
+                for holder in () if are_all else holders:
+                    self._transaction.add_obstacle(table.storage, holder, OUTCOME)
                 is_shown = self._shows(table, *holders)
                 values = values_of(table.rows([entry.value]), columns)[0] if is_shown and has_columns else None
                 error = violations.duplicate(table.name, index.name, columns, values)

@@ -162,11 +162,12 @@ class Statements(ByKeys):
             with code.block(f"if e is None or {conflicts.replaces}:"):
                 code.unless("ends is not None and ends <= now")
             with code.block("else:"):
+                skip = f"io.add_obstacle({self._storage}, k, {conflicts.lock_mode}); continue"
                 if conflicts.updates is None:
-                    code.add("continue" if conflicts.ignores else "raise Unusual")
+                    code.add(skip if conflicts.ignores else "raise Unusual")
                 else:
                     code.add(f"o = {code.bind(WholeEntry)}(v, 0, 1, now, now, io.user, '', ends)")
-                    code.add(f"if (row := {conflicts.row}) is None: continue")
+                    code.add(f"if (row := {conflicts.row}) is None: {skip}")
                     code.unless(f"not {_all_found(conflicts.builder)}")
                     code.add(f"v, ends = {made}.apply(k, e, row)")
             code.add(f"writes.append(Put({self._storage}, k, v, ends))", "count += 1")

@@ -17,6 +17,7 @@ from kvql_server.engines import garbage
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict, Entry, Put, Unchanged, WholeEntry
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import denied
+from kvql_server.request import lock_modes
 from kvql_server.request.context import PIECE_ROWS, Call
 from kvql_server.request.time_slices import aside
 from kvql_server.sql import expressions
@@ -71,6 +72,8 @@ class Conflicts:
         self._table = namespace
         self.record = record
         self.updates: Assignments | None = None
+        self.lock_mode = lock_modes.OUTCOME
+        """The lock for an existing row that the statement leaves as it is. Only DO UPDATE keeps one."""
         conflict = command.on_conflict
         self.by_key, self.indexes = False, list[Index]()
         """Whether the statement handles existing keys, and the unique indexes whose conflicts it handles."""
@@ -92,6 +95,9 @@ class Conflicts:
         builder.given |= {name: of_slot(builder, slot, builder.bind(value)) for name, (slot, value) in answers}
         admission = Admission(transaction, call, namespace, record)
         self.updates = Assignments(builder, conflict.assignments, admission, base, now, len(command.columns))
+        assigned = {target.path[:1] for target in self.updates.targets}
+        sets_key = any(path in assigned for index in record.indexes if index.unique for path in index.paths)
+        self.lock_mode = lock_modes.FOR_UPDATE if sets_key else lock_modes.FOR_NO_KEY_UPDATE
         self.builder, self._programs = builder, self.updates.programs
         self._names = WrongNames(transaction, call, namespace, builder)
         self.base = self.updates.base
@@ -293,6 +299,7 @@ async def _write_row(
             transaction.delete(namespace, other)
     elif rivals:
         if conflicts.updates is None:
+            transaction.add_obstacle(transaction.storage(namespace), rivals[0], conflicts.lock_mode)
             return []
         if rivals[0] in seen:
             raise errors.error(
@@ -310,10 +317,12 @@ async def _write_row(
         if updated is not None or not conflicts.record.constraints:
             seen[key] = None
         if updated is None:
+            transaction.add_obstacle(transaction.storage(namespace), key, conflicts.lock_mode)
             return []
         transaction.put(namespace, key, *updated)
         return [(key, entry)]
     elif is_taken:
+        transaction.add_obstacle(transaction.storage(namespace), key, lock_modes.OUTCOME)
         raise conflicts.exists(key, value, number)
     seen[key] = None
     if ends is not None and ends <= transaction.time and not rivals:

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from kvql import errors
+from kvql.full_names import is_temporary
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import WRITE
@@ -20,7 +21,9 @@ from kvql_server.catalog.records import Index, Namespace, Sequence
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.index_entries import Definition
+from kvql_server.request import lock_modes
 from kvql_server.request.context import Call, Pages, pages_of
+from kvql_server.request.errors import Restart
 from kvql_server.request.memory import Memory
 from kvql_server.sql.expressions.index_terms import part
 from kvql_server.statements.constraints.rows import table_of
@@ -78,6 +81,8 @@ async def _counter(transaction: Transaction, call: Call, name: str) -> Counter:
     is_own = sequence.counter in transaction.writes.of(SYSTEM_NAMESPACE)
     counter = Counter(name, sequence)
     counter.is_apart = transaction.is_block and not is_own and call.request.mode != pb.MODE_DRY_RUN
+    if counter.is_apart:
+        await _await_changes(transaction, call, name)
     table = await table_of(transaction, sequence.table) if sequence.table else None
     if table is not None and (index := followed_index(sequence, table.record)) is not None:
         with transaction.names.unrestricted():
@@ -87,6 +92,16 @@ async def _counter(transaction: Transaction, call: Call, name: str) -> Counter:
         numbers = [row.get(sequence.column) for row in rows]
         counter.floor = max([sequence.minimum - 1, *[one for one in numbers if type(one) is int]])
     return counter
+
+
+async def _await_changes(transaction: Transaction, call: Call, name: str) -> None:
+    """Wait for an ALTER SEQUENCE before a number is taken for good. The executor takes the lock afterwards."""
+    if transaction.read_only and not is_temporary(name):
+        raise errors.error(errors.READ_ONLY, "cannot change a sequence in a read-only transaction")
+    locker = call.lane.locker
+    lock = (lock_modes.SEQUENCE, "", name)
+    if locker is not None and await locker.await_free(lock, lock_modes.ROW_EXCLUSIVE, call.work):
+        raise Restart
 
 
 async def fill(transaction: Transaction, call: Call, name: str, column: list[Any], missing: object) -> None:

@@ -32,6 +32,10 @@ ROW = "SELECT n FROM p WHERE id = 1"
 NEXT = "SELECT id FROM p WHERE n = 0 ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED"
 NEW = "INSERT INTO p (name) VALUES ('new')"
 MANY = "INSERT INTO p (name) SELECT 'g' || g FROM generate_series(1, 5100) g"
+KEEP = "INSERT INTO p (id) VALUES (1) ON CONFLICT (id) DO UPDATE SET n = 0 WHERE false"
+AGAIN = "INSERT INTO p (id) VALUES (1)"
+DELETE = "DELETE FROM p WHERE id = 1"
+NUMBER = "SELECT nextval('p_id_seq')"
 
 # A step has a session, a statement, and the expected outcomes: its own, and after commas those of others.
 # ``a`` and ``b`` have begun a transaction.
@@ -80,6 +84,40 @@ AT_BOTH_LEVELS = {
     "a comment": f"a: {ADD} | c: COMMENT ON COLUMN p.n IS 'x' | a: {ADD} | a: COMMIT",
     "LIMIT guards what it has read": "a: SELECT id FROM p LIMIT 1 | a: SELECT id FROM p ORDER BY id LIMIT 1 | " * 5
     + f"c: {ADD_2} | a: {ADD} | a: COMMIT",
+    "an upsert locks the row that it leaves": f"a: {KEEP} | b: {KEEP} => waits | a: {ADD} | a: COMMIT | b: {ADD} => 2"
+    " | b: COMMIT",
+    "a prepared upsert locks it too": f"c: {KEEP} | " * 8 + f"a: {KEEP} | c: {KEEP} => waits",
+    "a single insert waits for a deletion": f"a: {DELETE} | c: {AGAIN} RETURNING id => waits | a: COMMIT => ok, c 1",
+    "so does a prepared one that skips": f"c: {AGAIN} ON CONFLICT DO NOTHING | " * 8
+    + f"a: {DELETE} | c: {AGAIN} ON CONFLICT DO NOTHING => waits | a: COMMIT | c: {ROW} => 0",
+    "so does one in WITH": f"a: {DELETE} | b: WITH w AS ({AGAIN} ON CONFLICT DO NOTHING RETURNING id) SELECT * FROM w"
+    " => waits | a: COMMIT => ok, b 1 | b: COMMIT",
+    "so does a new key": f"a: {DELETE} | c: UPDATE p SET id = 1 WHERE id = 2 => waits | a: COMMIT",
+    "so does a unique value": f"a: {DELETE} | c: INSERT INTO p (name) VALUES ('one') => waits"
+    " | a: ROLLBACK => ok, c 23505",
+    "a restart of a sequence": f"a: ALTER SEQUENCE p_id_seq RESTART WITH 11 | c: {ADD} | c: {NUMBER} => waits"
+    f" | a: COMMIT => ok, c 11 | b: {NUMBER} => 12 | c: DROP SEQUENCE p_id_seq CASCADE => waits | b: COMMIT",
+    "a wait for a sequence uses no number": f"a: ALTER SEQUENCE p_id_seq RESTART WITH 11 | b: {NUMBER} => waits"
+    " | a: ROLLBACK => ok, b 4",
+    "a new table of locked rows": f"a: CREATE TABLE other AS {ROW} FOR UPDATE | b: {ADD} => waits",
+    "OF the name of a table": f"a: SELECT 1 FROM p x WHERE id = 1 FOR UPDATE OF p | b: {ADD} => waits",
+    "an advisory lock comes before the rows": "a: SELECT pg_advisory_xact_lock(5)"
+    f" | b: {ROW} AND pg_advisory_xact_lock(5) IS NOT NULL FOR UPDATE => waits | a: {ADD} | a: COMMIT => ok, b 1"
+    " | c: SELECT pg_try_advisory_xact_lock(5) => False | b: COMMIT | c: SELECT pg_try_advisory_xact_lock(5) => True",
+    "it is counted once": "a: SELECT pg_advisory_xact_lock(5)"
+    f" | c: {ROW} AND pg_advisory_lock(5) IS NOT NULL FOR UPDATE => waits | a: {ADD} | a: COMMIT => ok, c 1"
+    " | c: SELECT pg_advisory_unlock(5) => True | b: SELECT pg_try_advisory_xact_lock(5) => True",
+    "a concurrent index": f"a: {ADD} | c: CREATE INDEX CONCURRENTLY i ON p (n) => waits | b: {ADD_2}"
+    " | a: COMMIT => ok, c ok | b: COMMIT | c: SELECT count(*) FROM p WHERE n = 1 => 2",
+    "one without a name": f"a: {ADD} | c: CREATE INDEX CONCURRENTLY ON p (n) => waits | b: {ADD_2}",
+    "a concurrent drop": f"c: CREATE INDEX i ON p (n) | a: {ADD} | c: DROP INDEX CONCURRENTLY i => waits | b: {ADD_2}"
+    " | a: COMMIT => ok, c ok | b: COMMIT",
+    "a validation": f"c: ALTER TABLE p ADD CONSTRAINT k CHECK (n < 9) NOT VALID | a: {ADD}"
+    f" | b: ALTER TABLE p VALIDATE CONSTRAINT k | c: {ADD_2} | b: COMMIT | a: COMMIT",
+    "an index beside locked rows": f"a: {ROW} FOR UPDATE | b: INSERT INTO c VALUES (2)"
+    " | c: CREATE UNIQUE INDEX ON p (id, n) | c: CREATE TABLE other (p integer REFERENCES p)"
+    f" | a: {ADD} | a: COMMIT | b: COMMIT",
+    "a deletion locks the tables of children": f"a: {DELETE} | c: TRUNCATE c => waits | a: COMMIT",
     "a single statement gives way in a deadlock": f"a: {ADD_2} | c: UPDATE p SET n = n + 10 => waits"
     f" | a: {ADD} | a: COMMIT | c: SELECT sum(n) FROM p => 32",
 }
@@ -104,11 +142,15 @@ READ_COMMITTED = {
     "a deferred child may go": "c: INSERT INTO c VALUES (1) | a: SET CONSTRAINTS ALL DEFERRED"
     " | a: DELETE FROM p WHERE id = 1 | c: DELETE FROM c | a: COMMIT",
     "a migration of a child": f"a: {ADD} | c: ALTER TABLE c ADD x integer | a: COMMIT",
-    "a write to a child after its migration": "a: DELETE FROM p WHERE id = 3 | c: ALTER TABLE c ADD x integer"
-    " | a: INSERT INTO c VALUES (1) | a: COMMIT",
+    "a write to a child after its migration": "a: UPDATE p SET name = 'x' WHERE id = 3"
+    " | c: ALTER TABLE c ADD x integer | a: INSERT INTO c VALUES (1) | a: COMMIT",
     "DISCARD TEMP undoes no other change": "a: CREATE TEMP VIEW v AS SELECT id FROM p | a: COMMIT | a: BEGIN"
     " | a: DISCARD TEMP | c: COMMENT ON TABLE p IS 'x' | a: COMMIT => 40001 | a: DISCARD TEMP"
     " | c: SELECT obj_description('p'::regclass) => x",
+    "a key is free after a wait for its deletion": f"a: {DELETE} | b: {ADD} => waits | a: COMMIT | c: {AGAIN}",
+    "a concurrent unique index holds for later writers": f"c: UPDATE p SET n = 10 * id | a: {ADD}"
+    " | c: CREATE UNIQUE INDEX CONCURRENTLY i ON p (n) => waits | b: UPDATE p SET n = 30 WHERE id = 2"
+    " | a: COMMIT => ok, c ok | b: COMMIT => 23505",
     "the level cannot change": f"a: {ROW} | a: SET TRANSACTION ISOLATION LEVEL SERIALIZABLE => 25001",
     "a repeated statement sees new rows": "a: UPDATE p SET n = 1 WHERE id = 1 | a: COMMIT | a: BEGIN"
     " | a: UPDATE p SET n = n + 1 WHERE id < 3 | b: DELETE FROM p WHERE n = 1 RETURNING id => waits"
@@ -192,8 +234,64 @@ def status(players: Players, name: str) -> float:
 @pytest.mark.long
 def test_a_large_write_locks_its_table(players):
     play(players, f"a: {MANY} | b: {ADD} => waits")
-    assert status(players, "locks") == 1
+    assert status(players, "locks") == 2  # the table and its sequence
     assert players.step("a", "COMMIT") == {"a": "COMMIT", "b": [(1,)]}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("level", ["READ COMMITTED", "SERIALIZABLE"])
+def test_nowait_and_skip_locked_answer_beside_a_large_write(players, level):
+    players.observer.execute(MANY)
+    script = (
+        "a: UPDATE p SET n = 1 WHERE id NOT IN (7, 9) | b: SELECT id FROM p WHERE id = 1 FOR UPDATE NOWAIT => 55P03"
+        f" | b: ROLLBACK | b: BEGIN | b: {NEXT} => 7 | c: {NEXT} => 9"
+        " | a: UPDATE p SET n = 1 WHERE id = 7 => waits | b: COMMIT => ok, a ok | a: COMMIT"
+    )
+    play(players, script, level)
+
+
+def test_a_read_only_transaction_writes_only_temporary_tables(players):
+    session = players.sessions["a"]
+    session.execute("CREATE TEMP TABLE z (id serial PRIMARY KEY, n bigint); CREATE TEMP TABLE y (n integer)")
+    for _ in range(5):
+        session.execute("BEGIN READ ONLY")
+        session.execute("INSERT INTO z (n) VALUES (1); INSERT INTO y SELECT id FROM p; UPDATE z SET n = n + 1")
+        session.execute("WITH gone AS (DELETE FROM y RETURNING n) SELECT * FROM gone")
+        session.execute("COMMIT")
+    assert outcome(session, "SELECT sum(n), (SELECT count(*) FROM y) FROM z") == [(20, 0)]
+    for write in (
+        "DELETE FROM p WHERE false",
+        "WITH gone AS (DELETE FROM p RETURNING id) INSERT INTO y SELECT id FROM gone",
+        "INSERT INTO y VALUES (nextval('p_id_seq'))",
+        "DROP TABLE z",
+    ):
+        session.execute("BEGIN READ ONLY")
+        assert outcome(session, write) == "25006", write
+        session.execute("ROLLBACK")
+    session.execute("DISCARD TEMP")
+
+
+def test_settings_of_waits_have_a_unit(players):
+    session = players.sessions["a"]
+    session.execute("SET lock_timeout = '10s'; SET deadlock_timeout = '1min'")
+    query = "SELECT name, setting, unit, vartype FROM pg_settings WHERE name LIKE '%lock_timeout'"
+    expected = [("deadlock_timeout", "60000", "ms", "integer"), ("lock_timeout", "10000", "ms", "integer")]
+    assert outcome(session, query) == expected
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "SELECT id FROM p UNION SELECT id FROM p FOR UPDATE",
+        "SELECT id FROM p UNION ALL SELECT id FROM p ORDER BY 1 LIMIT 1 FOR UPDATE",
+        "SELECT * FROM p, (SELECT id FROM p EXCEPT SELECT 1) q FOR UPDATE",
+    ],
+)
+def test_a_set_operation_warns_that_it_locks_nothing(con, query):
+    warnings = []
+    con.add_notice_handler(lambda notice: warnings.append(notice.severity))
+    assert con.execute(query.replace("FROM p", "FROM t")).fetchall()
+    assert warnings == ["WARNING"]
 
 
 @pytest.mark.parametrize(("setting", "code"), [("lock_timeout", "55P03"), ("statement_timeout", "57014")])

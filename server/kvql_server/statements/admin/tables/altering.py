@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from typing import Final
 
 from msgspec.structs import replace
@@ -12,7 +13,19 @@ from kvql.names import SESSION_NAMES, short
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
-from kvql_server.catalog.records import ALWAYS, BY_DEFAULT, CHECK, FOREIGN_KEY, NAMESPACE, ON_NULL, STORAGE, Field
+from kvql_server.catalog.records import (
+    ALWAYS,
+    BY_DEFAULT,
+    CHECK,
+    FOREIGN_KEY,
+    NAMESPACE,
+    ON_NULL,
+    STORAGE,
+    Constraint,
+    Field,
+    Namespace,
+    decode_entry,
+)
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.request.context import Call
 from kvql_server.statements.admin import roles
@@ -118,14 +131,24 @@ async def _of_constraint(schema: Schema, table: str, action: pb.Alteration) -> N
             schema, table, old, None if old.kind == CHECK else record.index_of(old), action.new_name
         )
     elif action.action == _DO.VALIDATE_CONSTRAINT and old.kind in (CHECK, FOREIGN_KEY):
-        await schema.change(table, constraints=changed(record.constraints, name, not_valid=False))
-        await constraints.validate(schema, table, replace(old, not_valid=False))
+        await _validate(schema, table, old)
     elif old.kind != FOREIGN_KEY:
         raise errors.error(WRONG_KIND, f'constraint "{name}" of relation "{table}" is not a foreign key constraint')
     else:
         for new in action.constraints[:1]:
             own = changed(record.constraints, name, deferrable=new.deferrable or new.deferred, deferred=new.deferred)
             await schema.change(table, constraints=own)
+
+
+async def _validate(schema: Schema, table: str, constraint: Constraint) -> None:
+    """Carry out VALIDATE CONSTRAINT. Others may write meanwhile, because a committed constraint checks their rows."""
+    transaction = schema.transaction
+    committed = await transaction.snapshot.get(SYSTEM_NAMESPACE, NAMESPACE + table)
+    is_enforced = committed is not None and constraint in decode_entry(committed, Namespace).constraints
+    own = (await schema.get(table)).constraints
+    await schema.change(table, constraints=changed(own, constraint.name, not_valid=False))
+    with transaction.looking() if is_enforced else nullcontext():
+        await constraints.validate(schema, table, replace(constraint, not_valid=False))
 
 
 async def _of_column(schema: Schema, table: str, field: Field, action: pb.Alteration) -> None:

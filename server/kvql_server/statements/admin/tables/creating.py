@@ -61,6 +61,7 @@ async def _from_query(schema: Schema, command: pb.CreateNamespaceCommand) -> Res
     await fields.add(schema, name, given)
     if command.no_data:
         return schema.result()
+    request.locks_rows = call.request.locks_rows
     request.insert.CopyFrom(pb.InsertCommand(namespace=name, select=command.select))
     return await insert(schema.transaction, call.other(request, call.lane, call.principal, call.work))
 
