@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from kvql import ast, errors
-from kvql.dialects import KVQL, Dialect
+from kvql.dialects import KVQL, POSTGRES, Dialect
 from kvql.files import schemas
 from kvql.files.constraints import Constraints
 from kvql.files.declared import Declared, Step, only
@@ -229,12 +229,20 @@ def _creation(
     dialects = [own for own, one in columns if one.generated] or [own for own, one in columns if one.default]
     dialect = dialects[0] if dialects else KVQL
     count = next((at for at, (own, one) in enumerate(columns) if one.generated and own is not dialect), len(columns))
+    firsts = {dialect.name_key(one.name.text): at for at, (_, one) in reversed(list(enumerate(columns)))}
+    twins = set(range(len(columns))).difference(firsts.values())  # their names differ only in case from earlier ones
+    count = min([count, *twins])
     first, later = list[ast.FieldDef](), list[tuple[Dialect, ast.Alteration]]()
     for own, one in columns[:count]:
         first.append(one if own is dialect else changed(one, default=None))
         if own is not dialect and one.default:
             later.append((own, ast.Alteration("SET_DEFAULT", one.name, field=one)))
-    later += [(own, ast.Alteration("ADD_COLUMN", field=one)) for own, one in columns[count:]]
+    for at, (own, one) in enumerate(columns[count:], count):
+        is_apart = at in twins and own is not POSTGRES and not one.generated
+        added = changed(one, default=None) if is_apart else one
+        later.append((POSTGRES if is_apart else own, ast.Alteration("ADD_COLUMN", field=added)))
+        if is_apart and one.default:
+            later.append((own, ast.Alteration("SET_DEFAULT", one.name, field=one)))
     is_table = bool(columns) or not (name.text.isascii() and name.text.isalnum())  # only a table has other names
     create = ast.CreateNamespace(name, tuple(first), options, if_not_exists=True, table=is_table)
     return [Step(create, dialect), *[Step(ast.Alter("TABLE", name, (action,)), own) for own, action in later]]
