@@ -107,28 +107,35 @@ def _order_groups(flow: Flow, clauses: Clauses) -> list[SortKey]:
 
 def _late(flow: Flow, clauses: Clauses) -> list[Node]:
     """Return the result columns that are computed after ORDER BY and DISTINCT ON, and if possible after LIMIT. These
-    are the ones for which it matters: they have effects, multiply the rows, or run a subquery."""
+    are the ones for which it matters: they have effects, multiply the rows, run a subquery, or can fail."""
     command = clauses.command
-    values = [node for node in clauses.values if node.contains]
+    values = [node for node in clauses.values if node.contains or (node.children and node.slots)]
     if command.distinct or not values:
         return []
     keys = [*[order.node for order in clauses.orders], *clauses.distinct_on]
-    has_rows = any(node.contains & ROWS for node in values)
-    kinds = EFFECT | (VOLATILE if keys else 0)
-    if command.HasField("limit") or clauses.bounds:
-        kinds |= SUBQUERY
-    if has_rows and keys and flow.context.dialect.expands_after_sort and not any(one.contains & ROWS for one in keys):
+    has_limit = command.HasField("limit") or bool(clauses.bounds)
+    kinds = EFFECT | (VOLATILE if keys else 0) | (SUBQUERY if has_limit else 0)
+    if _expands_late(flow, keys):
         kinds |= ROWS
+    # the notice about a field that no document has is true only if it has looked at all of them
+    takes_all = has_limit and bool(keys) and not any(member.has_documents for member in clauses.names.members)
     in_keys = {node.identity for node in walk(keys, lambda node: node.contains)}
-    return [node for node in values if node.contains & kinds and node.identity not in in_keys]
+    return [
+        node
+        for node in values
+        if (node.contains & kinds or (takes_all and not node.contains & ROWS)) and node.identity not in in_keys
+    ]
+
+
+def _expands_late(flow: Flow, keys: Sequence[Node]) -> bool:
+    return flow.context.dialect.expands_after_sort and bool(keys) and not any(one.contains & ROWS for one in keys)
 
 
 def _project(flow: Flow, clauses: Clauses, late: Sequence[Node]) -> _Projected:
     postponed = set(late)
     values = [node for node in clauses.values if node not in postponed]
     keys = [*[order.node for order in clauses.orders], *clauses.distinct_on]
-    is_expanded_late = flow.context.dialect.expands_after_sort and keys and not any(one.contains & ROWS for one in keys)
-    flow.expand([*values, *keys] if is_expanded_late else clauses.computed)
+    flow.expand([*values, *keys] if _expands_late(flow, keys) else clauses.computed)
     _compute(flow, clauses, [node for node in values if node.contains & (VOLATILE | EFFECT)])  # once, also for keys
     slots = flow.slots([*values, *keys])
     flow.last = Pass(flow.last, "project", flow.context.text(clauses.values))
