@@ -14,6 +14,7 @@ from kvql.names import CLOCKS, RESERVED, part
 from kvql.v1 import kvql_pb2 as pb
 
 _OF_WRITES: Final = ("old", "new", "excluded")
+_JOINS: Final = (pb.Source.INNER, pb.Source.LEFT, pb.Source.RIGHT, pb.Source.FULL)
 _WITH_TABLES: Final = (
     pb.SelectCommand, pb.Join, pb.UpdateRowsCommand, pb.DeleteRowsCommand, pb.InsertCommand, pb.MergeCommand,
 )  # fmt: skip
@@ -56,6 +57,8 @@ class Spelling:
         for one in parts:
             if isinstance(one, pb.Expression):
                 self._respell(one, qualifiers, None if others else hiding)
+            elif isinstance(one, pb.Source) and one.kind in _JOINS and not others:  # the columns of USING
+                one.columns[:] = [self._columns.get(name.lower(), name) for name in one.columns]
             elif isinstance(one, pb.Assignment) and _target_of(request) == self._namespace:
                 one.path[:] = self._path(one.path, own, set())
         return request

@@ -22,7 +22,12 @@ ORDERINGS: Final[dict[int, Callable[[Any, Any], bool]]] = {
 _ORDERS: Final = ("dmy", "mdy")
 _LENGTH_MAX: Final = 64
 _YEAR: Final = re.compile(r"(?<![0-9])(?:19|20|21)[0-9][0-9](?![0-9])").search
-_DIGITS: Final = re.compile("[0-9][-/., ].*[0-9][0-9]|[0-9]{4}[-/.]").search
+_STARTS_AS_DATE: Final = re.compile(
+    r"\s*(?:[0-9]{1,4}[-/. ](?:[0-9]{1,2}(?:[-/.]|\Z)|[a-z]{3})|jan|feb|ma[ry]|apr|ju[nl]|aug|sep|oct|nov|dec"
+    r"|mon|tue|wed|thu|fri|sat|sun)",
+    re.IGNORECASE,
+).match
+"""Rejects most other texts quickly, because a prepared statement checks its constants in each execution."""
 _HARMLESS_MAX: Final = 10_000
 _MONTH: Final = re.compile("[0-9]{4}-(?:0[1-9]|1[0-2])").fullmatch
 
@@ -37,7 +42,7 @@ def looks_like_iso(text: str) -> bool:
 
 
 def _readings(text: str) -> Readings:
-    if len(text) > _LENGTH_MAX or not _DIGITS(text):
+    if len(text) > _LENGTH_MAX or not _STARTS_AS_DATE(text):
         return _NO_DATE
     from kvql.values.date_texts import as_iso
 
@@ -60,7 +65,9 @@ def _of_constant(constant: Any) -> Readings:
 
 def is_date(constant: Any) -> bool:
     """Return whether a constant may be a text with a date in any spelling, or with a month such as ``2026-01``."""
-    return isinstance(constant, str) and (looks_like_iso(constant) or any(_of_constant(constant)))
+    if not isinstance(constant, str) or not _STARTS_AS_DATE(constant):
+        return False
+    return looks_like_iso(constant) or any(_of_constant(constant))
 
 
 def is_in_other_spelling(constant: Any) -> bool:
