@@ -433,7 +433,7 @@ MUTANTS: Final = (
     Mutant("with each save history begins anew", "hashtable.archive.keeper", "Keeper.unsaved",
            "if journal.keep_us:", "if 0:"),
     Mutant("a layer leaves out users, namespaces and outcomes", "hashtable.saving.changes", "Changes.__init__",
-           "if table.is_needed", "if table.is_needed and table._table.name != base.SYSTEM_NAMESPACE"),
+           "if table.is_needed", "if table.is_needed and table._table.name != '$system'"),
     Mutant("a layer leaves out removals", "hashtable.saving.changes", "_TableChanges.write",
            "if section.is_whole else", "if True else", "layers"),
     Mutant("a save drops the log file that is in use", "hashtable.saving.layers", "LayerSaver._save_changes",
