@@ -14,7 +14,7 @@ DROP SEQUENCE IF EXISTS s;
 CREATE TABLE p (id integer PRIMARY KEY, name text UNIQUE, n integer);
 CREATE TABLE c (id integer PRIMARY KEY, p integer REFERENCES p);
 CREATE TABLE d (p integer);
-CREATE TABLE log (n bigint);
+CREATE TABLE log (step integer, n bigint, PRIMARY KEY (step));
 CREATE SEQUENCE s;
 CREATE INDEX old ON p (n);
 INSERT INTO p VALUES (1, 'n1', 0), (2, 'n2', 0), (3, 'n3', 0);
@@ -64,7 +64,7 @@ class Moves:
             write,
             f"{write} RETURNING id",
             f"WITH w AS ({write} RETURNING id) SELECT id FROM w",
-            f"WITH w AS ({write} RETURNING id) INSERT INTO log SELECT id FROM w",
+            f"WITH w AS ({write} RETURNING id) INSERT INTO log SELECT {self._fresh}, id FROM w",
         )
 
     def _read(self) -> str:
@@ -100,7 +100,8 @@ class Moves:
         condition = f"id = {id}"
         if "SKIP" in clause:
             id, condition = 0, "id < 4 ORDER BY id LIMIT 1"
-        places = ["{}", "{}", "SELECT * FROM ({}) q", "WITH q AS ({}) SELECT * FROM q", "INSERT INTO log {}"]
+        places = ["{}", "{}", "SELECT * FROM ({}) q", "WITH q AS ({}) SELECT * FROM q"]
+        places.append(f"INSERT INTO log SELECT {self._fresh}, n FROM ({{}}) q")
         places.append(f"CREATE TEMP TABLE z{self._fresh} ON COMMIT DROP AS {{}}")
         if "advisory" in self._kinds and id and self._rng.random() < 0.5:
             condition += " AND pg_advisory_xact_lock(5) IS NOT NULL"
@@ -116,7 +117,7 @@ class Moves:
     def _sequence(self) -> str:
         return self._any(
             "SELECT nextval('s')",
-            "INSERT INTO log VALUES (nextval('s')) RETURNING n",
+            f"INSERT INTO log VALUES ({self._fresh}, nextval('s')) RETURNING n",
             f"ALTER SEQUENCE s RESTART WITH {self._fresh * 10}",
             f"ALTER SEQUENCE s {self._any('CYCLE', 'MAXVALUE 100000')}",
         )

@@ -290,7 +290,7 @@ class Rows(Documents):
             elif field.default:
                 row[field.name] = cells.of_member(declared.default_of(field, transaction.time, schema.zone))
 
-    def _completed(self, row: Cells, stored: Cells, now: Json | None = None) -> Json:
+    def _completed(self, row: Cells, stored: Cells, now: Any = None) -> Json:
         """Compute the generated columns whose inputs differ from a ``stored`` row, and check the result."""
         fields = self._target.fields
         value = cells.joined({field.name: row[field.name] for field in fields if field.name in row})

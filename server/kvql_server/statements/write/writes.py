@@ -59,7 +59,7 @@ async def _write_all(
     await compute(call, run, transaction.time)
     olds: list[Any] = []
     if run.mode != PUT and record.constraints and any(one.kind == CHECK for one in record.constraints):
-        async for keys in call.work.pieces(run.keys):
+        async for keys in call.work.pieces(list(run.keys)):
             olds += [entry and entry.value for entry in await transaction.reading.look_up(namespace, keys)]
     failures = await many(call, len(run.keys), check, transaction, call, run, namespace, record, olds)
     if run.mode != UPSERT:
