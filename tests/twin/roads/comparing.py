@@ -16,7 +16,7 @@ import pytest
 from kvql_server.system.clock import SystemClock
 
 from tests.twin.roads.cases import PAUSE, Case, Outcome, Sent
-from tests.twin.roads.roads import GENERAL, NO_FAST_PATH, Changes, Road
+from tests.twin.roads.roads import NO_FAST_PATH, Changes, Road
 
 _START_US = 1_800_000_000_000_000
 _PAIRS = "SELECT key.key, key.value, key.expires_at, key.version, key.updated_at, key.comment FROM"
@@ -185,7 +185,7 @@ def _narrowed(road: Road, where: str, expected, found) -> Difference:
 
 
 def compare(case: Case, road: Road) -> Difference | None:
-    expected = carry_out(case, GENERAL[case.is_postgres], Counter())
+    expected = carry_out(case, road.general, Counter())
     return difference(case, road, expected, carry_out(case, road, Counter()))
 
 

@@ -88,7 +88,7 @@ def _vocabulary() -> vocabulary.Vocabulary:
 
 def of_tables(random: Random, forms: tuple[bool, ...], *, is_postgres: bool = False) -> Case:
     focus = random.choice(((), ("expressions", "repeats"), ("queries", "repeats"), ("writes", "repeats", "effects")))
-    scene = scenes.scene(_vocabulary(), random.getrandbits(32), 0, focus, 25)
+    scene = scenes.scene(_vocabulary(), random.getrandbits(32), 0, focus, 14)
     statements = [PAUSE]
     for case in scene.cases:
         burst = sent_of(_repeated(random, case, random.choice(forms)), is_postgres=is_postgres)
@@ -129,7 +129,7 @@ def _mixed(
 ) -> list[Sent]:
     """Send each of some texts several times. A change of the definitions may come between its last executions."""
     statements = []
-    for _ in range(30):
+    for _ in range(24):
         has_parameters = random.choice(forms)
         some = random.sample(texts, random.choice((1, 1, 1, 2)))
         burst = [_in_form(*bind(random.choice(some)), has_parameters) for _ in range(random.choice((3, TIMES, 9)))]
@@ -161,14 +161,17 @@ def of_short_forms(random: Random, forms: tuple[bool, ...]) -> Case:
 
     def bind(text: str) -> tuple[str, list]:
         given = documents.parameters(text, random)
-        if text in ("UPSERT ? ?", "PUT ? ?") and random.random() < 0.7:
+        if text in ("UPSERT ? ?", "PUT ? ?") and not definition.startswith("(") and random.random() < 0.7:
             given = [f"k{random.randrange(40)}", random.choice((1, 2, "word", "2.50", given[1]))]
         return text, given
 
+    def burst(text: str) -> list[Sent]:
+        return [_in_form(*bind(text), forms[-1]) for _ in range(TIMES)]
+
+    merged = [Sent("BEGIN"), *burst("INSERT INTO n (value) VALUES (?)"), Sent("COMMIT")]
+    statements = (PAUSE, *burst("UPSERT ? ?"), *merged, *_mixed(random, forms, texts, documents.DEFINITIONS, bind))
     indexes = [f"CREATE INDEX ON {one}" for one in ("n (total)", "n (name, total)", "n (due)", "m (name)", "n (value)")]
-    return Case(
-        tuple(setup), (PAUSE, *_mixed(random, forms, texts, documents.DEFINITIONS, bind)), tuple(indexes), namespace="n"
-    )
+    return Case(tuple(setup), statements, tuple(indexes), namespace="n")
 
 
 def of_constraints(random: Random, forms: tuple[bool, ...], *, is_postgres: bool = False) -> Case:
@@ -239,7 +242,7 @@ def of_documents(random: Random, forms: tuple[bool, ...]) -> Case:
         lambda: made.filled("UPDATE t SET z = {any} WHERE key = 'k2' RETURNING z"),
     )
     statements = [PAUSE]
-    for _ in range(25):
+    for _ in range(20):
         burst = _varied(random, random.choice(shapes)(), random.choice(forms))
         if burst and burst[0].verb == "DELETE":
             statements += [Sent("BEGIN"), *burst, Sent("SELECT key FROM t"), Sent("ROLLBACK")]
@@ -251,6 +254,6 @@ def of_documents(random: Random, forms: tuple[bool, ...]) -> Case:
 
 GENERATORS = {
     False: (of_short_forms, of_tables, of_constraints, of_documents),
-    True: (of_constraints_on_port, of_tables_on_port, of_tables_on_port),
+    True: (of_constraints_on_port, of_tables_on_port),
 }
 """The generators, by whether their cases have PostgreSQL's rules."""

@@ -76,7 +76,7 @@ class Road:
     or 0. A constructor only needs to be called."""
     door: type = doors.Local
     send: Callable[..., Any] = sending.one_by_one
-    changes: Changes = field(default_factory=dict)
+    changes: Changes = field(default_factory=dict, hash=False)
     in_folder: bool = False
     restarts: bool = False
     adds_indexes: bool = False
@@ -94,9 +94,11 @@ class Road:
     def is_postgres(self) -> bool:
         return self.door is doors.Port
 
+    @property
+    def general(self) -> Road:
+        """The road with which this one is compared. Only in a folder does a change of columns keep ``key.version``."""
+        return Road("general", (), doors.Port if self.is_postgres else doors.Local, in_folder=self.in_folder)
 
-GENERAL = {False: Road("general", ()), True: Road("general", (), doors.Port)}
-"""The road with which the others are compared, by whether they have PostgreSQL's rules."""
 
 SENDING = (
     Road(

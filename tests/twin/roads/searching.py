@@ -13,7 +13,7 @@ from tests.twin import shrink
 from tests.twin.roads import comparing, generating
 from tests.twin.roads.cases import Case
 from tests.twin.roads.comparing import Difference
-from tests.twin.roads.roads import GENERAL, Road
+from tests.twin.roads.roads import Road
 
 _ATTEMPTS = 60
 
@@ -33,9 +33,13 @@ def search(seed: int, roads: Sequence[Road], taken: Counter) -> Iterator[Finding
     for is_postgres, forms in dict.fromkeys([(one.is_postgres, one.forms) for one in roads]):
         generators = generating.GENERATORS[is_postgres]
         generate = generators[seed % len(generators)]
+        if generate is generating.of_documents and len(forms) == 1:
+            continue  # these roads are for writes, and it makes mostly queries
         case = generate(Random(f"{seed} {is_postgres} {forms}"), forms)
-        expected = comparing.carry_out(case, GENERAL[is_postgres], taken)
-        for road in [one for one in roads if (one.is_postgres, one.forms) == (is_postgres, forms)]:
+        fitting = [one for one in roads if (one.is_postgres, one.forms) == (is_postgres, forms)]
+        seen = {general: comparing.carry_out(case, general, taken) for general in {one.general for one in fitting}}
+        for road in fitting:
+            expected = seen[road.general]
             taken["statements"] += len(case.statements)
             taken["statements with errors"] += sum(bool(one.get("error")) for one in expected.outcomes)
             found = comparing.difference(case, road, expected, comparing.carry_out(case, road, taken))

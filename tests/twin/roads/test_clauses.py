@@ -16,7 +16,7 @@ from kvql.compiler import compile_statement
 from kvql.handled import Handled
 from kvql.v1 import kvql_pb2 as pb
 from tests.twin.roads import clauses, comparing
-from tests.twin.roads.roads import GENERAL, SENDING
+from tests.twin.roads.roads import SENDING
 
 NODES = (
     *get_args(ast.ShortWrite), *get_args(ast.RowWrite), ast.Pair, ast.OnConflict, ast.Assignment, ast.MergeClause,
@@ -86,15 +86,15 @@ def test_each_field_of_a_message_changes_the_text_in_the_history():
 
 
 @cache
-def expected(has_parameters, is_postgres):
-    case = clauses.case(has_parameters=has_parameters, is_postgres=is_postgres)
-    return case, comparing.carry_out(case, GENERAL[is_postgres], Counter())
+def expected(has_parameters, general):
+    case = clauses.case(has_parameters=has_parameters, is_postgres=general.is_postgres)
+    return case, comparing.carry_out(case, general, Counter())
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("has_parameters", [False, True])
 def test_the_cases_succeed(has_parameters):
-    case, seen = expected(has_parameters, False)
+    case, seen = expected(has_parameters, SENDING[0].general)
     both = [(sent, one["error"]) for sent, one in zip(case.statements, seen.outcomes, strict=True) if one["error"]]
     failed = [f"{sent} {error}" for sent, error in both if not (sent.verb == "MERGE" and "RETURNING" in sent.text)]
     assert not failed, "\n".join(failed)
@@ -106,7 +106,7 @@ def test_the_cases_succeed(has_parameters):
 def test_each_road_carries_out_each_clause(road):
     taken = Counter()
     for has_parameters in road.forms:
-        case, seen = expected(has_parameters, road.is_postgres)
+        case, seen = expected(has_parameters, road.general)
         found = comparing.difference(case, road, seen, comparing.carry_out(case, road, taken))
         assert found is None, str(found)
     assert comparing.never_taken([road], taken) == []

@@ -1,0 +1,40 @@
+"""Generated statements give one answer on every road."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+from kvql_server.statements.prepared import code
+
+from tests.twin.roads import comparing, generating, searching
+from tests.twin.roads.cases import Case, Sent
+from tests.twin.roads.roads import ROADS
+
+
+@pytest.mark.long
+@pytest.mark.timeout(400)
+@pytest.mark.parametrize("is_postgres", [False, True])
+def test_every_road_is_taken_and_answers_alike(is_postgres):
+    roads, taken = [one for one in ROADS if one.is_postgres is is_postgres], Counter()
+    for seed in range(len(generating.GENERATORS[is_postgres])):
+        for finding in searching.search(seed, roads, taken):
+            pytest.fail(str(searching.shrunk(finding)))
+    assert comparing.never_taken(roads, taken) == []
+    assert taken["statements with errors"] < taken["statements"] // 2
+
+
+@pytest.mark.long
+def test_a_function_that_keeps_its_first_key_is_found_and_shrunk(monkeypatch):
+    def stale(self, message, name, at=0):
+        self._unused.clear()
+        return self.bind(message.keys[at])
+
+    monkeypatch.setattr(code.Code, "hole", stale)
+    [road] = [one for one in ROADS if one.name == "prepared"]
+    statements = [Sent("SELECT 1"), *[Sent("GET ?", (key,)) for key in "aaaaaab"], Sent("SELECT 2")]
+    case = Case((Sent("PUT a 1, b 2"), Sent("PUT c 3")), tuple(statements))
+    finding = searching.shrunk(searching.Finding("", case, comparing.compare(case, road)))
+    assert (finding.difference.expected, finding.difference.found) == ("('b', 2)", "('a', 1)")
+    assert len(finding.case.setup) == 1
+    assert len(finding.case.statements) < 7
