@@ -141,14 +141,7 @@ def _mixed(
 
 def of_short_forms(random: Random, forms: tuple[bool, ...]) -> Case:
     definition = random.choice(
-        (
-            "",
-            "",
-            "",
-            "WITH (default_ttl = 3s)",
-            "WITH (max_keys = 6)",
-            "(total INTEGER, name TEXT, tags JSON, due TIMESTAMP)",
-        )
+        ("", "", "", "WITH (default_ttl = 3s)", "(total INTEGER, name TEXT, tags JSON, due TIMESTAMP)")
     )
     setup = [Sent(f"CREATE NAMESPACE n {definition}"), Sent("CREATE NAMESPACE m")]
     if random.random() < 0.25:
@@ -186,6 +179,7 @@ def of_constraints(random: Random, forms: tuple[bool, ...], *, is_postgres: bool
     texts = [*constraints.FILLING * 2, *random.sample(others, 12), *["UPDATE p SET n = # WHERE id = #"] * 2]
     texts += () if is_postgres else constraints.SHORT
     statements = _mixed(random, forms, texts, constraints.DEFINITIONS, lambda text: constraints.bound(text, random))
+    statements[:0] = [_in_form("UPDATE p SET n = ? WHERE id = ?", [at, 100 + at], forms[-1]) for at in range(TIMES)]
     if is_postgres:
         statements = [one._replace(text=_numbered(one.text)) if one.parameters else one for one in statements]
     indexes = [f"CREATE INDEX ON {one}" for one in ("p (n)", "p (up)", "c (p)", "c (n, id)", "t (d)", "u (name)")]
