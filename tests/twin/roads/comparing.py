@@ -8,6 +8,7 @@ import tempfile
 import warnings
 from collections import Counter
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from functools import wraps
 from itertools import groupby, zip_longest
 from typing import NamedTuple
@@ -15,6 +16,7 @@ from typing import NamedTuple
 import pytest
 from kvql_server.system.clock import SystemClock
 
+from tests.twin.roads import sending
 from tests.twin.roads.cases import PAUSE, Case, Outcome, Sent
 from tests.twin.roads.roads import NO_FAST_PATH, Changes, Road
 
@@ -141,7 +143,7 @@ def _texts(statements: str) -> list[str]:
     return [*dict.fromkeys([re.sub(r"\), …$", ")", line) for line in lines])]
 
 
-def difference(case: Case, road: Road, expected: Seen, found: Seen) -> Difference | None:
+def _difference(case: Case, road: Road, expected: Seen, found: Seen) -> Difference | None:
     """Return the first difference."""
     for at, (sent, one, other) in enumerate(zip(case.statements, expected.outcomes, found.outcomes, strict=True)):
         if road.reads_others and _depends_on_pairs_read(one, other):
@@ -184,9 +186,21 @@ def _narrowed(road: Road, where: str, expected, found) -> Difference:
     return Difference(road, where, expected, found)
 
 
-def compare(case: Case, road: Road) -> Difference | None:
-    expected = carry_out(case, road.general, Counter())
-    return difference(case, road, expected, carry_out(case, road, Counter()))
+def compare(case: Case, road: Road, expected: Seen | None = None, taken: Counter | None = None) -> Difference | None:
+    """Carry out a case on a road, and on the general path unless ``expected`` is given."""
+    expected = expected or carry_out(case, road.general, Counter())
+    sent = _unmerged(case, expected) if road.send is sending.with_executemany else case
+    return _difference(case, road, expected, carry_out(sent, road, Counter() if taken is None else taken))
+
+
+def _unmerged(case: Case, expected: Seen) -> Case:
+    """Give an INSERT that fails in a transaction a text of its own. Otherwise ``executemany`` takes numbers for all
+    of its rows before it fails, and a transaction that is rolled back may leave gaps."""
+    statements = [*case.statements]
+    for at, (sent, outcome) in enumerate(zip(case.statements, expected.outcomes, strict=True)):
+        if sent.verb == "INSERT" and outcome["error"] and _in_block(case, at):
+            statements[at] = sent._replace(text=sent.text + " " * (1 + at % 2))
+    return replace(case, statements=tuple(statements))
 
 
 def never_taken(roads, taken: Counter) -> list[str]:

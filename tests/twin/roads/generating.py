@@ -161,7 +161,7 @@ def of_short_forms(random: Random, forms: tuple[bool, ...]) -> Case:
     def burst(text: str) -> list[Sent]:
         return [_in_form(*bind(text), forms[-1]) for _ in range(TIMES)]
 
-    merged = [Sent("BEGIN"), *burst("INSERT INTO n (value) VALUES (?)"), Sent("COMMIT")]
+    merged = [Sent("BEGIN"), *burst("INSERT INTO m (value) VALUES (?)"), Sent("COMMIT")]
     statements = (PAUSE, *burst("UPSERT ? ?"), *merged, *_mixed(random, forms, texts, documents.DEFINITIONS, bind))
     indexes = [f"CREATE INDEX ON {one}" for one in ("n (total)", "n (name, total)", "n (due)", "m (name)", "n (value)")]
     return Case(tuple(setup), statements, tuple(indexes), namespace="n")

@@ -42,7 +42,7 @@ def search(seed: int, roads: Sequence[Road], taken: Counter) -> Iterator[Finding
             expected = seen[road.general]
             taken["statements"] += len(case.statements)
             taken["statements with errors"] += sum(bool(one.get("error")) for one in expected.outcomes)
-            found = comparing.difference(case, road, expected, comparing.carry_out(case, road, taken))
+            found = comparing.compare(case, road, expected, taken)
             if found is not None:
                 yield Finding(f"seed {seed}, {generate.__name__}, road {road.name!r}", case, found)
 

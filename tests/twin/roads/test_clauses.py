@@ -107,7 +107,7 @@ def test_each_road_carries_out_each_clause(road):
     taken = Counter()
     for has_parameters in road.forms:
         case, seen = expected(has_parameters, road.general)
-        found = comparing.difference(case, road, seen, comparing.carry_out(case, road, taken))
+        found = comparing.compare(case, road, seen, taken)
         assert found is None, str(found)
     assert comparing.never_taken([road], taken) == []
 
