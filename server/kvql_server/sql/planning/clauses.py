@@ -353,7 +353,7 @@ class ClauseBinder:
             star = lone(expression, STARS, base)
             if star is None:
                 node = self._binder.bind(expression, base, names, groups=self._is_grouped)
-                self._items.append((projection.name, node))
+                self._items.append((self._name_of(projection), node))
                 if node.contains & VOLATILE:
                     self._volatile.append((expression, node))
                 if projection.aliased:
@@ -367,6 +367,14 @@ class ClauseBinder:
             self._items += [(name, replace(node, at=star.at)) for name, node in columns]
         self._items = self._items if self._stars is None else self._stars.distinguished(self._items)
         return aliases
+
+    def _name_of(self, projection: pb.Projection) -> str:
+        """Return the name of a result column. The client takes ``key.size`` for metadata, even in a table ``key``."""
+        own = projection.name.removeprefix("key.")
+        if own == projection.name or projection.aliased or not self._context.dialect.prefers_sources:
+            return projection.name
+        member = self._names.member("key")
+        return own if member is not None and member.lists(own) else projection.name
 
     def _position(self, expression: pb.Expression, base: int, clause: str) -> Node | None:
         """Return the item of the SELECT list for a position such as the 2 in ``ORDER BY 2``. An expression with
@@ -426,11 +434,17 @@ class ClauseBinder:
     def _with_items_apart(self, keys: Sequence[Node]) -> list[Node]:
         """Return the keys of grouping sets. A result column among them is NULL in a total by itself, even if it is a
         constant, or equals an earlier such column."""
+        nodes = self._context.nodes
         apart, seen, chosen = dict[Node, Node](), set[int](), set(keys)
         for node in [node for _, node in self._items if node in chosen]:
             is_repeated = node.identity in seen
             if node.op == pb.OP_CONSTANT or is_repeated:
-                apart[node] = self._context.nodes.apart(node)
+                apart[node] = nodes.apart(node)
+            seen.add(node.identity)
+        # of equal constant expressions, only the first can be a key
+        for node in [node for _, node in self._items if not (node in chosen or node.slots or node.contains)]:
+            if node.identity in seen and node.children:
+                apart[node] = replace(node, identity=nodes.of_both(node, node))
             seen.add(node.identity)
         self._items = [(name, apart.get(node, node)) for name, node in self._items]
         return [apart.get(key, key) for key in keys]

@@ -32,3 +32,5 @@ SELECT id % 2 AS madeat, count(*) FROM (SELECT id, id AS "madeAt" FROM team) x G
 SELECT count(*), t IS NOT NULL FROM team t GROUP BY t ORDER BY t -- 1|t;1|t;1|f
 SELECT int8, id FROM (SELECT ('{1}'::int8[])[1], (SELECT id FROM pair UNION SELECT 1)) x -- 1|1
 SELECT id AS a, id AS b, id FROM pair GROUP BY GROUPING SETS (a, 2) ORDER BY 1 -- 1||1;|1|
+SELECT '1'::int, '1'::int FROM pair GROUP BY ROLLUP ('1'::int) HAVING grouping('1'::int) = 1 -- |1
+SELECT version FROM (SELECT key.version FROM (VALUES (0)) key (version)) x -- 0
