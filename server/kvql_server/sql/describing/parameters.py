@@ -160,6 +160,8 @@ def _arguments(call: Node, operands: Operands) -> Operands:
         (sql for sql, one in zip(operands, parameters, strict=False) if one.sql == "anyelement"), None
     )
     polymorphic = {"any": None, "anyelement": element, "anyarray": (element or TEXT).array}
+    if any(sql is not None and sql.name == "timestamp" for sql in operands):  # all times of a call have one type
+        polymorphic["timestamptz"] = named("timestamp")
     # if no argument has a type, only the choice of a signature gives one
     follows_others = alike is not None or len(possible) == 1
     return [

@@ -18,6 +18,7 @@ from kvql_server.sql.expressions.library.functions import Help, define_aggregate
 from kvql_server.sql.expressions.library.operand_types import OperandType, Origin, exactly, of_type, united
 from kvql_server.sql.expressions.library.signatures import (
     BOOLEAN,
+    BYTES,
     FLOAT,
     INTEGER,
     NUMBER,
@@ -57,6 +58,18 @@ def _chosen(arguments: Sequence[OperandType]) -> OperandType:
     return _like(arguments[-1], arguments[-1])
 
 
+def _extreme(arguments: Sequence[OperandType]) -> OperandType:
+    is_network = arguments[0].declared is SQL_TYPES["cidr"]
+    return _chosen(arguments).with_sql(SQL_TYPES["inet"]) if is_network else _chosen(arguments)
+
+
+def _any_of(arguments: Sequence[OperandType]) -> OperandType:
+    """Return the type of an aggregate that takes all types, so that a ``varchar`` does not become a ``text``."""
+    sql = arguments[-1].declared
+    is_text = sql is not None and sql.name in ("varchar", "name")
+    return _chosen(arguments).with_sql(sql.sized(())) if sql and is_text else _chosen(arguments)
+
+
 def _sum(arguments: Sequence[OperandType]) -> OperandType:
     return _like(arguments[0], _mapped(_SUM, arguments))
 
@@ -85,7 +98,7 @@ def _percentile(of_one: Callable[[Sequence[OperandType]], OperandType], given: S
         return one
     if values.sql is None:
         return exactly(Type.JSON)
-    is_interpolated = of_one is not _chosen and values.sql.category == "N"
+    is_interpolated = of_one is not _any_of and values.sql.category == "N"
     return of_type((SQL_TYPES["float8"] if is_interpolated else values.sql.sized(())).array)
 
 
@@ -135,7 +148,7 @@ _TRUTH: Final = [Signature([BOOLEAN], Type.BOOLEAN)]
 
 define_aggregate(
     "min",
-    _CHOICE,
+    [Signature([VALUE], _extreme)],
     _help("min(x)", "The least value, in the order of `ORDER BY`.", ["min(value)"]),
     accumulator=accumulators.Extreme,
     chooses_by_order=True,
@@ -143,7 +156,7 @@ define_aggregate(
 )
 define_aggregate(
     "max",
-    _CHOICE,
+    [Signature([VALUE], _extreme)],
     _help(
         "max(x)",
         "The greatest value, in the order of `ORDER BY`.",
@@ -192,10 +205,10 @@ _JSONB: Final = exactly(Type.JSON).with_origin(Origin.JSONB)
 
 define_aggregate(
     "string_agg",
-    [Signature([TEXT, TEXT], Type.TEXT)],
+    [Signature([TEXT, TEXT], Type.TEXT), Signature([BYTES, BYTES], Type.BYTES)],
     _help(
         "string_agg(x, separator)",
-        "Joins the texts in the order of the keys, with the separator between them.",
+        "Joins the texts or bytes in the order of the keys, with the separator between them.",
         ["string_agg(key, ', ')", "string_agg(DISTINCT value::text, ' ')"],
     ),
     accumulator=accumulators.Joined,
@@ -325,7 +338,7 @@ for _name, _text in {
     )
 _define_sorted(
     "mode",
-    _CHOICE,
+    [Signature([VALUE], _any_of)],
     _help(
         "mode() WITHIN GROUP (ORDER BY x)",
         "The most frequent value; the first one if several are equally frequent.",
@@ -363,7 +376,7 @@ _define_sorted(
 )
 _define_sorted(
     "percentile_disc",
-    [Signature([FLOAT, VALUE], partial(_percentile, _chosen))],
+    [Signature([FLOAT, VALUE], partial(_percentile, _any_of))],
     _help(
         "percentile_disc(fraction) WITHIN GROUP (ORDER BY x)",
         "The first value at which this fraction of the values is reached. An array of fractions gives an array.",

@@ -13,7 +13,7 @@ from kvql.values import Json, Type
 from kvql.values.sql_types import VECTORS
 from kvql_server.sql.expressions import calls, comparands
 from kvql_server.sql.expressions.items import Item
-from kvql_server.sql.expressions.library import arrays, casts, functions, operand_types, sql_arrays, types
+from kvql_server.sql.expressions.library import arrays, casts, functions, operand_types, sql_arrays
 from kvql_server.sql.expressions.library.arrays import array_of, item_pieces, leaves, piece_of, value_of
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
 from kvql_server.sql.expressions.library.lengths import check_length
@@ -127,8 +127,8 @@ def _of_arrays(builder: Builder, name: str, operands: list[Item], plain: Plain) 
     array = (wide.element or wide).array.sized(())
     was_special = builder.is_special
     kind = {"array_position": INT4, "array_positions": INT4.array}.get(name, array if name.isidentifier() else BOOL)
-    if are_typed and name in sql_arrays.FUNCTIONS:
-        compute = partial(sql_arrays.FUNCTIONS[name], types.of(array, builder.rules))
+    if are_typed and all(one.types <= {Type.INTEGER} for one in items[len(places) :]) and name in sql_arrays.FUNCTIONS:
+        compute = sql_arrays.bound(sql_arrays.FUNCTIONS[name], array, builder.rules)
         result = conversions.computed_with_null(builder, compute, kind, *items)
         if name == "@>" and not items[0].is_constant and _suits_kernel(builder, items[1]):
             plain(items)  # it records the converted operands for the kernel

@@ -125,9 +125,15 @@ _JSONB_BUILD_OBJECT: Final = define(
 define_json(_JSONB_BUILD_OBJECT)
 
 
+def _as_field(builder: Builder, item: Item) -> Item:
+    if sql_of(item).name == "bpchar":  # it is padded only when the row is written
+        return item
+    return as_item(builder, item) if contains_json(sql_of(item)) else for_json(builder, item)
+
+
 def _row(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     record = SQL_TYPES["record"]._replace(fields=tuple(map(sql_of, operands)))
-    fields = [as_item(builder, item) if contains_json(sql_of(item)) else for_json(builder, item) for item in operands]
+    fields = [_as_field(builder, item) for item in operands]
     builder.is_special |= contains_json(record)  # vectors would convert a constant's null a second time
     return marked(plain(fields), record)
 

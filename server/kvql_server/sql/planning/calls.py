@@ -6,7 +6,6 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from datetime import timedelta
 from decimal import Decimal
-from functools import partial
 from typing import Any, Final, NamedTuple
 
 from kvql import errors
@@ -14,7 +13,7 @@ from kvql.errors import Error
 from kvql.functions import Kind, takes
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
-from kvql.values.sql_types import SQL_TYPES, SqlType, named
+from kvql.values.sql_types import SQL_TYPES, VECTORS, SqlType, named
 from kvql_server.engines.peers import Grouping
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.calls import unknown
@@ -431,9 +430,9 @@ def _finish(flow: Flow, calls: Sequence[Call]) -> None:
             if call.arguments[1:] and call.arguments[1].type.only is Type.JSON:  # an array of fractions
                 record = record_of(record.sql.array, context.builder.rules)
             node = nodes.converted(call.result, record.restored, "restored")
-        elif call.name == "array_agg" and context.dialect.resolves_overloads and _is_array(call.arguments[0]):
-            record = record_of(call.arguments[0].type.declared, context.builder.rules)
-            node = nodes.converted(call.result, partial(sql_arrays.accumulated, record), "accumulated")
+        elif call.name == "array_agg" and context.dialect.resolves_overloads and (sql := _array_in(call.arguments[0])):
+            check = sql_arrays.bound(sql_arrays.accumulated, sql, context.builder.rules)
+            node = nodes.converted(call.result, check, "accumulated")
         elif call.name == "sum" and context.dialect.resolves_overloads and _is_small(call.arguments[0]):
             node = nodes.operator(pb.OP_CAST, [nodes.of_slot(call.result)], "int8")
         else:
@@ -441,8 +440,9 @@ def _finish(flow: Flow, calls: Sequence[Call]) -> None:
         flow.known[call.node.identity] = context.results[call.node.identity] = flow.slots([node])[0]
 
 
-def _is_array(slot: Slot) -> bool:
-    return slot.type.declared is not None and slot.type.declared.name.startswith("_")
+def _array_in(slot: Slot) -> SqlType | None:
+    sql = slot.type.declared
+    return sql if sql is not None and sql.element is not None and sql.name not in VECTORS else None
 
 
 def _is_small(slot: Slot) -> bool:

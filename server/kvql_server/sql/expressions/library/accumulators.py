@@ -164,11 +164,12 @@ class Joined(Accumulator):
     """Joins texts for ``string_agg``. Each text has a separator, which is written before it. The separator of the first
     text is not used, and neither is a NULL separator."""
 
-    __slots__ = ("_empty", "_length", "_texts")
+    __slots__ = ("_empty", "_is_bytes", "_length", "_texts")
 
     def __init__(self, name: str) -> None:
         super().__init__(name)
         self._empty = True
+        self._is_bytes = False
         self._length = 0
         self._texts: list[str] = []
 
@@ -177,8 +178,14 @@ class Joined(Accumulator):
         for value, separator in values:
             if value is None:
                 continue
-            if type(value) is not str or not (separator is None or type(separator) is str):
+            if self._empty:
+                self._is_bytes = type(value) is bytes
+            kind = bytes if self._is_bytes else str
+            if {type(value), type(separator)} - {kind, _NONE}:
                 raise self._no_function(value, separator)
+            if self._is_bytes:  # one character for each byte
+                value = str(value, "latin-1")
+                separator = str(separator or b"", "latin-1")
             if self._empty:
                 self._empty = False
             elif separator:
@@ -194,8 +201,9 @@ class Joined(Accumulator):
     def held_bytes(self) -> int:
         return self._length
 
-    def result(self) -> str | None:
-        return None if self._empty else "".join(self._texts)
+    def result(self) -> str | bytes | None:
+        text = "".join(self._texts)
+        return None if self._empty else text.encode("latin-1") if self._is_bytes else text
 
 
 class Items(Accumulator):

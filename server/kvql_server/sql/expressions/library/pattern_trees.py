@@ -87,8 +87,12 @@ def repetition(atom: Node, least: int, most: int | None, is_lazy: bool | None) -
 
 
 def _spelt(character: str) -> str:
-    is_special = character in "\\^$.|?*+()[]{}-:" or not character.isprintable()
+    is_special = character in "\\^$.|?*+()[]{}" or not character.isprintable()
     return f"\\x{{{ord(character):x}}}" if is_special else character
+
+
+def _in_set(character: str) -> str:
+    return f"\\x{{{ord(character):x}}}" if character in "-:" else _spelt(character)
 
 
 class Parser:
@@ -240,13 +244,13 @@ class Parser:
 
     def _member(self) -> str:
         if named := self._read(_NAMED):
-            return _spelt(named[2]) if named[2] else named[0]
+            return _in_set(named[2]) if named[2] else named[0]
         if self._text.startswith(("[.", "[="), self._at):
             raise UnknownSyntaxError
         character = self._next()
         if character != "\\":
-            return _spelt(character)
+            return _in_set(character)
         letter = self._text[self._at : self._at + 1]
         if letter.lower() in _CLASSES:
             return _CLASSES.get(self._next(), f"\\{letter}")
-        return _spelt(self._escaped())
+        return _in_set(self._escaped())

@@ -6,16 +6,24 @@ Each function gets the record of the array's type first. The arguments can be NU
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Sequence
+from functools import partial
 from typing import Any, Final
 
 from kvql import errors
 from kvql.values import Json
-from kvql_server.sql.expressions.library import arrays
+from kvql.values.sql_types import SqlType
+from kvql_server.sql.expressions.library import arrays, types
 from kvql_server.sql.expressions.library.arrays import EMPTY, array_of, array_of_values, item_pieces, value_of
+from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.ordering import group_key
 from kvql_server.sql.expressions.library.types.array_types import Array
 
 _SUBSCRIPT_ERROR: Final = "2202E"
+
+
+def bound(function: Callable[..., Any], sql: SqlType, rules: Rules) -> Callable[..., Any]:
+    """Return one of the functions below for arrays of this type."""
+    return partial(function, types.of(sql, rules))
 
 
 def _key(record: Array, item: Any) -> Hashable:

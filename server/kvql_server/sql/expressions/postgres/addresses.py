@@ -1,4 +1,4 @@
-"""Translate the operators of ``inet`` and ``cidr``. The large module ``ipaddress`` is imported late."""
+"""Translate the operators of ``inet``, ``cidr`` and ``macaddr``. The large module ``ipaddress`` is imported late."""
 
 from __future__ import annotations
 
@@ -20,6 +20,8 @@ if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
 
 _INET: Final = SQL_TYPES["inet"]
+_MAC: Final = SQL_TYPES["macaddr"]
+_OF_BITS: Final[dict[str, Callable[..., int]]] = {"&": operator.and_, "|": operator.or_, "~": operator.invert}
 
 
 def _out_of_range() -> Error:
@@ -84,15 +86,25 @@ OPERATORS: Final = frozenset({*_OF_ADDRESSES, "+"})
 
 
 def are_meant(operands: list[Item]) -> bool:
-    return any(sql_of(item).category == "I" for item in operands)
+    return any(sql_of(item).category == "I" or sql_of(item) is _MAC for item in operands)
+
+
+def _of_hardware(combine: Callable[..., int], *addresses: str) -> str:
+    number = combine(*[int(one.replace(":", ""), 16) for one in addresses])
+    return (number % 2**48).to_bytes(6).hex(":")
 
 
 def translated(builder: Builder, sign: str, operands: list[Item]) -> Item:
+    is_hardware = any(sql_of(item) is _MAC for item in operands)
+    if len(operands) != (1 if sign == "~" else 2) or (is_hardware and sign not in _OF_BITS):
+        titles = ", ".join([sql_of(item).title for item in operands])
+        raise errors.error(errors.UNKNOWN_FUNCTION, f"operator does not exist: {sign} for {titles}")
+    if is_hardware:
+        both = [cast(builder, item, _MAC) for item in operands]
+        return computed(builder, partial(_of_hardware, _OF_BITS[sign]), _MAC, *both)
     if sign == "+" or (sign == "-" and operands[1].types == {Type.INTEGER}):
         address, distance = operands[::-1] if sign == "+" and sql_of(operands[0]).category != "I" else operands
         move = partial(_moved, 1 if sign == "+" else -1)
         return computed(builder, move, _INET, cast(builder, address, _INET), cast(builder, distance, INT8))
-    if len(operands) != (1 if sign == "~" else 2):
-        raise errors.error(errors.UNKNOWN_FUNCTION, f"operator does not exist: {sign} inet")
     compute, sql = _OF_ADDRESSES[sign]
     return computed(builder, compute, sql, *[cast(builder, item, _INET) for item in operands])

@@ -283,7 +283,7 @@ def shown(builder: Builder, item: Item) -> Item:
         return _called(builder, f"{sql.name}out", item)
     if _lists_objects(sql):
         return shown(builder, cast(builder, item, TEXT.array))
-    if sql.stored in (Type.TEXT, Type.INTEGER, Type.DECIMAL, Type.NULL):
+    if sql.stored in (Type.TEXT, Type.INTEGER, Type.DECIMAL, Type.NULL) and sql.name != "cidr":
         return item
     return computed(builder, record_of(sql, builder.rules).text, TEXT, item)
 

@@ -48,6 +48,7 @@ from kvql_server.sql.expressions.postgres.conversions import (
     UNKNOWN,
     alike,
     as_plain,
+    as_text,
     cast,
     clashing,
     common,
@@ -60,7 +61,6 @@ from kvql_server.sql.expressions.postgres.conversions import (
     marked,
     padded,
     placed,
-    shown,
     sql_of,
     typed_null,
 )
@@ -193,7 +193,9 @@ def _is_null(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain
     is_negated = bool(step.flags & NEGATED)
 
     def test(row: Any) -> bool:
-        pieces = ["null"] if row is None else arrays.member_pieces(row).values()
+        if row is None:
+            return not is_negated
+        pieces = arrays.item_pieces(row) if arrays.is_array(row) else arrays.member_pieces(row).values()
         return all((piece == "null") is not is_negated for piece in pieces)
 
     return computed_with_null(builder, test, BOOL, *operands)
@@ -252,6 +254,8 @@ def _beside(sql: SqlType, sign: str) -> SqlType:
 
 def _arithmetic(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
     sign = _ARITHMETIC[step.op]
+    if sign == "-" and is_quoted(operands[0]) and sql_of(operands[1]).name in ("text", "_text"):
+        operands = [jsons.literal(builder, operands[0]), operands[1]]
     if sign == "-" and jsons.removes(*operands):
         return computed(builder, jsons.without, JSONB, *operands)
     operands = [_as_amount(builder, item) if sign in "*/" else as_plain(builder, item) for item in operands]
@@ -312,7 +316,7 @@ def _joined_arrays(builder: Builder, sql: SqlType, a: Item, b: Item) -> Item:
     """Translate ``||`` for two arrays, or for an array and an item. NULL without a type is an array."""
     is_first_item, is_last_item = [bool(item.types) and not sql_of(item).element for item in (a, b)]
     name = "array_prepend" if is_first_item else "array_append" if is_last_item else "array_cat"
-    return computed_with_null(builder, partial(sql_arrays.FUNCTIONS[name], record_of(sql, builder.rules)), sql, a, b)
+    return computed_with_null(builder, sql_arrays.bound(sql_arrays.FUNCTIONS[name], sql, builder.rules), sql, a, b)
 
 
 def _concat(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
@@ -348,7 +352,7 @@ def _concat(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain)
         return builder.constant(None, Type.TEXT)
     if not any(item.types == {Type.TEXT} for item in operands):
         return plain(operands)
-    return plain([item if own is BOOL else shown(builder, item) for item, own in zip(operands, each, strict=True)])
+    return plain([as_text(builder, item) for item in operands])
 
 
 def _subscript(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
@@ -374,7 +378,7 @@ def _array(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) 
     elif sql.stored in (Type.FLOAT, Type.TIMESTAMP):  # a JSON array of KVQL refuses NaN and the infinities
         return marked(builder.folded(call(builder, "json_build_array", items), items), sql.array)
     if sql.element is not None and sql.name not in VECTORS:
-        return computed(builder, partial(sql_arrays.stacked, record_of(sql, builder.rules)), sql, plain(items))
+        return computed(builder, sql_arrays.bound(sql_arrays.stacked, sql, builder.rules), sql, plain(items))
     items = [jsons.as_item(builder, item) for item in items]
     return marked(plain(items), (TEXT if is_text else sql).array)
 
