@@ -42,7 +42,11 @@ class Aggregates:
     def _arguments(self, overload: Overload, scope: Scope, wanted: str) -> tuple[list[Sql], str]:
         # an aggregate of only outer columns would belong to the outer query
         inner = scope._replace(outer=None, tables=())
-        return self.expressions.arguments(overload, inner, self.dice.pick((0, 0, 1)), wanted)
+        arguments, type = self.expressions.arguments(overload, inner, self.dice.pick((0, 0, 1)), wanted)
+        if overload.parameters == ("float8", "float8") and not getattr(overload.record, "is_within_group", False):
+            # a regression divides by a variance, which for equal fractions is either zero or an error of rounding
+            arguments = [sql("round(", one, ")", type=one.type, traits=Trait.FIXED) for one in arguments]
+        return arguments, type
 
     def _filter(self, scope: Scope) -> Sql | None:
         if not self.dice.chance(0.15):

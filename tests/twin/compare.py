@@ -47,6 +47,9 @@ def difference(case: Case, expected: Outcome, found: Outcome) -> Difference | No
         first = _of_answers(*answers, traits)
         if first is not None:
             first = first._replace(where=f"execution {execution}" if case.executions > 1 else "")
+            if first.verdict is Verdict.ACCEPTS and "former name" in tree.labels(case.sql):
+                # the statement reads or deletes by something else than the user meant
+                return first._replace(verdict=Verdict.SILENT, aspect="former name")
             if first.verdict is not Verdict.OTHER_ERROR:
                 return first
             other_error = other_error or first

@@ -354,6 +354,8 @@ class Expressions:
         overloads = vocabulary.overloads[self.dice.choose(vocabulary.names(kind))]
         if kind is Kind.SCALAR and self.dice.chance(0.25):
             overloads = vocabulary.overloads.get(self.dice.pick(("+", "-", "-", "*", "/", "%", "||")), overloads)
+        elif kind is Kind.SCALAR and self.dice.chance(0.15):
+            overloads = vocabulary.with_themes or overloads  # a format or a pattern has many more cases than a number
         return self.dice.choose(overloads)
 
     # ── conditions ────────────────────────────────────────────────────────────────────────────────────────────────

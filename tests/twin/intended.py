@@ -81,10 +81,58 @@ def _row_as_object(case: Case, difference: Difference) -> bool:
     return difference.aspect == "type jsonb for record" and has_same_count and "ROW" not in tree.labels(case.sql)
 
 
+def _name_of_type(case: Case, difference: Difference) -> bool:
+    """The name is right, and only its own type differs."""
+    if difference.aspect != "type text for regtype" or "pg_typeof(any)" not in tree.labels(case.sql):
+        return False
+    return have_same_rows(difference.expected, difference.found, tree.traits(case.sql))
+
+
+def _zero_in_array(case: Case, difference: Difference) -> bool:
+    def change(cell: str, type: str) -> str:
+        return re.sub(r"(?<=[{,])-0(?=[,}])", "0", cell) if type in ("float4[]", "float8[]") else cell
+
+    return _same_after(case, difference, change)
+
+
+def _padding(case: Case, difference: Difference) -> bool:
+    """A computed ``char`` lacks spaces at its end. A column that is only read must have them."""
+    is_computed = any(node.label and node.type.startswith("bpchar") for node in tree.walk(case.sql))
+
+    def change(cell: str, type: str) -> str:
+        if type == "bpchar[]":
+            return re.sub(r' *"', "", cell)
+        return cell.rstrip(" ") if type == "bpchar" else cell
+
+    return is_computed and not difference.aspect.startswith("tables") and _same_after(case, difference, change)
+
+
+def _first_year(case: Case, difference: Difference) -> bool:
+    """A text without a year is read as the year 1, and not as 1 BC."""
+    is_parsed = any(label.startswith(("to_date(", "to_timestamp(text")) for label in tree.labels(case.sql))
+    return is_parsed and _same_after(case, difference, lambda cell, _: re.sub(r"^(0001-.*) BC$", r"\1", cell))
+
+
+def _any_case(case: Case, difference: Difference) -> bool:
+    is_unknown = difference.verdict is Verdict.ACCEPTS and difference.expected.error == "42703"
+    return is_unknown and "name in another case" in tree.labels(case.sql)
+
+
+def _increment_after_restart(case: Case, difference: Difference) -> bool:
+    order = r"(RESTART( \d+)?|, false\)); ALTER SEQUENCE[^;]* INCREMENT"
+    return difference.aspect == "rows" and re.search(order, str(case.sql)) is not None
+
+
 ENTRIES: Final = (
     Entry("12.7", "`json` without its spaces and repeated names", _json_text),
     Entry("12.7", "Integers are computed in 64 bits", _wide_integers),
     Entry("12.7", "The row of a table is a `jsonb` object", _row_as_object),
+    Entry("12.7", "`pg_typeof` returns `text`", _name_of_type),
+    Entry("12.7", "`-0` is 0 inside an array", _zero_in_array),
+    Entry("12.7", "`char(n)` loses its padding where its length is unknown", _padding),
+    Entry("12.7", "No time is before the year 1", _first_year),
+    Entry("4.73", "Names of declared fields can be written in any case", _any_case),
+    Entry("10.11", "a later INCREMENT counts from there", _increment_after_restart),
 )
 
 

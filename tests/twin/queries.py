@@ -10,7 +10,7 @@ from tests.twin.aggregates import DIRECTIONS, Aggregates
 from tests.twin.expressions import COMPARISONS, Expressions, label_of
 from tests.twin.model import ALIASES, COLUMN_NAMES, Column, Dice, Scope, Source, Table
 from tests.twin.tree import Sql, Trait, joined, listed, optional, rewritten, sql
-from tests.twin.vocabulary import family, is_ordered, narrower
+from tests.twin.vocabulary import FAMILIES, family, is_ordered, narrower
 
 _JOINS: Final = ("JOIN", "JOIN", "INNER JOIN", "LEFT JOIN", "LEFT JOIN", "LEFT OUTER JOIN", "RIGHT JOIN", "FULL JOIN")
 _LOCKS: Final = (" FOR UPDATE", " FOR SHARE", " FOR NO KEY UPDATE SKIP LOCKED", " FOR KEY SHARE NOWAIT")
@@ -47,6 +47,30 @@ class Queries:
 
     def _any_query(self, outer: Scope) -> Sql:
         return self.query(outer, is_top=True).sql
+
+    def of_pair(self) -> Sql:
+        """Return a query that brings together two types of one family, whose columns have nearly equal values."""
+        dice = self.dice
+        first, second = dice.some(dice.pick((FAMILIES[0], FAMILIES[0][3:], *FAMILIES)), 2, 2)
+        cells = [self.expressions.constant(first) for _ in range(3)]
+        others = [sql("(", one, f")::{second}") for one in cells[:2]] + [self.expressions.constant(second)]
+        lists = [listed(sql("(", one, ")") for one in column) for column in (cells, others)]
+        head = sql("WITH a (x) AS (VALUES ", lists[0], "), b (x) AS (VALUES ", lists[1], ") ")
+        operator = dice.pick(COMPARISONS)
+        forms = (
+            f"SELECT * FROM a {dice.pick(_JOINS)} b ON a.x = b.x",
+            f"SELECT * FROM a {dice.pick(_JOINS)} b USING (x)",
+            f"SELECT * FROM a, b WHERE a.x {operator} b.x",
+            f"SELECT x, x {dice.pick(('IN', 'NOT IN', f'{operator} ANY', f'{operator} ALL'))} (SELECT x FROM b) FROM a",
+            f"SELECT x FROM a WHERE {dice.pick(('', 'NOT '))}EXISTS (SELECT FROM b WHERE a.x {operator} b.x)",
+            f"SELECT x, x {operator} ANY (ARRAY(SELECT x FROM b)) FROM a",
+            f"SELECT x FROM a {dice.pick(_SET_OPERATIONS)} SELECT x FROM b",
+            "SELECT count(*) FROM (SELECT x FROM a UNION ALL SELECT x FROM b) AS s GROUP BY x",
+            "SELECT count(DISTINCT y) FROM a, b, LATERAL (VALUES (a.x), (b.x)) AS s (y)",
+            "SELECT a.x, b.x, CASE a.x WHEN b.x THEN 1 END, nullif(a.x, b.x), greatest(a.x, b.x) FROM a, b",
+        )
+        number = dice.random.randrange(len(forms))
+        return sql(head, forms[number], label=f"pair {number}({first}, {second})", traits=Trait.CHOOSES)
 
     def _groups(self, outer: Scope) -> Sql:
         return self.select(outer, shape="groups", is_whole=True).sql
@@ -464,6 +488,8 @@ class Queries:
             )
         if not form:
             return keys, sql(" GROUP BY ", listed(keys), label="GROUP BY", traits=Trait.CHOOSES)
+        # PostgreSQL takes two results with the same expression for different keys
+        keys = [*{str(one).rpartition(".")[2]: one for one in keys}.values()]
         sets = keys
         if form == "GROUPING SETS":
             sets = [sql("(", joined(keys), ")"), sql("(", keys[-1], ")"), sql("()")]

@@ -23,7 +23,8 @@ from tests.twin.writes import Writes
 
 FOCUSES: Final = {
     "expressions": 42,
-    "queries": 30,
+    "queries": 26,
+    "pairs": 4,
     "writes": 17,
     "repeats": 3,
     "definitions": 5,
@@ -73,6 +74,7 @@ class _Maker:
         makers: dict[str, Callable[[], Case]] = {
             "expressions": self._expression,
             "queries": lambda: Case(self.queries.statement(self.schema.tables), kind),
+            "pairs": lambda: Case(self.queries.of_pair(), kind),
             "writes": self.writes.write,
             "repeats": self._repeated,
             "definitions": Definitions(self.schema).change,
@@ -82,7 +84,8 @@ class _Maker:
         dice = self.dice
         usual = dice.special, dice.wild
         if kind in ("expressions", "repeats"):
-            dice.special, dice.wild = (0.4, 0.7) if kind == "expressions" else (0.0, 0.7)
+            dice.wild = 0.7
+        dice.special = {"expressions": 0.4, "pairs": 0.3, "repeats": 0.0}.get(kind, dice.special)
         case = makers[kind]()
         dice.special, dice.wild = usual
         can_bind = kind in ("expressions", "queries", "writes", "repeats")
@@ -170,7 +173,8 @@ class _Maker:
         name = dice.pick(names)
         if dice.chance(0.3):
             name = f"{dice.pick((source.alias, table.name))}.{name}"
-        label = "former name" if name.rpartition(".")[2] in table.former_names else "name in another case"
+        current = [one.name.strip('"').lower() for one in table.columns]
+        label = "name in another case" if name.rpartition(".")[2].strip('"').lower() in current else "former name"
         if dice.chance(0.7):
             return Case(sql(f"SELECT {name} FROM ", item, label=label), "")
         statement = sql(f"DELETE FROM {table.name} WHERE {name} IS NOT NULL", label=label)

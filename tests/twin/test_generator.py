@@ -138,6 +138,22 @@ def test_an_intended_difference_hides_no_other_value():
         assert not intended.entry_for(*difference(expected, answer("json", found), inner_type="json"))
 
 
+@pytest.mark.parametrize(
+    ("label", "expected", "excused", "wrong"),
+    [
+        ("pg_typeof(any)", answer("regtype", "date"), answer("text", "date"), answer("text", "text")),
+        ("", answer("float8[]", "{-0,-0.5}"), answer("float8[]", "{0,-0.5}"), answer("float8[]", "{0,0.5}")),
+        ("coalesce(bpchar)", answer("bpchar", " a "), answer("bpchar", " a"), answer("bpchar", "a")),
+        ("to_date(text)", answer("date", "0001-02-01 BC"), answer("date", "0001-02-01"), answer("date", "0001-01-01")),
+    ],
+)
+def test_the_other_intended_differences_are_narrow(label, expected, excused, wrong):
+    case = Case(sql(type=expected.types[0], label=label), "expressions")
+    for found in (excused, wrong):
+        made = compare.difference(case, Outcome([expected], [], []), Outcome([found], [], []))
+        assert bool(intended.entry_for(case, made)) == (found is excused)
+
+
 @pytest.mark.parametrize("entry", intended.ENTRIES, ids=lambda entry: entry.words)
 def test_each_intended_difference_has_its_rule_in_the_manual(entry):
     manual = "".join(path.read_text(encoding="utf-8") for path in (ROOT / "docs/reference").glob("*.md"))

@@ -78,6 +78,11 @@ class Overload(NamedTuple):
     def kind(self) -> Kind:
         return self.record.kind if self.record else Kind.SCALAR
 
+    @property
+    def has_theme(self) -> bool:
+        themes = {self.theme(position, type) for position, type in enumerate(self.parameters)}
+        return bool(themes - {"", "small", "member", "path"})
+
     def theme(self, position: int, type: str) -> str:
         """Return the meaning of an argument of this type, or nothing if any value will do."""
         is_json = any(one in ("json", "jsonb") for one in self.parameters[:1])
@@ -121,6 +126,9 @@ class Vocabulary:
     def __post_init__(self) -> None:
         self._names: dict[Kind, list[str]] = defaultdict(list)
         self._by_result: dict[tuple[Kind, str], list[Overload]] = defaultdict(list)
+        self.with_themes = [
+            one for some in self.overloads.values() for one in some if one.kind is Kind.SCALAR and one.has_theme
+        ]
         self._by_first: dict[str, list[Overload]] = defaultdict(list)
         for name, overloads in self.overloads.items():
             self._names[overloads[0].kind].append(name)
@@ -179,7 +187,7 @@ def load(postgres: Any = None) -> Vocabulary:
     theirs = _of_postgres(postgres) if postgres else {}
     overloads, left_out = {}, {}
     for record in functions.every():
-        if record.volatility is not Volatility.IMMUTABLE and not _is_about_enums(record):
+        if _depends_on_server(record):
             left_out[record.name] = "depends on the server or the time"
             continue
         found = theirs.get(record.name) or [*_of_record(record)]
@@ -199,8 +207,11 @@ def load(postgres: Any = None) -> Vocabulary:
     return Vocabulary(types, rare_types, overloads, _casts(postgres, types), left_out)
 
 
-def _is_about_enums(record: Function) -> bool:
-    return record.help is not None and record.help.subject == "enums"
+def _depends_on_server(record: Function) -> bool:
+    if record.kind is Kind.ROWS and record.most == 0:
+        return True  # it lists something of the server, such as its keywords
+    is_about_enums = record.help is not None and record.help.subject == "enums"
+    return record.volatility is not Volatility.IMMUTABLE and not is_about_enums
 
 
 def _of_record(record: Function) -> Iterator[Overload]:

@@ -173,8 +173,11 @@ def _conversion(name: str) -> Callable[[Any], Any]:
     convert = casts.caster(name, ())
 
     def converted(value: Any) -> Any:
+        # while a column gets another type, the new index also sees the old values, which can be arrays and objects
+        if value is None or value is MISSING or isinstance(value, list | dict):
+            return value
         try:
-            return value if value is None or value is MISSING else convert(value)
+            return convert(value)
         except Error:
             return value
 

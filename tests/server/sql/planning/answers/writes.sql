@@ -24,3 +24,5 @@ INSERT INTO tag (id) VALUES (10), ((SELECT id FROM tag)) -- 21000
 
 CREATE TABLE lacking (id int, j jsonb); INSERT INTO lacking (id) VALUES (1), (2)
 ALTER TABLE lacking ADD UNIQUE NULLS NOT DISTINCT (j) -- 23505
+UPDATE lacking SET j = '[1]'; CREATE INDEX ON lacking (j); ALTER TABLE lacking ALTER j TYPE float8 USING id
+SELECT id FROM lacking WHERE j = 2 -- 2
