@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterable
 from contextlib import closing
 
-from kvql_server.engines.base import SYSTEM_NAMESPACE, Clear, Put, Write
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Clear, Put, PutRun, Write
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.sizes import pair_bytes
 
@@ -43,6 +43,18 @@ class Growth:
                 self.pairs[name] += sum(size > 0 for size in new.values()) - len(old)
                 self.bytes[name] += sum(new.values()) - sum(size for _, size in old)
                 self.removes |= any(not new[key] for key, _ in old)
+
+    async def add_most(self, engine: ManagedEngine, run: PutRun) -> None:
+        """Count the most that a run can add. Any of its statements may fail, so none makes space for another."""
+        largest: dict[str, int] = {}
+        for key, value in zip(run.keys, run.values, strict=True):
+            largest[key] = max(largest.get(key, 0), pair_bytes(key, value))
+        with closing(engine.snapshot()) as snapshot:
+            entries = await snapshot.get_many(run.namespace, list(largest))
+        for (key, size), entry in zip(largest.items(), entries, strict=True):
+            old_size = 0 if entry is None else pair_bytes(key, entry.value)
+            self.bytes[run.namespace] += max(0, size - old_size)
+        self.pairs[run.namespace] += sum(entry is None for entry in entries)
 
     def _clear(self, engine: ManagedEngine, name: str) -> None:
         if name not in self._cleared:

@@ -97,10 +97,19 @@ class Space:
             yield
 
     async def admit_run(self, run: PutRun) -> None:
-        """Do the same as ``admit`` for many puts. This reads no pair if they would all fit as new ones."""
+        """Raise error 53400 unless there is space for a run, whichever of its statements succeed. This reads no pair
+        if they would all fit as new ones."""
+        from kvql_server.executor.growth import Growth
+
         size = run_bytes(run.keys, run.values)
-        if self._is_near(size) or not self._quotas.admits(run.namespace, len(run.keys), size):
-            await self.admit([Put(run.namespace, *pair) for pair in zip(run.keys, run.values, strict=True)])
+        is_near = self._is_near(size)
+        if not is_near and self._quotas.admits(run.namespace, len(run.keys), size):
+            return
+        growth = Growth()
+        await growth.add_most(self._engine, run)
+        if is_near:
+            self._check(growth)
+        self._quotas.check(growth)
 
     def _is_near(self, size: int) -> bool:
         """Return whether ``size`` more bytes could exceed the limit of the store, so that a commit must be measured."""

@@ -139,6 +139,28 @@ def test_a_run_of_updates_stops_at_the_quota(admin: Wire) -> None:
     assert admin.rows(get("a", "b", "c", namespace="s")) == [("a", 3), ("b", 1), ("c", 2)]
 
 
+@pytest.mark.parametrize("on_error", [pb.ON_ERROR_STOP, pb.ON_ERROR_CONTINUE])
+def test_a_statement_that_fails_makes_no_space_for_the_others_of_its_run(admin: Wire, on_error: int) -> None:
+    admin.execute(command("CREATE NAMESPACE s WITH (max_bytes = 3000)"))
+    admin.execute(request("s", write=write(PUT, [("a", "x" * 2000)])))
+    run = write(PUT, [("b", "x" * 1000), ("a", "")], each=True)
+    sent = request("s", write=run, on_error=on_error)
+    if on_error == pb.ON_ERROR_STOP:
+        assert admin.refusal(sent).sqlstate == "53400"
+    else:
+        done = admin.execute(sent).responses[0].done
+        assert [e.sqlstate for e in done.errors] == ["53400", "23505"]
+    assert admin.rows(command("SELECT key", "s")) == [("a",)]
+
+
+def test_each_update_of_a_run_must_fit(admin: Wire) -> None:
+    admin.execute(command("CREATE NAMESPACE s WITH (max_bytes = 1000)"))
+    admin.execute(command("PUT a 1", "s"))
+    run = write(UPDATE, [("a", "x" * 900), ("a", 2)], each=True)
+    error = admin.refusal(request("s", write=run, on_error=pb.ON_ERROR_STOP))
+    assert (error.sqlstate, error.statement) == ("53400", 0)
+
+
 # ── two writers ───────────────────────────────────────────────────────────────────────────────────────────────────
 
 
