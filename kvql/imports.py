@@ -34,7 +34,7 @@ _LEFT_OUT: Final = (
     "kvql.v1",
     "kvql_server.sql.operators.columnar",
     "kvql_server.sql.vectors",
-    # a server or a store loads those of these that it needs when it starts
+    # a server or a store loads most of what it needs of these when it starts
     "kvql_server.catalog",
     "kvql_server.engines",
     "kvql_server.frontends",
@@ -43,6 +43,7 @@ _LEFT_OUT: Final = (
     "kvql_server.start",
     "kvql_server.system.certs",
     "kvql_server.system.event_loop",
+    "kvql_server.system.exits",
     "kvql_server.tools",
 )
 """The packages and modules that ``load_all`` does not look for."""

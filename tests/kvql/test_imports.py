@@ -68,6 +68,12 @@ def test_a_timeout_does_not_count_imports() -> None:
     assert run(code) == "[(1,)]"
 
 
+def test_loading_everything_needs_no_package_that_statements_do_without() -> None:
+    loaded = run("import kvql.imports, kvql_server, sys; kvql.imports.load_all(); print(*sys.modules)").split()
+    assert "kvql_server.statements.write.merge" in loaded
+    assert not {"click", "grpc", "lark", "numpy", "sqlalchemy"} & set(loaded)
+
+
 def test_everything_public_is_there() -> None:
     for name in kvql.__all__:
         assert getattr(kvql, name) is not None
