@@ -1,4 +1,4 @@
-"""Decide whether a commit may go to the engine. Every way to write asks ``Admission.admitted``.
+"""Decide whether a commit may go to the engine. Every way to write asks ``Admission``.
 
 A commit must meet four conditions, in this order:
 
@@ -9,6 +9,7 @@ A commit must meet four conditions, in this order:
 
 A statement with a transaction waits for the hold and takes its locks before it gets here, because a wait can make it
 run again. The fast paths never wait for these. They get ``NotAdmitted``, and send their statements the general way.
+A prepared statement without a request only asks ``is_needed``, and goes the general way if the answer is yes.
 """
 
 from __future__ import annotations
