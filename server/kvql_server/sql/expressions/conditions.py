@@ -28,9 +28,9 @@ from kvql_server.sql.expressions.items import HAS_ESCAPE, INSENSITIVE, NEGATED, 
 from kvql_server.sql.expressions.items import negated as _negated
 from kvql_server.sql.expressions.library import operators
 from kvql_server.sql.expressions.library.like import Like
-from kvql_server.sql.expressions.library.match import compiled_regex
 from kvql_server.sql.expressions.library.operand_types import TRUTH_TYPE
 from kvql_server.sql.expressions.library.ordering import group_key
+from kvql_server.sql.expressions.library.pattern_rules import for_operator
 from kvql_server.sql.expressions.library.readings import Quoted, meanings
 from kvql_server.sql.expressions.runtime import compiled_like
 
@@ -270,7 +270,7 @@ def match(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         return builder.constant(None, Type.BOOLEAN)
     if type(pattern.value) is not str:
         raise operators.no_operator("~", "", pattern.value)
-    compiled = compiled_regex(pattern.value, insensitive)
+    compiled = for_operator(pattern.value, insensitive)
     builder.extra += compiled.size // 10
     test = builder.bind(compiled)
     code = f"matches({operand.code}, {test}, skipped, {row_of(builder, operand)})"

@@ -15,9 +15,9 @@ from kvql_server.model import rules
 from kvql_server.sql.expressions import fields
 from kvql_server.sql.expressions.library import glue, operators, readings
 from kvql_server.sql.expressions.library.like import Like
-from kvql_server.sql.expressions.library.match import compiled_regex
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.ordering import group_key
+from kvql_server.sql.expressions.library.pattern_rules import for_operator
 
 
 def type_name(value: Any) -> str:
@@ -87,7 +87,7 @@ def match(value: Any, pattern: Any, insensitive: bool, skipped: Skipped, row: An
         return None
     if type(pattern) is not str:
         raise operators.no_operator("~", value, pattern)
-    return matches(value, compiled_regex(pattern, insensitive), skipped, row)
+    return matches(value, for_operator(pattern, insensitive), skipped, row)
 
 
 def among_keys(value: Any, keys: frozenset[Hashable], has_null: bool) -> bool | None:

@@ -12,8 +12,8 @@ from kvql.values import Type
 from kvql_server.sql.expressions.comparands import note
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library.arrays import is_array
-from kvql_server.sql.expressions.library.match import POSTGRES
 from kvql_server.sql.expressions.library.operand_types import Origin
+from kvql_server.sql.expressions.library.pattern_rules import POSTGRES
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder

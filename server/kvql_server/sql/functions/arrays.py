@@ -191,7 +191,11 @@ _SQL_ARRAY: Final = exactly(Type.JSON).with_origin(Origin.SQL_ARRAY)
 def _joined_items(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     array, *rest = operands
     element = sql_of(array).element
-    if rest and element and (element.name == "bpchar" or element.stored not in (Type.TEXT, Type.INTEGER, Type.DECIMAL)):
+    if (
+        rest
+        and element
+        and (element.name in ("bpchar", "cidr") or element.stored not in (Type.TEXT, Type.INTEGER, Type.DECIMAL))
+    ):
         array = computed(builder, arrays.texts_in, conversions.TEXT.array, shown(builder, array))
     if element and element.stored is not Type.JSON:
         array = computed(builder, flat, sql_of(array), array)

@@ -15,8 +15,8 @@ from kvql_server.model.rules import check_pattern
 from kvql_server.sql.expressions.library.arrays import array_of_values
 from kvql_server.sql.expressions.library.functions import Help, define
 from kvql_server.sql.expressions.library.lengths import check_length
-from kvql_server.sql.expressions.library.match import POSTGRES, with_flags
 from kvql_server.sql.expressions.library.operand_types import OperandType, Origin
+from kvql_server.sql.expressions.library.pattern_rules import POSTGRES, with_flags
 from kvql_server.sql.expressions.library.signatures import INTEGER, PATTERN, TEXT, Signature
 
 _help: Final = partial(Help, "regular expressions")

@@ -15,7 +15,7 @@ from kvql.values.sql_types import named
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions.decoding import tree_of
-from kvql_server.sql.expressions.library import arrays, casts
+from kvql_server.sql.expressions.library import arrays, casts, json_scalars
 from kvql_server.sql.expressions.library.operand_types import AS_JSON_TYPE, of_type
 from kvql_server.sql.expressions.trees import Node, blamed
 from kvql_server.sql.operators.joins import Producer
@@ -75,13 +75,16 @@ def records(flow: Flow, call: Node, source: pb.Source) -> Producer:
                 errors.INVALID,
                 f"argument of {name} must be {'an array of objects' if name.endswith('set') else 'an object'}",
             )
-        members, out = arrays.member_pieces(item), []
+        is_jsonb = name.startswith("jsonb") and context.dialect.has_json_scalars
+        members, out = arrays.member_pieces(json_scalars.normal(item) if is_jsonb else item), []
         for column, sql, cast in zip(columns, types, casters, strict=True):
             value = arrays.value_of(members[column]) if column in members else None
             out.append(value if cast is None else cast(value if sql.stored is Type.JSON else arrays.text_of(value)))
         return tuple(out) if out[1:] else out[0]
 
     def rows(value: Any) -> Iterator[Any]:
+        if value is None and not name.endswith("set") and context.dialect.has_json_scalars:
+            return iter([row(Json("{}"))])  # a function that returns one row gives a row of NULLs
         if is_json and type(value) is str:
             value = Json(arrays.piece_of(value))  # a JSON string is never read as JSON
         items = () if value is None else arrays.items_of(value) if name.endswith("set") else [arrays.json_in(value)]

@@ -18,7 +18,6 @@ from weakref import WeakSet
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.values.texts import shorten
 from kvql_server.model import rules
 
 _MEMORY_MAX: Final = 1024 * 1024
@@ -34,11 +33,6 @@ _COSTLY: Final = re.compile(r"\\[pP]|\{[0-9,]{3,}")
 _COSTLY_MAX: Final = 200
 """The maximum number of Unicode classes and large repetitions in a regular expression. If it had thousands, the library
 RE2 would need a second and 500 MB only to refuse it."""
-POSTGRES: Final = "(?#u)"
-"""Begins a regular expression that follows PostgreSQL's rules. The flags of a function stand before the bracket."""
-_MARK: Final = re.compile(r"\(\?#u([a-z]*)\)")
-_LINE_MODES: Final = {"n": "(?m-s)", "m": "(?m-s)", "p": "(?-s)", "w": "(?m)", "s": ""}
-"""PostgreSQL's flags for line breaks, each with the prefix that has the same effect in RE2."""
 _SHOWN_MAX: Final = 80
 _NOT_SIMPLE: Final = re.compile(r"[][\\(){}|?]")
 _VARIABLE: Final = re.compile(r".[*+]+|[.^$]", re.DOTALL)
@@ -129,15 +123,17 @@ if hasattr(os, "register_at_fork"):  # Windows has no fork
     os.register_at_fork(after_in_child=_after_fork)
 
 
+def check_compilable(pattern: str) -> None:
+    rules.check_pattern(pattern)
+    if len(_COSTLY.findall(pattern)) > _COSTLY_MAX:
+        raise _too_large()
+
+
 @lru_cache(maxsize=256)
 def compiled_regex(pattern: str, insensitive: bool, *, captures: bool = False, is_longest: bool = False) -> Regex:
     """Compile a regular expression, or take it from a cache. Raise error 2201B if it is invalid and 22023 if it is too
     long."""
-    rules.check_pattern(pattern)
-    if len(_COSTLY.findall(pattern)) > _COSTLY_MAX:
-        raise _too_large()
-    if mark := _MARK.match(pattern):
-        return _by_postgres_rules(pattern[mark.end() :], ("i" if insensitive else "") + mark[1], captures)
+    check_compilable(pattern)
     if re.search(r"\\[ymMYZu]", pattern):
         from kvql_server.sql.expressions.library.patterns import for_re2
 
@@ -148,53 +144,6 @@ def compiled_regex(pattern: str, insensitive: bool, *, captures: bool = False, i
         return Regex(compile, b"" if insensitive else fixed_text(pattern))
     except re2.error as e:
         raise _invalid(e) from None
-
-
-def with_flags(pattern: str, flags: str) -> Regex:
-    """Compile the pattern of a function such as ``regexp_match``. Raise error 22023 for an unknown flag."""
-    is_marked = pattern.startswith(POSTGRES)
-    known = "icnmpqtxws" if is_marked else "icnmpws"
-    if unknown := set(flags) - set(known):
-        hint = f"the flags are {', '.join(known[:-1])} and s; regexp_replace also has g"
-        raise errors.error(errors.INVALID, f"invalid regular expression option: {shorten(min(unknown))}", hint=hint)
-    if is_marked:
-        return compiled_regex(f"{POSTGRES[:-1]}{flags}){pattern.removeprefix(POSTGRES)}", False, captures=True)
-    return compiled_regex(*_in_re2(pattern, flags), captures=True)
-
-
-def _in_re2(pattern: str, flags: str) -> tuple[str, bool]:
-    """Return a pattern with the prefix for these flags, and whether they ignore case."""
-    mode = next((flag for flag in reversed(flags) if flag in _LINE_MODES), "s")
-    return _LINE_MODES[mode] + pattern, flags.rfind("i") > flags.rfind("c")
-
-
-def _by_postgres_rules(pattern: str, flags: str, captures: bool) -> Regex:
-    from kvql_server.sql.expressions.library.pattern_search import PostgresRegex
-    from kvql_server.sql.expressions.library.pattern_trees import UnknownSyntaxError
-
-    try:
-        return PostgresRegex(pattern, flags)
-    except UnknownSyntaxError:  # RE2 reports the error, unless this is its own syntax, such as \pL
-        return _ForAllScripts(*_in_re2(pattern, flags), captures)
-
-
-class _ForAllScripts(Regex):
-    """Classes of all scripts are a thousand times as large, so they are used only for texts beyond ASCII."""
-
-    __slots__ = ("_narrow", "_wide")
-
-    def __init__(self, pattern: str, insensitive: bool, captures: bool) -> None:
-        from kvql_server.sql.expressions.library.patterns import for_re2
-
-        self._narrow = compiled_regex(pattern, insensitive, captures=captures)
-        self._wide = partial(compiled_regex, for_re2(pattern, all_scripts=True), insensitive, captures=captures)
-        self.size = self._narrow.size
-
-    def __call__(self, text: str) -> bool:
-        return (self._narrow if text.isascii() else self._wide())(text)
-
-    def matches(self, text: bytes, at: int) -> Iterator[Any]:
-        return (self._narrow if text.isascii() else self._wide()).matches(text, at)
 
 
 def fixed_text(pattern: str) -> bytes:

@@ -12,8 +12,8 @@ from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library import arrays, functions
 from kvql_server.sql.expressions.library.functions import Function, Scalar
-from kvql_server.sql.expressions.library.match import POSTGRES
 from kvql_server.sql.expressions.library.operand_types import OperandType, common
+from kvql_server.sql.expressions.library.pattern_rules import POSTGRES
 from kvql_server.sql.expressions.library.signatures import Parameter
 from kvql_server.sql.expressions.postgres.conversions import (
     FLOAT8,
