@@ -13,7 +13,7 @@ from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.joins import HashJoin, Join
 from kvql_server.sql.operators.rows import Compute, Distinct, Filter, Limit, Pass
 from kvql_server.sql.operators.sorting import Sort, SortKey
-from kvql_server.sql.operators.sources import Scan
+from kvql_server.sql.operators.sources import OneRow, Scan
 from kvql_server.sql.operators.subqueries import Apply
 from kvql_server.sql.planning import access, calls, narrowing
 from kvql_server.sql.planning.clauses import Clauses, Order
@@ -251,12 +251,22 @@ def _limit(flow: Flow, clauses: Clauses, orders: Sequence[Slot], each: Sequence[
     if clauses.bounds:
         from kvql_server.sql.operators.bounds import Bounded
 
-        counts = flow.slots(clauses.bounds)
+        counts = _counts(flow, clauses.bounds)
         flow.last = Bounded(flow.last, counts, each, orders if command.with_ties else ())
         ties = " with ties" if command.with_ties else ""
         flow.last.detail = f"limit {flow.context.text(clauses.bounds, ' offset ')}{ties}"
     elif command.HasField("offset") or (command.HasField("limit") and flow.last.name != "top"):
         flow.last = Limit(flow.last, command, *each)
+
+
+def _counts(flow: Flow, bounds: Sequence[Node]) -> list[Slot]:
+    """Return the slots of LIMIT and OFFSET. If these have effects, they are computed once, and not for each row."""
+    if not any(node.contains & EFFECT for node in bounds) or any(node.slots for node in bounds):
+        return flow.slots(bounds)
+    once = Flow(OneRow(flow.context, []))
+    counts = once.slots(bounds)
+    flow.last = HashJoin(flow.last, once.last, dict.fromkeys(counts), [])
+    return counts
 
 
 def _choose_plain_scan(flow: Flow, clauses: Clauses) -> None:

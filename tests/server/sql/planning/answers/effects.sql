@@ -28,3 +28,4 @@ WITH c AS (SELECT 1 / (id - 4) AS n FROM stock) SELECT CASE WHEN id > 9 THEN (SE
 SELECT generate_series(1, generate_series(1, 2)), generate_series(5, 6) -- 1|5;1|6;2|6
 SELECT setval('q', 1); SELECT nextval('q') FROM stock EXCEPT SELECT 3 ORDER BY 1 -- 2;4;5
 SELECT 100 / (amount - 30) FROM stock ORDER BY id LIMIT 2 -- -5;-10
+SELECT setval('q', 1); SELECT id FROM stock LIMIT nextval('q'); SELECT currval('q') -- 2
