@@ -238,7 +238,7 @@ def _creation(
         if own is not dialect and one.default:
             later.append((own, ast.Alteration("SET_DEFAULT", one.name, field=one)))
     for at, (own, one) in enumerate(columns[count:], count):
-        is_apart = at in twins and own is not POSTGRES and not one.generated
+        is_apart = at in twins and not own.prefers_exact_case and not one.generated
         added = changed(one, default=None) if is_apart else one
         later.append((POSTGRES if is_apart else own, ast.Alteration("ADD_COLUMN", field=added)))
         if is_apart and one.default:
