@@ -150,7 +150,7 @@ def of_short_forms(random: Random, forms: tuple[bool, ...]) -> Case:
         setup += [Sent(f"INSERT INTO {name} VALUES (?, ?)", (key, documents.document(random))) for name in "nm"]
     short = [one for one in documents.WRITES if not re.match("INSERT|UPDATE n|DELETE FROM", one)]
     texts = [*random.sample(documents.SELECTS, 6), *random.sample(documents.WRITES, 6), *random.sample(short, 6)]
-    texts += ["UPSERT ? ?", "PUT ? ?", "GET ?", "INSERT INTO n (value) VALUES (?)"] * 2
+    texts += ["UPSERT ? ?", "PUT ? ?", "GET ?", "INSERT INTO n VALUES (?, ?)"] * 2
 
     def bind(text: str) -> tuple[str, list]:
         given = documents.parameters(text, random)
@@ -158,11 +158,11 @@ def of_short_forms(random: Random, forms: tuple[bool, ...]) -> Case:
             given = [f"k{random.randrange(40)}", random.choice((1, 2, "word", "2.50", given[1]))]
         return text, given
 
-    def burst(text: str) -> list[Sent]:
-        return [_in_form(*bind(text), forms[-1]) for _ in range(TIMES)]
-
-    merged = [Sent("BEGIN"), *burst("INSERT INTO m (value) VALUES (?)"), Sent("COMMIT")]
-    statements = (PAUSE, *burst("UPSERT ? ?"), *merged, *_mixed(random, forms, texts, documents.DEFINITIONS, bind))
+    # these make sure that runs and merged INSERTs occur
+    run = [_in_form(*bind("UPSERT ? ?"), forms[-1]) for _ in range(TIMES)]
+    rows = [[f"new{at}", documents.document(random)] for at in range(TIMES)]
+    merged = [Sent("BEGIN"), *[_in_form("INSERT INTO m VALUES (?, ?)", row, forms[-1]) for row in rows], Sent("COMMIT")]
+    statements = (PAUSE, *run, *merged, *_mixed(random, forms, texts, documents.DEFINITIONS, bind))
     indexes = [f"CREATE INDEX ON {one}" for one in ("n (total)", "n (name, total)", "n (due)", "m (name)", "n (value)")]
     return Case(tuple(setup), statements, tuple(indexes), namespace="n")
 
