@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 from itertools import compress
@@ -36,6 +37,7 @@ from kvql_server.statements.write.targets import EXPIRES_AT, TTL, Path, Target, 
 from kvql_server.transaction import Transaction
 
 _MANY = 32
+_INDEX = re.compile(r"-?[0-9]{1,18}")
 
 
 class Assignments:
@@ -194,6 +196,8 @@ class Assignments:
                             self.new_fields.look(document)
                     if target.is_in_json and not self._rules.dialect.has_json_scalars:
                         _forget_json_null(document, path[0])
+                    elif target.is_in_json:
+                        path = _fitted(document, path)
                     if target.from_one and len(path) == 2:
                         _pad(document, *path)
                     with_member(document, path, self._member(target.declared, new))
@@ -226,10 +230,40 @@ class Assignments:
 
 def _pad(row: Any, column: Any, index: Any) -> None:
     """Add NULLs to an array up to an item that will be set."""
-    if index > VALUE_BYTES_MAX // len("null, "):
-        raise errors.error("54000", "array size exceeds the maximum allowed")
+    _check_index(index)
     if items := row.get(column):
         items += [None] * (index - len(items))
+
+
+def _check_index(index: int) -> None:
+    if index > VALUE_BYTES_MAX // len("null, "):
+        raise errors.error("54000", "array size exceeds the maximum allowed")
+
+
+def _fitted(row: Any, path: Path) -> Path:
+    """Return the subscripts of a JSON column as PostgreSQL reads them, and make the containers that they need.
+
+    The container decides whether ``'1'`` or ``1`` is a name or an index. A missing one is an array if the subscript
+    looks like an index; only the first subscript must also have the type of one.
+    """
+    steps, holder = [path[0]], row
+    for step in path[1:]:
+        is_index = _INDEX.fullmatch(str(step)) is not None
+        place = steps[-1]
+        inner = holder.get(place) if type(holder) is dict else holder[place]
+        if inner is None:
+            is_array = type(step) is int if holder is row else is_index
+            inner = holder[place] = [] if is_array else {}
+        if type(inner) is dict:
+            steps.append(str(step))
+        elif type(inner) is list and is_index and int(step) >= -len(inner):
+            _check_index(int(step))
+            inner += [None] * (int(step) + 1 - len(inner))
+            steps.append(int(step))
+        else:
+            break  # ``with_member`` reports it
+        holder = inner
+    return (*steps, *path[len(steps) :])
 
 
 def _forget_json_null(row: Any, column: str | int) -> None:

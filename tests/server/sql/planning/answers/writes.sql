@@ -26,3 +26,11 @@ CREATE TABLE lacking (id int, j jsonb); INSERT INTO lacking (id) VALUES (1), (2)
 ALTER TABLE lacking ADD UNIQUE NULLS NOT DISTINCT (j) -- 23505
 UPDATE lacking SET j = '[1]'; CREATE INDEX ON lacking (j); ALTER TABLE lacking ALTER j TYPE float8 USING id
 SELECT id FROM lacking WHERE j = 2 -- 2
+
+CREATE TABLE doc (id int PRIMARY KEY, j jsonb); INSERT INTO doc VALUES (1, NULL), (2, '{"a": 1}'), (3, '[1]')
+UPDATE doc SET j['0']['1'] = '5' WHERE id = 1 RETURNING j::text -- {"0": [null, 5]}
+UPDATE doc SET j[0] = '5' WHERE id = 2 RETURNING j::text -- {"0": 5, "a": 1}
+UPDATE doc SET j['2']['b'] = '5' WHERE id = 3 RETURNING j::text -- [1, null, {"b": 5}]
+UPDATE doc SET j['-1'] = '6' WHERE id = 3 RETURNING j::text -- [1, null, 6]
+UPDATE doc SET j[-9] = '6' WHERE id = 3 -- 22023
+UPDATE doc SET j['a']['b'] = '6' WHERE id = 2 -- 22023
