@@ -39,9 +39,11 @@ class Moves:
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
         self._fresh = 100
-        self._kinds = ["change", *rng.sample(KINDS, rng.choice([1, 2, 3, 5]))]
+        self._kinds = [rng.choice(["change", "change", "lock"]), *rng.sample(KINDS, rng.choice([1, 2, 3, 5]))]
         if "alter" in self._kinds:  # in PostgreSQL, a plain read and an ALTER wait for each other
             self._kinds = [kind for kind in self._kinds if kind != "read"]
+        # never both: in PostgreSQL, the holder of a shared lock cannot try to overtake a waiter
+        self._other_advisory = rng.choice(["pg_try_advisory_xact_lock", "pg_advisory_xact_lock_shared"])
         self._ids = rng.choice([[1], [1, 4], [1, 1, 2, 3, 4]])
 
     def next(self, *, is_alone: bool) -> Move:
@@ -96,7 +98,7 @@ class Moves:
 
     def _lock(self) -> Move:
         id = self._id()
-        clause = f"FOR {self._any(*_STRENGTHS)} {self._any('', '', 'NOWAIT', 'SKIP LOCKED')}"
+        clause = f"FOR {self._any(*_STRENGTHS)} {self._any('', '', 'NOWAIT', 'NOWAIT', 'SKIP LOCKED')}"
         condition = f"id = {id}"
         if "SKIP" in clause:
             id, condition = 0, "id < 4 ORDER BY id LIMIT 1"
@@ -112,7 +114,7 @@ class Moves:
         return f"LOCK TABLE {self._any('p', 'c')} IN {self._any(*_MODES)} MODE"
 
     def _advisory(self) -> str:
-        return f"SELECT pg_{self._any('', 'try_')}advisory_xact_lock{self._any('', '', '_shared')}(5)"
+        return f"SELECT {self._any('pg_advisory_xact_lock', self._other_advisory)}(5)"
 
     def _sequence(self) -> str:
         return self._any(

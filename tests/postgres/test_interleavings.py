@@ -22,7 +22,7 @@ from tests.postgres.players import WAITS, Players, outcome
 from tests.server.frontends.postgres import port
 
 pytestmark = pytest.mark.long
-PLAYS = 60
+PLAYS = 80
 STEPS = 18
 
 
@@ -52,6 +52,8 @@ def choose(rng: random.Random, moves: Moves, state: str, is_awaited: bool) -> Mo
 
 def _has_queued(ours: Players, name: str, found: object) -> bool:
     """Return whether a statement has not overtaken a waiter for its row. In PostgreSQL it can."""
+    if found == "55P03":  # NOWAIT does not overtake either
+        return bool(ours.blockers)
     return found == WAITS and ours.blockers[name] <= ours.blockers.keys()
 
 
@@ -114,8 +116,7 @@ def play(theirs: Players, ours: Players, seed: int, names: str) -> Counter[str]:
     return seen
 
 
-@pytest.mark.parametrize("names", ["ab", "abc"])
-def test_rows_errors_and_waits_are_the_same(both, names):
-    seen = sum([play(*both, seed, names) for seed in range(PLAYS)], Counter())
+def test_rows_errors_and_waits_are_the_same(both):
+    seen = sum([play(*both, seed, "abc" if seed % 2 else "ab") for seed in range(PLAYS)], Counter())
     assert seen[WAITS] > PLAYS // 2
     assert {"23505", "23503", "55P03"} <= seen.keys()

@@ -460,6 +460,8 @@ class ReadCommitted(Block):
         transaction.guards.reads_committed = True
         self._records: dict[str, Any] = {}
         """The records of the tables as the writes have read them."""
+        self._defined: set[str] = set()
+        """The records that earlier statements have read and then written. No newer version may replace them."""
         self._anchor: SharedSnapshot | None = None
         """The snapshot of the first guard on an index. An index forgets changes that are older than all snapshots."""
 
@@ -489,6 +491,8 @@ class ReadCommitted(Block):
         for (storage, key), revision in reads.keys.items():
             if storage == SYSTEM_NAMESPACE and self._kept.keys.get((storage, key)) != revision:
                 await self._keep_record(key, written)
+        if catalog := transaction.writes.of(SYSTEM_NAMESPACE):
+            self._defined.update([key for storage, key in reads.keys if storage == SYSTEM_NAMESPACE and key in catalog])
         if reads.indexes and self._anchor is None:
             self._anchor = transaction.share()
         self._kept.add(reads)
@@ -515,6 +519,8 @@ class ReadCommitted(Block):
         new = await self.transaction.snapshot.get(SYSTEM_NAMESPACE, key)
         if (SYSTEM_NAMESPACE, key) not in self._kept.keys:
             self._records[key] = new
+        elif key in self._defined:
+            return
         elif old and new and renewing.is_harmless(self.transaction, key, old, new, written, self._kept):
             self._records[key] = new
             self._kept.keys[SYSTEM_NAMESPACE, key] = new.revision

@@ -35,12 +35,14 @@ async def renew_now(transaction: Transaction, work: Work, records: Records | Non
 async def renew(transaction: Transaction, newest: Snapshot, work: Work, records: Records | None = None) -> None:
     await transaction.guards.renew_parents(newest, work.turn)
     reads = transaction.guards.reads
-    if _defines(transaction):
+    if _defines(transaction) and not transaction.reads_committed:
         return
     written = {*transaction.writes.writes, *transaction.writes.cleared}
     for key in transaction.guards.catalog_keys:
         new = await newest.get(SYSTEM_NAMESPACE, key) if key.startswith(NAMESPACE) else None
         if new is None or new.revision == reads.keys[SYSTEM_NAMESPACE, key]:
+            continue
+        if transaction.writes.write(SYSTEM_NAMESPACE, key) is not None:
             continue
         old = await transaction.snapshot.get(SYSTEM_NAMESPACE, key) if records is None else records.get(key)
         if old is not None and is_harmless(transaction, key, old, new, written, reads):
@@ -55,9 +57,8 @@ def _defines(transaction: Transaction) -> bool:
 def is_harmless(
     transaction: Transaction, key: str, old: Entry, new: Entry, written: Collection[str], reads: Reads
 ) -> bool:
-    """Return whether the statements with these written storages and reads also fit the new record of a table."""
-    if _defines(transaction):
-        return False
+    """Return whether the statements with these written storages and reads also fit the new record of a table.
+    None of them may have written this record."""
     before = decode_entry(old, Namespace)
     after = decode_entry(new, Namespace)
     storage = before.storage_of(key.removeprefix(NAMESPACE))
@@ -66,7 +67,7 @@ def is_harmless(
         after = _without_new_constraints(transaction, before, after, written)
     if transaction.abilities.is_only_server:  # then a commit changes and checks the indexes that exist at its time
         after = _with_old_indexes(before, after, also_unique=transaction.reads_committed or not is_written)
-    is_used = is_written or any(parent.storage == storage for parent in reads.parents)
+    is_used = is_written or _defines(transaction) or any(parent.storage == storage for parent in reads.parents)
     before = _essence(before)
     after = _essence(after)
     if transaction.reads_committed and not is_used:

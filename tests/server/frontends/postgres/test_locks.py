@@ -151,6 +151,8 @@ READ_COMMITTED = {
     "a concurrent unique index holds for later writers": f"c: UPDATE p SET n = 10 * id | a: {ADD}"
     " | c: CREATE UNIQUE INDEX CONCURRENTLY i ON p (n) => waits | b: UPDATE p SET n = 30 WHERE id = 2"
     " | a: COMMIT => ok, c ok | b: COMMIT => 23505",
+    "a definition after a harmless change": "a: DELETE FROM c | c: COMMENT ON TABLE c IS 'x'"
+    " | a: ALTER TABLE c ADD x integer | a: COMMIT",
     "the level cannot change": f"a: {ROW} | a: SET TRANSACTION ISOLATION LEVEL SERIALIZABLE => 25001",
     "a repeated statement sees new rows": "a: UPDATE p SET n = 1 WHERE id = 1 | a: COMMIT | a: BEGIN"
     " | a: UPDATE p SET n = n + 1 WHERE id < 3 | b: DELETE FROM p WHERE n = 1 RETURNING id => waits"
