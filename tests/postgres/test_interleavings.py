@@ -22,7 +22,8 @@ from tests.postgres.players import WAITS, Players, outcome
 from tests.server.frontends.postgres import port
 
 pytestmark = pytest.mark.long
-PLAYS = 80
+SEEDS = [*range(80), 150]
+"""The last one inserts a child without its parent."""
 STEPS = 18
 
 
@@ -117,6 +118,6 @@ def play(theirs: Players, ours: Players, seed: int, names: str) -> Counter[str]:
 
 
 def test_rows_errors_and_waits_are_the_same(both):
-    seen = sum([play(*both, seed, "abc" if seed % 2 else "ab") for seed in range(PLAYS)], Counter())
-    assert seen[WAITS] > PLAYS // 2
+    seen = sum([play(*both, seed, "abc" if seed % 2 else "ab") for seed in SEEDS], Counter())
+    assert seen[WAITS] > len(SEEDS) // 2
     assert {"23505", "23503", "55P03"} <= seen.keys()

@@ -152,6 +152,11 @@ class Locking:
             await self._take((TABLE, parent.storage, None), modes.ROW_SHARE)
             await self._take((ROW, parent.storage, parent.key), modes.FOR_KEY_SHARE)
 
+    def _may_delete(self) -> bool:
+        request = self._call.request
+        writes = (request, *[query.write for query in request.queries])
+        return any(write.WhichOneof("command") in ("delete_rows", "merge") for write in writes)
+
     def _targets(self) -> Iterator[str]:
         """Yield the storages that the statement names for writing. Even without rows, it waits for LOCK TABLE."""
         request = self._call.request
@@ -233,7 +238,7 @@ class Locking:
                 await self._cover(storage, None, is_firm=self._is_firm)
         await self._take(name, modes.ROW_EXCLUSIVE)
         if keys is None or (keys and await self._covers(storage, keys, is_firm=self._is_firm)):
-            if self._call.request.HasField("delete_rows"):
+            if self._may_delete():  # the writes may be too many to look at
                 self._with_deletions[storage] = None
             return
         self._locker.rows[storage] = self._locker.rows.get(storage, 0) + len(keys)
