@@ -390,5 +390,5 @@ FUNCTIONS: tuple[tuple[str, str, int, int | None, bool], ...] = (
     ('var_samp', 'aggregate', 1, 1, False),
     ('variance', 'aggregate', 1, 1, False),
     ('version', 'scalar', 0, 0, False),
-    ('width_bucket', 'scalar', 2, 4, False),
+    ('width_bucket', 'scalar', 4, 4, False),
 )

@@ -7,7 +7,6 @@ INTEGER are FLOAT.
 from __future__ import annotations
 
 import math
-from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from decimal import (
     MAX_EMAX,
@@ -27,32 +26,20 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql import errors
 from kvql.errors import Error
 from kvql.functions import Volatility
-from kvql.values import DECIMAL_DIGITS_MAX, EXACT, INTEGER_MAX, Json, Type, check_decimal
+from kvql.values import DECIMAL_DIGITS_MAX, EXACT, INTEGER_MAX, Type, check_decimal
 from kvql.values.limits import too_many_digits
 from kvql_server.sql.expressions import calls, comparands
 from kvql_server.sql.expressions.items import Item
-from kvql_server.sql.expressions.library import arrays, functions, operators, types
+from kvql_server.sql.expressions.library import functions, operators
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
 from kvql_server.sql.expressions.library.operand_types import OperandType
 from kvql_server.sql.expressions.library.operators import scale_of
-from kvql_server.sql.expressions.library.ordering import order_key
 from kvql_server.sql.expressions.library.readings import NUMBERS
-from kvql_server.sql.expressions.library.signatures import (
-    ARRAY,
-    DECIMAL,
-    FLOAT,
-    INTEGER,
-    NUMBER,
-    VALUE,
-    Parameter,
-    Signature,
-    alike,
-)
+from kvql_server.sql.expressions.library.signatures import DECIMAL, FLOAT, INTEGER, NUMBER, Parameter, Signature, alike
 from kvql_server.sql.expressions.postgres.calls import Plain
 from kvql_server.sql.expressions.postgres.conversions import (
     FLOAT8,
     INT4,
-    TEXT,
     UNKNOWN,
     cast,
     common,
@@ -206,41 +193,16 @@ def width_bucket(number: Any, low: Any, high: Any, count: int) -> int:
     return _integer(max(0, min(count + 1, math.floor((at - start) / (end - start) * count) + 1)))
 
 
-def _bucket_among(read: Callable[[Any], Any], value: Any, starts: Json) -> int:
-    items = arrays.items_of(starts) or []
-    if any(map(arrays.is_array, items)):
-        raise _invalid("thresholds must be one-dimensional array", "2202E")
-    if None in items:
-        raise _invalid("thresholds array must not contain NULLs", "22004")
-    return bisect_right(items, order_key(read(value)), key=lambda item: order_key(read(item)))
-
-
-def _typed_buckets(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
-    if len(operands) != 2:
-        return marked(plain(operands), INT4)
-    value, starts = operands
-    sql = common([value, marked(builder.constant(None), sql_of(starts).element or UNKNOWN)])
-    sql = TEXT if sql is UNKNOWN else sql.sized(())
-    record = types.of(sql, builder.rules)
-    sortable = record.sortable or (lambda one: one)
-    compute = partial(_bucket_among, lambda one: sortable(record.from_item(one)))
-    return computed(builder, compute, INT4, cast(builder, value, sql), cast(builder, starts, sql.array))
-
-
 define(
     "width_bucket",
-    [
-        Signature([NUMBER, NUMBER, NUMBER, INTEGER], Type.INTEGER, width_bucket),
-        Signature([VALUE._replace(sql="anyelement"), ARRAY], Type.INTEGER, partial(_bucket_among, lambda one: one)),
-    ],
+    [Signature([NUMBER, NUMBER, NUMBER, INTEGER], Type.INTEGER, width_bucket)],
     _help(
-        "width_bucket(x, low, high, n), width_bucket(x, starts)",
+        "width_bucket(x, low, high, n)",
         "Divides the range from `low` to `high` into n equal buckets, and returns the number of the bucket of x. "
-        "Outside the range, it is 0 or n + 1. A sorted array can give the start of each bucket instead.",
+        "Outside the range, it is 0 or n + 1.",
         ["width_bucket(35, 0, 100, 10)"],
     ),
     kernel="WIDTH_BUCKET",
-    postgres=_typed_buckets,
 )
 
 
