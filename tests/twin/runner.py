@@ -233,7 +233,7 @@ class Runner:
             _fill([self.ours], history)
             return self._differs(case, finding)
 
-        # PostgreSQL is filled much faster. What does not change its answer rarely matters for KVQL's
+        # PostgreSQL is filled much faster, and a row that does not change its answer rarely changes KVQL's
         shorter = shrink.script(finding.history, keeps_answer, 60)
         if still_differs(shorter):
             finding.history = shrink.script(shorter, still_differs, 12)

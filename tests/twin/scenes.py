@@ -159,6 +159,8 @@ class _Maker:
         for execution in range(_EXECUTIONS):
             special = 0.9 if execution == odd_one and constant.theme != "key" else 0.1
             value = values.draw(self.dice.random, constant.type, special, constant.theme)
+            if special > 0.5 and self.dice.chance(0.5):
+                value = values.oddest(constant.type, constant.theme) or value
             is_spelt_alike = constant.spelling is not Spelling.BARE or can_be_bare(constant.type, value)
             found.append(value if is_spelt_alike else constant.values[0])
         return replace(constant, values=tuple(found))

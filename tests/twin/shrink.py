@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import replace
+from functools import partial
 
 from tests.twin import tree, values
 from tests.twin.model import Case
@@ -18,7 +19,8 @@ def statement(case: Case, still_differs: Callable[[Case], bool], attempts: int =
     while attempts > 0:
         # go on at the same position, because the candidates before it have just failed
         candidates = [*_smaller_cases(case)]
-        for position in range(position, len(candidates)):  # noqa: B020
+        start = position
+        for position in range(start, len(candidates)):
             candidate = candidates[position]()
             if _identity(candidate) in tried:
                 continue
@@ -47,9 +49,13 @@ def _smaller_cases(case: Case) -> Iterator[Callable[[], Case]]:
     if case.is_bound:
         yield lambda: replace(case, is_bound=False)
     for execution in range(case.executions) if case.executions > 1 else ():
-        yield lambda execution=execution: _only(case, execution)  # type: ignore[misc]
+        yield partial(_only, case, execution)
     for old, new in _steps(case.sql):
-        yield lambda old=old, new=new: replace(case, sql=tree.rewritten(case.sql, {old: new}))  # type: ignore[misc]
+        yield partial(_with_part, case, old, new)
+
+
+def _with_part(case: Case, old: Sql, new: Sql | None) -> Case:
+    return replace(case, sql=tree.rewritten(case.sql, {old: new}))
 
 
 def _only(case: Case, execution: int) -> Case:

@@ -162,6 +162,12 @@ def draw(random: Random, type: str, special: float, theme: str = "") -> str:
     return random.choice(pool.special[:3] if random.random() < 0.3 else pool.special)
 
 
+def oddest(type: str, theme: str = "") -> str | None:
+    """Return the first special value, such as JSON's ``null``, which code is most likely to treat in its own way."""
+    pool = THEMES[theme] if theme else POOLS.get(type, _UNKNOWN)
+    return pool.special[0] if pool.special else None
+
+
 def _array(random: Random, item_type: str, special: float) -> str:
     def items(count: int) -> str:
         texts = []

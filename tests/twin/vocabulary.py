@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -223,7 +223,7 @@ def _of_record(record: Function) -> Iterator[Overload]:
         elif isinstance(result, Type):
             name = OF_STORED[result].name
         else:
-            name = parameters[0] if parameters and isinstance(result, Callable) else "any"  # type: ignore[arg-type]
+            name = parameters[0] if parameters and callable(result) else "any"
         yield Overload(record.name, parameters, name, signature.optional, signature.repeats)
 
 
