@@ -104,8 +104,8 @@ class Member(ABC):
         return [(name, self.column([names.part(name)], [*before, names.part(name)])) for name in self.columns]
 
     def whole(self, imported: Callable[[Node], Node], *, is_json: bool) -> Node:
-        """Return the row as a JSON object, for the query whose ``imported`` reads the columns. Of several columns with
-        one name, the last has it. The others get a number, unless the row ``is_json``, as for ``to_jsonb``."""
+        """Return the row as a JSON object, for the query whose ``imported`` reads the columns. If columns share a name,
+        the last keeps it. The others get a number, unless the row ``is_json``, as for ``to_jsonb``."""
         nodes = self.nodes
         columns = [(name, imported(node)) for name, node in self.star()]
         row = self._object(columns if is_json else _numbered(columns))
