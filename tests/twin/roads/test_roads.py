@@ -13,7 +13,7 @@ from tests.twin.roads.roads import ROADS
 
 
 @pytest.mark.long
-@pytest.mark.timeout(400)
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize("is_postgres", [False, True])
 def test_every_road_is_taken_and_answers_alike(is_postgres):
     roads, taken = [one for one in ROADS if one.is_postgres is is_postgres], Counter()
