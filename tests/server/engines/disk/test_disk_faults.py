@@ -393,15 +393,16 @@ def test_an_unreadable_file_refuses_the_start_and_is_kept(folder: Path, which: s
 @pytest.mark.long
 @needs_strace
 def test_no_space_at_the_start(folder: Path) -> None:
+    """Not even the header of a log file fits. With less space than a reservation needs, the server starts."""
     with kvql.connect(folder / "data", autocommit=True) as connection:
         connection.execute("VACUUM")
     done = subprocess.run(
         [
             *failing("fallocate", "error=ENOSPC")[:-4],
             "-e",
-            "trace=fallocate",
+            "trace=fallocate,pwrite64",
             "-e",
-            "inject=fallocate:error=ENOSPC",
+            "inject=fallocate,pwrite64:error=ENOSPC",
             str(Path(sys.executable).parent / "kvql-server"),
             "start",
             "--data",
@@ -415,7 +416,7 @@ def test_no_space_at_the_start(folder: Path) -> None:
         timeout=WAIT_S,
         check=False,
     )
-    assert done.returncode == exits.FULL and "no space left for the log in" in done.stderr, done.stderr
+    assert done.returncode == exits.FULL and "no space left to open the store in" in done.stderr, done.stderr
     judge_after(folder, [], None)
 
 

@@ -293,6 +293,28 @@ def test_a_program_that_joins_after_a_checkpoint_continues_the_checksums(tmp_pat
     second.close_now()
 
 
+@pytest.mark.parametrize("installed", range(3))
+def test_a_program_is_interrupted_while_it_swaps_its_parts(tmp_path: Path, installed: int) -> None:
+    programs = Programs(tmp_path / "store", 0)
+    first = programs.engines[0]
+    second = programs.join(1)
+    programs.commit_bulk(second)  # the first program cannot follow the log past it
+
+    def interrupt(saver: object) -> None:
+        installers.remove(interrupt)
+        raise KeyboardInterrupt
+
+    installers = first.sharing._following.on_reload
+    installers.insert(installed, interrupt)
+    with pytest.raises(KeyboardInterrupt):
+        first.sharing.follow()
+    programs.commit(first)
+    second.sharing.follow()
+    assert keys(first) == keys(second) == programs.shown
+    first.close_now()
+    second.close_now()
+
+
 def _publish_unsynced(sharing: Sharing) -> None:
     sharing._following.wal.log.flush(sync=False)
     sharing._following.publish_end()

@@ -1,4 +1,4 @@
-"""Keep the tables of a program up to date with the log that other programs write. This module changes no file."""
+"""Keep the tables of a program up to date with the log that other programs write. It changes no file but SHARED."""
 
 from __future__ import annotations
 
@@ -63,14 +63,16 @@ class Following:
         self._swap(loaded, lock)
 
     def _swap(self, loaded: Loaded, lock: ProgramLock) -> None:
+        # if this is interrupted, some owners still have the old parts, so the next statement must reload again
+        self.seen = LOST
+        """The value of the word END up to which the tables are complete."""
         self.saver = LayerSaver(loaded.wal, _INTERVAL_US, keeps_spare_log=True)
         self.wal = loaded.wal
         self.lock = lock
-        self.seen = loaded.word
-        """The value of the word END up to which the tables are complete."""
         self._is_chained = loaded.is_chained
         for install in self.on_reload:
             install(self.saver)
+        self.seen = loaded.word
 
     # ── following the log ─────────────────────────────────────────────────────────────────────────────────────
 
