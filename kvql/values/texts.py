@@ -7,6 +7,10 @@ from typing import Final
 
 _PLAIN: Final = re.compile(r"[^\x00-\x1f\x7f-\x9f\u2028\u2029]*")
 _ESCAPES: Final = {"\n": "\\n", "\t": "\\t", "\r": "\\r", "\\": "\\\\", "'": "''"}
+NULL_MARKERS: Final = frozenset(
+    {"NA", "N/A", "n/a", "NULL", "null", "Null", "\\N", "#N/A", "#NV", "NaN", "nan", "None"}
+)
+"""The cells of a file that mean NULL in a column of numbers or booleans, or in one that is declared as a time."""
 
 _SUM: Final = re.compile(r"(?:value)?\s*([-+*/%])=?\s*(\d[\d_.]*)", re.IGNORECASE)
 

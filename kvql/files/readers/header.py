@@ -11,6 +11,7 @@ from typing import Final
 from kvql.files.options import Options
 from kvql.files.readers.blocks import Row, as_columns, is_blank, length
 from kvql.names import KEY
+from kvql.values.texts import NULL_MARKERS
 
 SAMPLE_ROWS: Final = 100
 _TITLE_ROWS_MAX: Final = 50
@@ -18,8 +19,6 @@ _SHAPES: Final = re.compile(
     r"\s*(?:(?P<date>\d{1,4}[-/.]\d\d?[-/.]\d{1,4}(?:[ T][\d:.+Z-]+)?)|(?P<number>[-+]?[.,]?\d[\d.,]*(?:[eE][-+]?\d+)?)"
     r"|(?P<boolean>(?i:true|false))|(?P<address>\S+@\S+\.\w+|https?://\S+))\s*"
 )
-MARKERS: Final = frozenset({"NA", "N/A", "n/a", "NULL", "null", "Null", "\\N", "#N/A", "#NV", "NaN", "nan", "None"})
-"""Cells that mean NULL in a column of numbers or booleans."""
 _UNIT: Final = (
     r"[(\[].*[)\]]|[-=]{2,}|"
     r"(?:in )?(?:[%‰$€£¥#]|°[CFK]?|deg ?[CF]?|degrees?|EUR|USD|GBP|CHF|JPY|pp[mb]|pcs|percent|mph|rpm"
@@ -74,7 +73,7 @@ def looks_like_header(rows: Sequence[Row]) -> bool:
     cells = [cell.strip().lower() for cell in rows[0].cells]
     below = as_columns([row.cells for row in rows[1:] if len(row.cells) == len(cells)], len(cells))
     has_values = any(shapes and "text" not in shapes for shapes in [set(map(shape, one)) - {""} for one in below])
-    return has_values and set(map(shape, cells)) == {"text"} and MARKERS.isdisjoint(rows[0].cells)
+    return has_values and set(map(shape, cells)) == {"text"} and NULL_MARKERS.isdisjoint(rows[0].cells)
 
 
 def is_one_column(sample: Sequence[Row], key_names: Collection[str], options: Options) -> bool:
@@ -152,7 +151,7 @@ def _titles(rows: Sequence[Row], key_names: Collection[str]) -> int:
 def _usual_shapes(rows: Sequence[Row], width: int) -> list[str]:
     """Return for each column the shape of all its cells, ``text`` if they differ, or nothing if all are empty."""
     cells = [[row.cells[at] for row in rows if at < len(row.cells)] for at in range(width)]
-    found = [{shape(cell) for cell in column if cell.strip() not in MARKERS} - {""} for column in cells]
+    found = [{shape(cell) for cell in column if cell.strip() not in NULL_MARKERS} - {""} for column in cells]
     return ["text" if len(shapes) > 1 else "".join(shapes) for shapes in found]
 
 
@@ -160,7 +159,7 @@ def is_second_header(row: Row, below: Sequence[Row]) -> bool:
     """Return whether a row has texts and nothing else above the columns of numbers, as a row of units has."""
     shapes = _usual_shapes(below[:20], len(row.cells))
     cells = [cell for cell, usual in zip(row.cells, shapes, strict=True) if usual not in ("text", "")]
-    words = [cell for cell in cells if not is_blank(cell) and cell.strip() not in (*MARKERS, "-", "?")]
+    words = [cell for cell in cells if not is_blank(cell) and cell.strip() not in (*NULL_MARKERS, "-", "?")]
     are_words = all(shape(cell) == "text" and not re.match(r"\W*[0-9]", cell) for cell in words)
     return "number" in shapes and bool(words) and are_words
 
@@ -204,7 +203,7 @@ def fewest_cells(rows: Sequence[Row], width: int) -> int:
         return width
     usual = _usual_shapes(whole, width)
     pairs = [pair for row in short for pair in zip(row.cells, usual, strict=False)]
-    fits = all(cell in MARKERS or own in ("", "text") or shape(cell) in ("", own) for cell, own in pairs)
+    fits = all(cell in NULL_MARKERS or own in ("", "text") or shape(cell) in ("", own) for cell, own in pairs)
     return min([len(row.cells) for row in short]) if fits else width
 
 

@@ -14,13 +14,12 @@ from kvql.files.columns import NULL, Written, numbers_of, objects, written_texts
 from kvql.files.options import Options
 from kvql.files.pages import ABSENT, Fragments, Origin, Texts, value_of
 from kvql.files.readers.blocks import EMPTY_TEXT, Block
-from kvql.files.readers.header import MARKERS
 from kvql.files.readers.table import Table
 from kvql.files.types import numbers
 from kvql.names import VALUE, short
 from kvql.values import Json, Type, quote, timestamp_text
 from kvql.values.date_texts import Converter
-from kvql.values.texts import shorten
+from kvql.values.texts import NULL_MARKERS, shorten
 from kvql.values.times import timestamp_or_infinity
 
 _BOOLEANS: Final = {
@@ -174,7 +173,7 @@ class Column:
             return out
         message = f"column {short(self.name)}: invalid input syntax for type {kind.name.lower()}: {shorten(text)}"
         hint = (self.reading.date_hint or _DATE_HINT) if kind is Type.TIMESTAMP else None
-        if self._is_exact and (not text or text in MARKERS):
+        if self._is_exact and (not text or text in NULL_MARKERS):
             hint = f"if it means NULL, name it with the option NULL: {quote(text)}"
         return errors.error(errors.BAD_CAST, message, hint=hint)
 

@@ -14,7 +14,6 @@ from kvql.files import formulas
 from kvql.files.options import ALL_COLUMNS, AUTOMATIC, Options
 from kvql.files.pages import Findings
 from kvql.files.readers.blocks import EMPTY_TEXT, Block, SheetText
-from kvql.files.readers.header import MARKERS
 from kvql.files.readers.table import Table
 from kvql.files.types import numbers
 from kvql.files.types.columns import Column, Reading
@@ -22,7 +21,7 @@ from kvql.files.types.numbers import NEEDS, SPACES, Spelling
 from kvql.files.types.times import Times, TimeSurvey
 from kvql.names import KEY, counted, listed, nearest, quoted, short
 from kvql.values import Json, Type, date_texts, quote
-from kvql.values.texts import shorten
+from kvql.values.texts import NULL_MARKERS, shorten
 
 _TEXT, _MISSING, _BOOLEAN, _JSON = "text", "missing", "boolean", "json"
 _CONVERTED, _PLUS = "converted date", "whole number with a plus"
@@ -91,7 +90,7 @@ class Survey:
         self._table, self._options, self._findings, self._delimiter = table, options, findings, delimiter
         self._convert = date_texts.converter(options.date_format or "")
         self._nulls = options.null or frozenset()
-        self._markers = MARKERS if options.null is None or any(options.null) else frozenset[str]()
+        self._markers = NULL_MARKERS if options.null is None or any(options.null) else frozenset[str]()
         self._needs_digits = self._convert is not None or any(map(str.isdigit, "".join(self._nulls)))
         self._escaped = [table.escaped_names, 1] if table.escaped_names else []
         self._formulas: list[int] = []
@@ -242,6 +241,7 @@ class Survey:
         if sorts == {_JSON} and not seen.of[_MISSING]:
             return Reading(Type.JSON)
         if 2 * seen.of[_TEXT] > seen.count(sorts) and _CONVERTED not in sorts and any(times := survey.decide(name)):
+            self._note_markers(name, seen)
             return self._of_times(name, times)
         mark = self._mark(seen)
         good = self._numbers(seen, mark)
@@ -264,6 +264,14 @@ class Survey:
             hint = times.hint or f"to keep them, add {_types(name, 'text')}"
             self._note("unsorted" if times.is_doubtful else "date", times.notice, hint)
         return Reading(Type.TEXT, date=times.convert)
+
+    def _note_markers(self, name: str, seen: _Counts) -> None:
+        if seen.of[_MISSING]:
+            example = seen.example({_MISSING})
+            message = f"column {short(name)} has dates or times, but {example} is a text, unless a date column takes it"
+            nulls = Json.dump([*sorted(self._nulls), short(example.cell)]).text
+            hint = f"if it means NULL, add WITH (null = {nulls if self._nulls else shorten(example.cell)})"
+            self._note("date", message, hint)
 
     def _numbers(self, seen: _Counts, mark: str | None) -> set[Hashable]:
         """Return the sorts of cells that are numbers in this column."""

@@ -14,11 +14,10 @@ from typing import Final, NamedTuple
 
 from kvql.files.options import AUTOMATIC
 from kvql.files.readers.blocks import EMPTY_TEXT, Block
-from kvql.files.readers.header import MARKERS
 from kvql.names import short
 from kvql.values import TIMES_AS_WRITTEN, date_texts, quote
 from kvql.values.date_texts import DATE, DAY_FIRST, MONTH_FIRST, TIMESTAMP, Converter, TimeForm
-from kvql.values.texts import shorten
+from kvql.values.texts import NULL_MARKERS, shorten
 
 _ENOUGH: Final = 200
 """So many cells show whether a column has times."""
@@ -77,7 +76,7 @@ class TimeSurvey:
     """Looks at the cells of one column, block by block."""
 
     def __init__(self, nulls: frozenset[str] = frozenset()) -> None:
-        self._nulls = nulls | MARKERS | {"", EMPTY_TEXT}
+        self._nulls = nulls | NULL_MARKERS | {"", EMPTY_TEXT}
         self._sorts = Counter[str]()
         self._example = ""
         self._lengths: set[int] = set()

@@ -39,7 +39,10 @@ def message(statement: ast.Statement, result: Result, *, separators: bool = Fals
 
     With ``separators``, large numbers are written as ``1,234,567``.
     """
-    if type(statement) in _SKIPPABLE and result.notices:
+    # the other notices of CREATE TABLE AS are about its rows
+    has_query = isinstance(statement, ast.CreateNamespace) and statement.select is not None
+    notices = [one for one in result.notices if not has_query or one.message.endswith(", skipping")]
+    if type(statement) in _SKIPPABLE and notices:
         return None
     if isinstance(statement, ast.Rollback) and statement.savepoint is not None:
         return "rolled back to the savepoint"

@@ -209,7 +209,7 @@ class Builder(CodeWriter):
         """Return a value for a declared field, after the conversions that depend on the type of its expression."""
         from kvql_server.sql.expressions.library.assigning import adapter
 
-        if item.type.has_written_times:
+        if item.type.times is not None:
             from kvql_server.sql.expressions import file_times
 
             item = file_times.for_field(self, item, field)
@@ -337,6 +337,8 @@ class Builder(CodeWriter):
         self.heavy = self.heavy or is_heavy(op, item, children)
         item = self.shallow(item)
         item.needs_rows = self.needs_rows
+        if op == pb.OP_CAST:
+            item.is_cast_text = item.type.only is Type.TEXT and Type.TEXT in children[0].types
         if not item.is_constant:
             made = min(len(self.functions) - before, 2)
             item.calls = max(item.calls, max([child.calls for child in children], default=0) + made)

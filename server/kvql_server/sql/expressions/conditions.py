@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Sequence
+from dataclasses import replace
 from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
@@ -102,16 +103,19 @@ def compare(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     else:
         check = doubts.equality(builder, (a, b), is_negated=op == pb.OP_NE)
 
+    (a, b), checked = doubts.computed(builder, op, (a, b), is_negated=op == pb.OP_NE)
+
     def call(left: str) -> str:
         first, variable = _kept(builder, check, left)
         both = arguments(builder, (a, b), first)
         if op in _ORDERINGS:
-            return check.format(f"{_ORDERINGS[op][1]}({both}, skipped, {row_of(builder, a)})", variable)
-        equal = check.format(f"equal({both})", variable)
+            return checked(check.format(f"{_ORDERINGS[op][1]}({both}, skipped, {row_of(builder, a)})", variable))
+        equal = checked(check.format(f"equal({both})", variable))
         return equal if op == pb.OP_EQ else f"negation({equal})"
 
     depth, same = deepest((a, b), 5), str if b.kind is Quoted else b.kind
-    if (same is not int and same is not str) or (op not in _ORDERINGS and doubts.reads_times(builder, a, [b])):
+    may_be_date = checked is not str or (op not in _ORDERINGS and doubts.reads_times(builder, a, [b]))
+    if (same is not int and same is not str) or may_be_date:
         return Item(call(a.code), depth, TRUTH_TYPE, path, mismatch=wrong)
     # compare values of the same type directly in Python, because this is faster than a function call
     python = "!=" if op == pb.OP_NE else "==" if op == pb.OP_EQ else operator
@@ -138,10 +142,13 @@ def equality(
     if len(operands) == 2 and operands[0].is_constant and not first:
         operands = operands[::-1]
     check = doubts.equality(builder, operands, is_negated=negated)
-    first = first or operands[0].code
+    if first:
+        operands = [replace(operands[0], code=first), *operands[1:]]
+    operands, checked = doubts.computed(builder, pb.OP_EQ, operands, is_negated=negated)
+    first = operands[0].code
     # a long list is computed in other functions, whose variables are not visible here
     first, variable = _kept(builder, check, first) if len(operands) <= PIECE else (first, first)
-    return check.format(f"{function}({arguments(builder, operands, first)})", variable)
+    return checked(check.format(f"{function}({arguments(builder, operands, first)})", variable))
 
 
 def refuse(builder: Builder, wrong: Error | None) -> None:
@@ -168,9 +175,10 @@ def between(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     is_reported = not value.is_constant and builder.shows_notices
     wrong = None if is_reported else mismatch(builder, value, (low, high))
     check = doubts.ordering(builder, pb.OP_BETWEEN, operands, is_negated=bool(step.flags & NEGATED))
-    first, variable = _kept(builder, check, value.code)
+    operands, checked = doubts.computed(builder, pb.OP_BETWEEN, operands, is_negated=bool(step.flags & NEGATED))
+    first, variable = _kept(builder, check, operands[0].code)
     code = check.format(f"between({arguments(builder, operands, first)}, skipped, {row_of(builder, value)})", variable)
-    return _negated(step, Item(code, deepest(operands, 4), TRUTH_TYPE, path, mismatch=wrong))
+    return _negated(step, Item(checked(code), deepest(operands, 4), TRUTH_TYPE, path, mismatch=wrong))
 
 
 def _group_keys(*values: Any) -> frozenset[Hashable]:
@@ -195,13 +203,14 @@ def in_(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         return _negated(step, Item(code, depth, TRUTH_TYPE, mismatch=wrong))
     keys = builder.variable(builder.constants.derive(_group_keys, *constants))
     check, path = doubts.equality(builder, operands, is_negated=is_negated), EVERYWHERE
-    searched, variable = _kept(builder, check, operand.code)
+    (kept, *_), checked = doubts.computed(builder, pb.OP_EQ, operands, is_negated=is_negated)
+    searched, variable = _kept(builder, check, kept.code)
     if Type.TEXT in operand.types and any(i.type.only is Type.TIMESTAMP for i in items):
         searched, builder.reads_times = f"as_time({searched}, skipped, {row_of(builder, operand)})", True
     elif operand.is_key:
         path = builder.constants.derive(access_path.texts, *constants)
     code = check.format(f"among_keys({searched}, {keys}, {any(i.kind is type(None) for i in items)})", variable)
-    return _negated(step, Item(code, depth, TRUTH_TYPE, path, mismatch=wrong))
+    return _negated(step, Item(checked(code), depth, TRUTH_TYPE, path, mismatch=wrong))
 
 
 def starts_with(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:

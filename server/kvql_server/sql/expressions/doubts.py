@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import operator
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final
@@ -13,9 +13,18 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.sql.expressions.comparands import can_be_equal, name_of
 from kvql_server.sql.expressions.constants import Known
-from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.items import PIECE, Item
 from kvql_server.sql.expressions.library.readings import NUMBERS, Quoted
-from kvql_server.sql.expressions.library.twins import Site, TimeBounds, Twins, has_time, is_plain, twins_of
+from kvql_server.sql.expressions.library.twins import (
+    Computed,
+    Site,
+    TimeBounds,
+    Twins,
+    has_bound,
+    has_time,
+    is_plain,
+    twins_of,
+)
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
@@ -51,22 +60,26 @@ def may_be_date(subject: Item, dialect: Dialect) -> bool:
     return is_text and dialect.doubts_dates_in_texts
 
 
-def reads_times(builder: Builder, subject: Item, others: Sequence[Item]) -> bool:
+def reads_times(builder: Builder, subject: Item, others: Sequence[Item], *, is_ordered: bool = False) -> bool:
     """Return whether a constant is a time as a text. The code is used again only for constants with the same answer."""
     texts = [known for known in _written_constants(others) if issubclass(known.kind, str)]
-    return (
-        bool(texts) and may_be_date(subject, builder.rules.dialect) and builder.constants.derive(has_time, *texts).value
-    )
+    if not texts or not may_be_date(subject, builder.rules.dialect):
+        return False
+    return builder.constants.derive(has_bound if is_ordered else has_time, *texts).value
 
 
 def _site(builder: Builder, subject: Item, *, is_negated: bool, is_quiet: bool = False) -> str:
+    return builder.bind(_site_of(builder, subject, is_negated=is_negated, is_quiet=is_quiet))
+
+
+def _site_of(builder: Builder, subject: Item, *, is_negated: bool, is_quiet: bool = False) -> Site:
     refuses = builder.writes or builder.clause in ("SET", "ON CONFLICT")
     defers = refuses and builder.defers is not None
     if defers:
         builder.defers = True
     name = name_of(subject) or "the value"
     is_text = not may_be_time(subject)
-    return builder.bind(Site(name, builder.step, is_negated != builder.is_negated, refuses, defers, is_quiet, is_text))
+    return Site(name, builder.step, is_negated != builder.is_negated, refuses, defers, is_quiet, is_text)
 
 
 def equality(builder: Builder, operands: Sequence[Item], *, is_negated: bool = False) -> str:
@@ -89,11 +102,47 @@ def ordering(builder: Builder, op: int, operands: Sequence[Item], *, is_negated:
     for constant in _written_constants(others):
         if issubclass(constant.kind, str) and builder.constants.derive(_has_twins, constant).value:
             builder.unquoted |= dict.fromkeys(NUMBERS | _BOOLEAN, _UNQUOTED)
-    if not reads_times(builder, subject, others):
+    if not reads_times(builder, subject, others, is_ordered=True):
         return "{0}"
     ends = [one.known if one.is_given and one.known is not None else Known("", None) for one in others]
     bounds, tests = builder.variable(builder.constants.derive(TimeBounds, *ends)), builder.bind(_TESTS[op])
     return f"{bounds}.ordered({{0}}, {{1}}, {tests}, {_site(builder, subject, is_negated=is_negated)}, skipped)"
+
+
+def compares_computed_texts(operands: Sequence[Item], dialect: Dialect) -> bool:
+    """Return whether a comparison may have dates on both sides, of which neither is a literal or a parameter."""
+    subject, *others = operands
+    if subject.is_given or Type.TEXT not in subject.types or any(item.is_cast_text for item in operands):
+        return False
+    texts = [item for item in others if not item.is_given and Type.TEXT in item.types]
+    return bool(texts) and any(may_be_date(item, dialect) for item in (subject, *texts))
+
+
+def of_computed(builder: Builder, op: int, operands: Sequence[Item], *, is_negated: bool = False) -> Computed:
+    """Return the check for a comparison that ``compares_computed_texts``."""
+    names = [name_of(item) or "the value" for item in operands]
+    return Computed(_site_of(builder, operands[0], is_negated=is_negated), names, _TESTS.get(op, ()))
+
+
+def computed(
+    builder: Builder, op: int, operands: Sequence[Item], *, is_negated: bool = False
+) -> tuple[list[Item], Callable[[str], str]]:
+    """Return operands that keep their values in variables, and a function that adds the check of ``of_computed`` to the
+    code which compares them. Without a check, both change nothing."""
+    # a long list is computed in other functions, whose variables are not visible here
+    if len(operands) > PIECE or not compares_computed_texts(operands, builder.rules.dialect):
+        return [*operands], str
+    constants = [item.known for item in operands[1:] if item.known is not None]
+    if len(constants) == len(operands) - 1 and not builder.constants.derive(has_bound, *constants).value:
+        return [*operands], str
+    check = of_computed(builder, op, operands, is_negated=is_negated)
+    variables = [item.code if item.is_constant else builder.name("t") for item in operands]
+    kept = [
+        item if item.is_constant else replace(item, code=f"({variable} := {item.code})", depth=item.depth + 2)
+        for item, variable in zip(operands, variables, strict=True)
+    ]
+    function = builder.bind(check.ordered if op in _TESTS else check.unequal)
+    return kept, lambda code: f"{function}({code}, skipped, {', '.join(variables)})"
 
 
 def _has_twins(*constants: Any) -> bool:

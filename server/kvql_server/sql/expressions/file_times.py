@@ -14,6 +14,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, date_texts
 from kvql.values.date_texts import DATE, TimeForm
 from kvql.values.sql_types import named
+from kvql.values.texts import NULL_MARKERS
 from kvql_server.catalog.records import Field
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.items import Item
@@ -25,7 +26,7 @@ from kvql_server.sql.expressions.trees import Node, Slot
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
 
-_MONTH: Final = re.compile("[0-9]{4}-[0-9]{2}").fullmatch
+_PERIOD: Final = re.compile("[0-9]{4}(?:-[0-9]{2})?").fullmatch
 
 
 def for_comparison(builder: Builder, operands: Sequence[Item], *, is_ordered: bool) -> list[Item]:
@@ -47,7 +48,7 @@ def _is_time(builder: Builder, item: Item, form: TimeForm, *, is_ordered: bool) 
 
 
 def _names_time(text: str, *, form: TimeForm) -> bool:
-    return bool(_MONTH(text)) or date_texts.are_times(text, form=form)
+    return bool(_PERIOD(text)) or date_texts.are_times(text, form=form)
 
 
 def _in_utc(builder: Builder, item: Item) -> Item:
@@ -76,7 +77,13 @@ def for_field(builder: Builder, item: Item, field: Field) -> Item:
     assert item.type.times is not None
     if not takes_times(field):
         return item
-    return _as_text(own_order.applied(builder, FileTimes(item.type.times[1]).as_iso, item))
+    if item.type.has_written_times:
+        item = own_order.applied(builder, FileTimes(item.type.times[1]).as_iso, item)
+    return _as_text(own_order.applied(builder, _without_marker, item))
+
+
+def _without_marker(cell: object) -> object:
+    return None if type(cell) is str and (cell.strip() in NULL_MARKERS or cell.isspace()) else cell
 
 
 def takes_times(field: Field) -> bool:

@@ -63,6 +63,8 @@ class Item:
     """The value of the operand if it is constant, otherwise None."""
     is_given: bool = False
     """Whether the operand is a literal or a parameter. Only these are converted to the type of another operand."""
+    is_cast_text: bool = False
+    """Whether the operand is a text that is cast to TEXT. It is then meant as a text, even if it looks like a date."""
     column: str = ""
     """The name of the column that the operand is, such as ``key.ttl``. It is empty for fields."""
     is_key: bool = False

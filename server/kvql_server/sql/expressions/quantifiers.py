@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
-from kvql_server.sql.expressions import comparands, conditions, own_order
+from kvql_server.sql.expressions import comparands, conditions, doubts, own_order
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.items import EVERY, Item, deepest, malformed
 from kvql_server.sql.expressions.library import arrays, readings, types
@@ -130,6 +130,11 @@ def _membership(builder: Builder, values: list[Item], among: Item, every: bool) 
     never = next(filter(None, wrong), None)
     if len(met) > 1:
         code = f"{among.code}.has_row(({builder.spread([value.code for value in met])}))"
+    elif not met[0].names_key and doubts.compares_computed_texts((met[0], among.rows[0]), builder.rules.dialect):
+        check = builder.bind(doubts.of_computed(builder, pb.OP_EQ, (met[0], among.rows[0]), is_negated=every).not_among)
+        value = builder.name("t")
+        found = f"{among.code}.has(({value} := {met[0].code}), skipped, {comparands.row_of(builder, met[0])})"
+        code = f"{check}({found}, skipped, {value}, {among.code})"
     else:
         given = f"{met[0].code}, skipped, {comparands.row_of(builder, met[0])}"
         method = f"has_key({given}, {builder.bind(builder.notes)})" if met[0].names_key else f"has({given})"
@@ -143,6 +148,7 @@ def _membership(builder: Builder, values: list[Item], among: Item, every: bool) 
 def _loop(builder: Builder, comparison: pb.Step, value: Item, items: str, item: Item, every: bool) -> Item:
     """Compare a value with each of ``items``, which is the code of a list or of None."""
     left = value if value.is_constant else Item("x", 0, value.type, column=comparands.name_of(value))
+    left.is_cast_text = value.is_cast_text
     test = conditions.HANDLERS[comparison.op](builder, comparison, [left, Item("y", 0, item.type)])
     builder.extra += 100
     lines = [

@@ -14,6 +14,7 @@ from kvql_server.sql.expressions.library.arrays import items_of
 from kvql_server.sql.expressions.library.operators import Skipped, equal
 from kvql_server.sql.expressions.library.ordering import group_key, order_key
 from kvql_server.sql.expressions.library.readings import meanings, time_in
+from kvql_server.sql.expressions.library.spellings import Dates
 
 
 class Failure(NamedTuple):
@@ -46,7 +47,7 @@ def array_items(value: Any, skipped: Skipped, row: object) -> list[Any] | None:
 class Members:
     """The different rows of a subquery after IN, ANY or ALL."""
 
-    __slots__ = ("_converted", "_ends", "_incomplete", "_keys", "_notice", "_times", "values")
+    __slots__ = ("_converted", "_dates", "_ends", "_incomplete", "_keys", "_notice", "_times", "values")
 
     def __init__(self) -> None:
         self.values: list[Any] = []
@@ -57,6 +58,7 @@ class Members:
         self._incomplete: list[Sequence[Any]] = []
         """The rows with a NULL."""
         self._times: set[datetime] | None = None
+        self._dates: Dates | None = None
         self._notice: Notice | None = None
         self._converted: dict[Hashable, Members] = {}
 
@@ -109,6 +111,13 @@ class Members:
                 else:
                     made.add(row[0])
         return self._converted[conversions]
+
+    @property
+    def dates(self) -> Dates:
+        """The texts that may be dates. Read it only after the last value was added."""
+        if self._dates is None:
+            self._dates = Dates(self.values)
+        return self._dates
 
     @property
     def extremes(self) -> list[Any]:

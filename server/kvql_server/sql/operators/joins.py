@@ -30,6 +30,7 @@ from kvql_server.sql.expressions.traps import searched
 from kvql_server.sql.expressions.trees import Node, Slot, blamed
 from kvql_server.sql.operators.base import Batches, Operator, chained, columnar, peeked
 from kvql_server.sql.operators.batches import BATCH_ROWS, Batch, with_nulls
+from kvql_server.sql.operators.joined_dates import JoinedDates
 from kvql_server.sql.operators.rows import KEY_BYTES
 from kvql_server.sql.operators.sources import Given, Listed, Scan
 from kvql_server.sql.reading import index_choice
@@ -191,6 +192,8 @@ class HashJoin(Join):
     def __init__(self, left: Operator, right: Operator, added: Iterable[Slot], on: Sequence[Equality]) -> None:
         super().__init__([left, right], added, [slot for one in on for slot in one[:2]])
         self.on = on
+        self.dates: list[JoinedDates] = []
+        """A check for each equality that may compare dates as texts."""
         self._rows: Batch | None = None
         self._table: dict[Hashable, list[int]] = {}
         self._vectors: Any = None
@@ -343,7 +346,10 @@ class HashJoin(Join):
             if self._rows is None:
                 self.memory.free()
                 fits, batches = await self.buffered(right := self.inputs[1].batches(), [*self._kept, *hashed], hashed)
+                for dates in self.dates:
+                    await dates.fill(batch, batches)
                 if not fits:
+                    await self._check_dates(batch)
                     # an index has found only the partners of this batch
                     rest = left if self.indexed is None and self.listed is None else None
                     async for joined in self._spilled(chained([batch], rest), chained(batches, right)):
@@ -352,11 +358,16 @@ class HashJoin(Join):
                         continue
                     return
                 await self._build(batches, for_vectors=batch.is_columnar)
+            await self._check_dates(batch)
             async for joined in self.joined(batch, self.partners(batch)):
                 yield joined
         if self._unmatched is not None:
             async for batch in self._alone(self.inputs[1].batches() if self._rows is None else chained([self._rows])):
                 yield batch
+
+    async def _check_dates(self, batch: Batch) -> None:
+        for dates in self.dates:
+            await dates.check(batch)
 
     async def _alone(self, right: Batches) -> Batches:
         """Yield the rows of the second input of a FULL JOIN that were no partner."""

@@ -22,11 +22,12 @@ from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.records import Index
-from kvql_server.sql.expressions import own_order
+from kvql_server.sql.expressions import Item, doubts, own_order
 from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import SUBQUERY, VOLATILE, Node, Slot, terms_of, walk
 from kvql_server.sql.operators.base import Context, Operator
+from kvql_server.sql.operators.joined_dates import JoinedDates
 from kvql_server.sql.operators.joins import Equality, HashJoin, Join, KeyJoin, Probe, Test
 from kvql_server.sql.operators.rows import Compute
 from kvql_server.sql.operators.sources import Given, Listed, OneRow, Scan
@@ -240,7 +241,7 @@ class Joiner:
         left, right = unit.sides
         flow = self._side(left, unit.between)
         conditions = self._factored(unit.between)
-        join, rest = self._hashed(flow, self._side(right), right.slots, conditions)
+        join, rest = self._hashed(flow, self._side(right), right.slots, conditions, is_outer=True)
         join.keep_unmatched(self._test(rest))
         join.keep_unmatched_partners(list(left.slots))
         return Flow(join)
@@ -261,7 +262,7 @@ class Joiner:
         else:
             right, either = self._read(unit), {} if links else _either(conditions, unit)
             probes = [*map(Probe, either.values(), flow.slots([link.known for link in either]))]
-            join, rest = self._hashed(flow, right, unit.slots, conditions)
+            join, rest = self._hashed(flow, right, unit.slots, conditions, is_outer=unit.on is not None)
             if unit.listed is not None:
                 narrowing.join_listed(join, unit.listed)
             if (start := unit.start) is not None and start.scan.path.keys is None and start.scan.chosen is None:
@@ -282,7 +283,7 @@ class Joiner:
             join.keep_unmatched(self._test(rest))
 
     def _hashed(
-        self, left: Flow, right: Flow, slots: frozenset[Slot], conditions: Sequence[Node]
+        self, left: Flow, right: Flow, slots: frozenset[Slot], conditions: Sequence[Node], *, is_outer: bool
     ) -> tuple[HashJoin, list[Node]]:
         """Return a join by a hash table, and the conditions that it does not check."""
         links = _links(conditions, slots)
@@ -290,17 +291,25 @@ class Joiner:
         both = zip(left.comparable(known, own), right.comparable(own, known), strict=True)
         on = [Equality(a, b, _mixes_times(a, b) or _mixes_times(b, a)) for a, b in both]
         checked = [link.condition for link, one in zip(links, on, strict=True) if not one.reads_times]
-        for condition in checked:
-            self._check(condition)
         join = HashJoin(left.last, right.last, slots, on)
+        builder = self._context.builder
+        for link, one in zip(links, on, strict=True):
+            items = self._check(link.condition)
+            operands = [items[node] for node in (link.known, link.own) if node in items]
+            if len(operands) == 2 and doubts.compares_computed_texts(operands, builder.rules.dialect):
+                check = doubts.of_computed(builder, pb.OP_EQ, operands)
+                check = check.for_outer_join() if is_outer else check
+                join.dates.append(JoinedDates(self._context, check, one.left, one.right))
         shown = self._context.text([link.condition for link in links], " AND ")
         join.detail = f"by a hash table: {shown}" if links else "each row with each"
         return join, [one for one in conditions if one not in checked]
 
-    def _check(self, condition: Node) -> None:
-        """Translate a condition that a join replaces, for its errors and notices."""
+    def _check(self, condition: Node) -> dict[Node, Item]:
+        """Translate a condition that a join replaces, for its errors and notices. Return the code of its nodes."""
+        items: dict[Node, Item] = {}
         if not condition.contains & SUBQUERY:
-            self._context.builder.translate(condition)
+            self._context.builder.translate(condition, items=items)
+        return items
 
     def _test(self, conditions: Sequence[Node]) -> Test | None:
         if not conditions:

@@ -372,15 +372,19 @@ def _doubting(kernel: Kernel, node: Node, items: Sequence[Item], constants: dict
     """Return a kernel that leaves to the code for single rows the texts that compare otherwise as times."""
     op = node.op
     subject = next((at for at, item in enumerate(items) if not item.is_constant), 0)
+    others = [column for item in items[subject + 1 :] if not item.is_constant for column in item.rows or [item]]
+    if op in _MEETING and doubts.compares_computed_texts([items[subject], *others], dialect):
+        kernel = choice.doubting_computed(kernel)
     if (op not in _MEETING and not _kernel_of(node).tests_equality) or not doubts.may_be_date(items[subject], dialect):
         return kernel
     values = constants.get(1, ()) if op == pb.OP_ANY else constants.values()
     tests: list[tuple[int, str]]
     if op == pb.OP_BETWEEN:
-        tests = [(pb.OP_LE if at == 2 else pb.OP_GE, str(one)) for at, one in constants.items() if twins.has_time(one)]
+        tests = [(pb.OP_LE if at == 2 else pb.OP_GE, str(one)) for at, one in constants.items() if twins.has_bound(one)]
     else:
         own = op if op in (pb.OP_LT, pb.OP_LE, pb.OP_GT, pb.OP_GE) else pb.OP_EQ
-        tests = [(MIRRORED[own] if subject else own, str(one)) for one in values if twins.has_time(one)]
+        is_time = twins.has_time if own == pb.OP_EQ else twins.has_bound
+        tests = [(MIRRORED[own] if subject else own, str(one)) for one in values if is_time(one)]
     if tests and items[subject].type.times is None:  # a file's times are converted, and so are their constants
         kernel = choice.doubting_spellings(kernel, subject, tests)
     in_iso = [test for test in tests if twins.time_of(test[1])]
@@ -403,4 +407,4 @@ def _text(builder: Builder, field: Item, show: Callable[[Any], str | None]) -> I
 def _described(item: Item) -> Hashable:
     """Return all that the code of an operator depends on in an operand."""
     value = None if item.known is None else exact(item.known.peek())
-    return item.is_constant, value, item.is_given, item.type, item.names_key
+    return item.is_constant, value, item.is_given, item.is_cast_text, item.type, item.names_key

@@ -21,6 +21,7 @@ from kvql_server.sql.expressions.constants import EVERYWHERE
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.operators import divide_decimal
 from kvql_server.sql.expressions.library.ordering import Descending, group_key, order_key
+from kvql_server.sql.expressions.library.spellings import is_other_date
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.aggregation import Aggregate
@@ -287,6 +288,7 @@ class Loops:
         need(not any(one.reads_times for one in join.on))
         if left:
             code.open(f"if {' and '.join([f'{slot.variable} is not None' for slot in left])}:")
+        self._unless_dates([one.left for one in join.dates])
         if join.indexed is not None:
             (scan, searches), find = join.indexed, code.bind(index_choice.for_values)
             for one, (index, values) in searches.items():
@@ -299,9 +301,15 @@ class Loops:
         with code.block(f"if {table} is None:"):
             code.add(f"{table} = {{}}")
             slots = [slot for slot in self.each(join.inputs[1]) if slot in join.carried]
+            self._unless_dates([one.right for one in join.dates])
             code.add(f"{table}.setdefault({self._key(right)}, []).append({_names(slots)})")
         code.open(f"for {_names(slots)} in io.counted({table}.get({self._key(left)}, ())):")
         return slots
+
+    def _unless_dates(self, slots: Sequence[Slot]) -> None:
+        """Leave dates in other spellings to the plan, which reports the partners that they miss."""
+        for name in [slot.variable for slot in slots]:
+            self._code.unless(f"type({name}) is str and {self._code.bind(is_other_date)}({name})")
 
     def _by_primary_key(self, scan: Scan, probe: Probe) -> None:
         """Compute the key of the partner instead of searching the index, if this is the primary key."""

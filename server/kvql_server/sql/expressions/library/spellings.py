@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import operator
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from functools import lru_cache
 from typing import Any, Final
 
 from kvql.result import Notice, WarningNotice
@@ -29,7 +30,8 @@ _STARTS_AS_DATE: Final = re.compile(
 ).match
 """Rejects most other texts quickly, because a prepared statement checks its constants in each execution."""
 _HARMLESS_MAX: Final = 10_000
-_MONTH: Final = re.compile("[0-9]{4}-(?:0[1-9]|1[0-2])").fullmatch
+_PERIOD: Final = re.compile("[0-9]{4}-(?:0[1-9]|1[0-2])|(?:19|20|21)[0-9][0-9]").fullmatch
+"""Matches a month or a year. As a text, it sorts before its days in ISO 8601."""
 
 Readings = tuple[str | None, ...]
 """For each order of day and month: the time that a text means, as a text in UTC that sorts by time."""
@@ -44,6 +46,11 @@ def looks_like_iso(text: str) -> bool:
 def _readings(text: str) -> Readings:
     if len(text) > _LENGTH_MAX or not _STARTS_AS_DATE(text):
         return _NO_DATE
+    return _read(text)
+
+
+@lru_cache(maxsize=4096)
+def _read(text: str) -> Readings:
     from kvql.values.date_texts import as_iso
 
     readings: list[str | None] = []
@@ -57,10 +64,10 @@ def _readings(text: str) -> Readings:
 
 
 def _of_constant(constant: Any) -> Readings:
-    """A constant needs a whole year, because ``1.10.20`` may be a version. A month sorts before its days."""
+    """A constant needs a whole year, because ``1.10.20`` may be a version."""
     if not isinstance(constant, str) or len(constant) > _LENGTH_MAX or not _YEAR(constant):
         return _NO_DATE
-    return (str(constant),) * len(_ORDERS) if _MONTH(constant) else _readings(str(constant))
+    return (str(constant),) * len(_ORDERS) if _PERIOD(constant) else _readings(str(constant))
 
 
 def is_date(constant: Any) -> bool:
@@ -70,8 +77,81 @@ def is_date(constant: Any) -> bool:
     return looks_like_iso(constant) or any(_of_constant(constant))
 
 
+def is_bound(constant: Any) -> bool:
+    """Return whether a constant may be a date beside ``<`` or BETWEEN, where a year is one too."""
+    return is_date(constant) or (isinstance(constant, str) and bool(_PERIOD(constant)))
+
+
 def is_in_other_spelling(constant: Any) -> bool:
-    return isinstance(constant, str) and not looks_like_iso(constant) and not _MONTH(constant) and is_date(constant)
+    return isinstance(constant, str) and not looks_like_iso(constant) and not _PERIOD(constant) and is_date(constant)
+
+
+def starts_as_date(value: Any) -> bool:
+    """Return quickly whether a stored value may be a date in any spelling."""
+    return type(value) is str and bool(_STARTS_AS_DATE(value))
+
+
+def is_other_date(value: Any) -> bool:
+    """Return whether a stored value is a date that is not spelled as in ISO 8601. Its year may have two digits."""
+    return type(value) is str and bool(_STARTS_AS_DATE(value)) and not looks_like_iso(value) and any(_readings(value))
+
+
+def _of_operand(value: Any) -> Readings:
+    if not isinstance(value, str):
+        return _NO_DATE
+    return (value,) * len(_ORDERS) if _PERIOD(value) else _readings(value)
+
+
+def differs_as_times(value: Any, other: Any, test: Callable[[Any, Any], bool]) -> bool:
+    """Return whether a test of two values may give another result for times. One of them ``is_other_date``."""
+    if not (isinstance(value, str) and isinstance(other, str) and (_YEAR(value) or _YEAR(other))):
+        return False
+    as_texts = test(value, other)
+    times = zip(_of_operand(value), _of_operand(other), strict=True)
+    return any(test(left, right) is not as_texts for left, right in times if left and right)
+
+
+class Dates:
+    """The dates among the values with which others are compared for equality, as in a join."""
+
+    __slots__ = ("_by_time", "_texts", "_unread", "has_others")
+
+    def __init__(self, values: Iterable[Any] = ()) -> None:
+        self._texts: set[str] = set()
+        self._unread: list[str] = []
+        """The texts that are not yet in ``_by_time``. If all dates are in ISO 8601, none is ever read."""
+        self._by_time: dict[tuple[int, str | None], str] = {}
+        """A text for each order of day and month, and each time."""
+        self.has_others = False
+        """Whether one of the values ``is_other_date``."""
+        self.add(values)
+
+    def __len__(self) -> int:
+        return len(self._texts)
+
+    def add(self, values: Iterable[Any]) -> None:
+        for value in values:
+            if type(value) is not str or not _STARTS_AS_DATE(value) or value in self._texts:
+                continue
+            is_other = is_other_date(value)
+            if is_other or looks_like_iso(value):
+                self._texts.add(value)
+                self._unread.append(value)
+                self.has_others |= is_other
+
+    def respelled(self, value: Any) -> str | None:
+        """Return a date that may be the same time as a value, if none is the same text."""
+        if type(value) is not str or not self._texts or value in self._texts:
+            return None
+        if not (self.has_others or is_other_date(value)):
+            return None
+        while self._unread:
+            text = self._unread.pop()
+            self._by_time |= {(order, time): text for order, time in enumerate(_readings(text)) if time}
+        for other in filter(None, map(self._by_time.get, enumerate(_readings(value)))):
+            if (is_other_date(value) or is_other_date(other)) and differs_as_times(value, other, operator.eq):
+                return other
+        return None
 
 
 class Spellings:
@@ -131,7 +211,8 @@ def doubter(test: Callable[[Any, Any], bool] | None, constants: Sequence[str]) -
     return lambda value: any(own.misordered(value, [test], test(value, one)) for one, own in singles)
 
 
-def notice(name: str, value: str, constant: str) -> Notice:
+def notice(name: str, value: str, constant: str | None = None) -> Notice:
+    """Return the warning about a value. Without a ``constant``, it was compared with a computed one."""
     from kvql.values import date_texts
 
     shown = shorten(value)
@@ -146,7 +227,8 @@ def notice(name: str, value: str, constant: str) -> Notice:
         advice = f"write {name}::timestamp, or {advice}"
     elif forms and "hour" not in parts:
         advice = f"write {' or '.join([f'to_date({name}, {quote(form)})' for form in forms])}, or {advice}"
+    as_text = name if constant is None else shorten(str(constant))
     return WarningNotice(
         f"{name} is compared as a text, and {shown} would have another result as a time",
-        f"to compare times, {advice}; to compare texts, write {shorten(str(constant))}::text",
+        f"to compare times, {advice}; to compare texts, write {as_text}::text",
     )

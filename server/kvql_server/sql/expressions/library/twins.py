@@ -6,8 +6,9 @@ keeps its result, but a notice reports it. A write fails if the comparison makes
 
 from __future__ import annotations
 
+import operator
 import re
-from collections.abc import Callable, Hashable, Iterable
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from contextlib import suppress
 from datetime import date, datetime, timedelta
 from decimal import Decimal
@@ -22,10 +23,11 @@ from kvql.values.texts import shorten
 from kvql_server.sql.expressions.library import casts, spellings
 from kvql_server.sql.expressions.library.ordering import group_key
 from kvql_server.sql.expressions.library.readings import Quoted, time_in
-from kvql_server.sql.expressions.library.spellings import Spellings, looks_like_iso
+from kvql_server.sql.expressions.library.spellings import Dates, Spellings, is_other_date, looks_like_iso
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.library.operators import Skipped
+    from kvql_server.sql.expressions.subquery_results import Members
 
 _LENGTH_MAX: Final = 64
 _NUMBER: Final = re.compile(r"\s*[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]{1,2})?\s*")
@@ -56,6 +58,11 @@ def is_plain(constant: Any) -> bool:
 def time_of(constant: Any) -> datetime | None:
     """Return the time of a text that begins with a date such as 2026-01-31. Return None for all other values."""
     return time_in(constant) if isinstance(constant, str) and _DATE.match(constant) else None
+
+
+def has_bound(*constants: Any) -> bool:
+    """Do as ``has_time`` for the constants of ``<``, ``>`` or BETWEEN."""
+    return any(map(spellings.is_bound, constants))
 
 
 def has_time(*constants: Any) -> bool:
@@ -203,6 +210,66 @@ class TimeBounds:
                 near = min(self._constants, key=lambda one: abs((time_of(one) or time) - time))
                 site.report(skipped, result, datetime, lambda: _of_times(site.name, value, near))
         return result
+
+
+class Computed:
+    """A comparison of texts that are not written in the statement, such as two columns. ``names`` are those of its
+    operands. ``tests`` compare the first one with each of the others, and are empty for equality."""
+
+    __slots__ = ("_names", "_site", "_tests")
+
+    def __init__(self, site: Site, names: Sequence[str], tests: Sequence[Callable[[Any, Any], bool]]) -> None:
+        self._site = site
+        self._names = names
+        self._tests = tests
+
+    @property
+    def refuses_misses(self) -> bool:
+        """Whether a write would change a row because it has no equal."""
+        return self._site.refuses and self._site.is_negated
+
+    def for_outer_join(self) -> Computed:
+        """Return the check for a join in which a missing partner can also choose a row."""
+        return Computed(self._site._replace(is_negated=True), self._names, self._tests)
+
+    def _report(self, skipped: Skipped, result: bool | None, value: str, other: str, at: int) -> None:
+        name, date = (self._names[0], value) if is_other_date(value) else (self._names[at], other)
+        self._site.report(skipped, result, datetime, lambda: spellings.notice(name, date))
+
+    def ordered(self, result: bool | None, skipped: Skipped, value: Any, *others: Any) -> bool | None:
+        """Return ``result``, and report it if it may be another for times."""
+        if type(value) is not str or not any(map(is_other_date, (value, *others))):
+            return result
+        if result is None or self._site.is_settled(skipped, result):
+            return result
+        pairs = list(zip(others, self._tests, strict=True))
+        differ = [spellings.differs_as_times(value, other, test) for other, test in pairs]
+        # BETWEEN stays FALSE unless each test that fails for texts passes for times
+        fail = [not (isinstance(other, str) and test(value, other)) for other, test in pairs]
+        if any(differ) and (result or all(map(operator.ge, differ, fail))):
+            at = differ.index(True)
+            self._report(skipped, result, value, others[at], at + 1)
+        return result
+
+    def unequal(self, result: bool | None, skipped: Skipped, value: Any, *others: Any) -> bool | None:
+        """Return ``result``, which says whether ``value`` equals one of the others. Report it if only the times do."""
+        if result or not spellings.starts_as_date(value) or self._site.is_settled(skipped, result):
+            return result
+        for at, other in enumerate(others, 1):
+            if (is_other_date(value) or is_other_date(other)) and spellings.differs_as_times(value, other, operator.eq):
+                self._report(skipped, result, value, other, at)
+        return result
+
+    def not_among(self, result: bool | None, skipped: Skipped, value: Any, members: Members) -> bool | None:
+        """Do as ``unequal`` for the rows of a subquery."""
+        if not result and spellings.starts_as_date(value):
+            self.look_up(result, skipped, value, members.dates)
+        return result
+
+    def look_up(self, result: bool | None, skipped: Skipped, value: Any, dates: Dates) -> None:
+        """Report a value that is among the dates only as a time."""
+        if not self._site.is_settled(skipped, result) and (other := dates.respelled(value)) is not None:
+            self._report(skipped, result, value, other, 1)
 
 
 def _days_around(text: str) -> Iterable[str]:

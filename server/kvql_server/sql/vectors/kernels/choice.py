@@ -17,7 +17,15 @@ from kvql_server.request.context import Work
 from kvql_server.sql.expressions.items import EVERY, INSENSITIVE, NEGATED
 from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.readings import Quoted, time_in
-from kvql_server.sql.expressions.library.spellings import ORDERINGS, doubter, is_in_other_spelling, looks_like_iso
+from kvql_server.sql.expressions.library.spellings import (
+    ORDERINGS,
+    doubter,
+    is_bound,
+    is_in_other_spelling,
+    is_other_date,
+    looks_like_iso,
+    starts_as_date,
+)
 from kvql_server.sql.expressions.subquery_results import Members
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.by_rows import Found, Results, for_dictionary
@@ -155,6 +163,37 @@ def doubting_spellings(kernel: Kernel, subject: int, tests: Sequence[tuple[int, 
         return answer[0], either(answer[1], (await _for_texts(texts, key, read, work))[1])
 
     return checked
+
+
+def doubting_computed(kernel: Kernel) -> Kernel:
+    """Return a kernel that is not the result for the rows in which an operand is a date in another spelling than that
+    of ISO 8601. An operand that is the same in all rows, such as a subquery, must have a date too."""
+
+    async def checked(inputs: list[Any], work: Work) -> Answer:
+        answer = await kernel(inputs, work)
+        columns = [one for one in inputs if isinstance(one, Coded)]
+        values = [one.value for one in inputs if isinstance(one, Constant)]
+        dates = [one.dates for one in values if isinstance(one, Members)] if columns else []
+        if answer is None or not (len(columns) > 1 or any(dates) or any(map(_may_be_bound, values))):
+            return answer
+        has_others = any(one.has_others for one in dates) or any(map(is_other_date, values))
+        is_doubtful = starts_as_date if has_others else is_other_date
+
+        async def read(texts: list[Any], _: Dictionary | None = None) -> Found:
+            await work.turn()
+            doubtful = np.fromiter(map(is_doubtful, texts), np.bool_, len(texts))
+            return Coded(np.full(len(texts), TRUE, np.int32)), some(doubtful)
+
+        aside = answer[1]
+        for column in columns:
+            aside = either(aside, (await _for_texts(column, is_doubtful, read, work))[1])
+        return answer[0], aside
+
+    return checked
+
+
+def _may_be_bound(value: Any) -> bool:
+    return starts_as_date(value) or is_bound(value)
 
 
 def doubting(kernel: Kernel, subject: int, tests: Sequence[tuple[int, str]]) -> Kernel:
