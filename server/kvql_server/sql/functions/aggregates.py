@@ -79,6 +79,10 @@ def _mean(arguments: Sequence[OperandType]) -> OperandType:
     return result.with_origin(Origin.MEAN_DAYS) if arguments[0].is_days else result
 
 
+def _joined(arguments: Sequence[OperandType]) -> OperandType:
+    return exactly(Type.BYTES if arguments[0].only is Type.BYTES else Type.TEXT)
+
+
 def _bits(arguments: Sequence[OperandType]) -> OperandType:
     return _like(arguments[0], exactly(Type.INTEGER))
 
@@ -205,7 +209,7 @@ _JSONB: Final = exactly(Type.JSON).with_origin(Origin.JSONB)
 
 define_aggregate(
     "string_agg",
-    [Signature([TEXT, TEXT], Type.TEXT), Signature([BYTES, BYTES], Type.BYTES)],
+    [Signature([either(TEXT, BYTES), either(TEXT, BYTES)], _joined)],
     _help(
         "string_agg(x, separator)",
         "Joins the texts or bytes in the order of the keys, with the separator between them.",

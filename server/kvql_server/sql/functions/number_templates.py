@@ -69,6 +69,8 @@ def _digits(number: Any, whole: str, fraction: str, is_short: bool, float_digits
         number, _ = _rounded(number, len(fraction), float_digits)
         before, _, after = format(number.copy_abs(), "f").partition(".")
         is_negative = number.is_signed()
+    if before == "0" and after and not whole and not float_digits:  # in PostgreSQL, this zero does not fit
+        before = ""
     if len(before) > len(whole):
         before, after = "#" * len(whole), "#" * len(after)
         return before, after, is_negative
@@ -111,7 +113,8 @@ def _leading_sign(fields: list[str], is_negative: bool, blank: str) -> str | Non
 
 
 def number_text(number: Any, template: str, float_digits: int | None = None) -> str:
-    """Fill a template. Without ``float_digits``, a float counts as the decimal that is displayed for it."""
+    """Fill a template. ``float_digits`` is given under PostgreSQL's rules. Otherwise a float counts as the decimal
+    that is displayed for it."""
     parts = _number_parts(template)
     fields = [part.field for part in parts]
     if type(number) is float and float_digits is None and Decimal(number).is_finite():

@@ -63,10 +63,11 @@ define(
 def _formatted_in_zone(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     value, template = operands
     sql = sql_of(value)
-    if sql.stored is Type.FLOAT:
+    if sql.category == "N":
+        value = cast(builder, value, FLOAT8) if sql.stored is Type.FLOAT else value
         fill = partial(number_text, float_digits=6 if sql.name == "float4" else 15)
-        return computed(builder, fill, conversions.TEXT, cast(builder, value, FLOAT8), _as_text(builder, template))
-    if sql.category == "N" or sql is UNKNOWN:
+        return computed(builder, fill, conversions.TEXT, value, _as_text(builder, template))
+    if sql is UNKNOWN:
         return plain(operands)
     time = as_time(builder, value)
     template = computed(builder, lambda text: text or None, sql_of(template), template)  # the result is NULL, too
