@@ -79,6 +79,14 @@ def test_a_write_fails_before_it_changes_wrong_rows(load: Importer, kind: str) -
         load.con.execute(f"UPDATE t SET id = id WHERE {condition}")
 
 
+def test_an_index_does_not_hide_a_missed_partner(load: Importer) -> None:
+    fill(load, "text")
+    load.con.execute("CREATE INDEX ON cal (since)")
+    for _ in range(6):
+        with pytest.raises(kvql.Error, match="day is compared as a text"):
+            load.con.execute("DELETE FROM t WHERE NOT EXISTS (SELECT 1 FROM cal WHERE since = day)")
+
+
 def test_today_as_a_text_is_a_date(load: Importer) -> None:
     fill(load, "text")
     load.con.execute("UPDATE t SET day = '1/15/2199'")

@@ -30,6 +30,10 @@ class JoinedDates:
         self.right = right
         self._dates = Dates()
 
+    def needs_all_partners(self, batch: Batch) -> bool:
+        """Return whether an index must not choose the partners of a few rows, because it would hide a miss."""
+        return self._check.refuses_misses and any(map(starts_as_date, batch[self.left]))
+
     async def fill(self, first: Batch, partners: Sequence[Batch]) -> None:
         """Remember the dates of the second input. ``first`` has rows of the first input."""
         self._dates = Dates()

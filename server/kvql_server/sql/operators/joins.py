@@ -227,6 +227,7 @@ class HashJoin(Join):
             scan.table.size, _INDEX_FREE
         )
         is_few &= len(transaction.writes.of(transaction.storage(namespace))) <= index_choice.TERMS_MAX
+        is_few = is_few and not any(dates.needs_all_partners(batch) for dates in self.dates)
         for one, probe in searches.items() if is_few else ():
             one.lookup = index_choice.for_values(probe.declared, batch[probe.values])
             is_few = is_few and index_choice.finds_few(transaction, namespace, one.lookup)
