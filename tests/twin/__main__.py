@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import contextlib
 import random
+import signal
 import sys
 from pathlib import Path
 
@@ -46,6 +47,8 @@ def main() -> int:
         runner.shrinks_scripts = not arguments.brief
         with contextlib.suppress(KeyboardInterrupt):
             runner.run(words, arguments.seed, arguments.count, arguments.focus, arguments.first)
+        # a second interrupt would lose the report
+        signal.signal(signal.SIGINT, signal.SIG_IGN)
     results = runner.results
     for verdict in Verdict:
         for finding in results.of(verdict):
