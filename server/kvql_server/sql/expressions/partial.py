@@ -119,7 +119,10 @@ def test(condition: str, fields: Sequence[Field], dialect: Dialect = KVQL) -> Ca
     # earlier releases accepted constants and names that now fail or mean the time, and their stores must open
     builder = Builder(Scope("", fields, has_clocks=False), 0, STEPS_MAX, rules=Rules(dialect))
     builder.clause, builder.is_lenient = "WHERE", True
-    truth = builder.program(decoded(condition), 0).truth
+    try:
+        truth = builder.program(decoded(condition), 0).truth
+    except Error:  # under a corrected meaning, it fails for every pair
+        return lambda key, value: False
     for path in builder.paths.values():
         path.found = True  # otherwise, it would collect the names of similar fields
     function = builder.compiled(truth)
@@ -136,7 +139,10 @@ def test(condition: str, fields: Sequence[Field], dialect: Dialect = KVQL) -> Ca
 def computed(formula: str, fields: Sequence[Field], dialect: Dialect) -> Callable[[Any], Any]:
     """Return the function that computes an expression of an index from a row. After an error, it returns None."""
     builder = Builder(Scope("", fields), 0, STEPS_MAX, rules=Rules(dialect))
-    function = builder.compiled(builder.program(decoded(formula)).code)
+    try:
+        function = builder.compiled(builder.program(decoded(formula)).code)
+    except Error:  # under a corrected meaning, it fails for every row, and the store must still open
+        return lambda value: None
 
     def of_row(value: Any) -> Any:
         try:
@@ -158,7 +164,10 @@ def column_name(formula: str) -> str:
 def column_of(formula: str, fields: tuple[Field, ...], dialect: Dialect) -> Field:
     """Return the name, type and collation of an expression of an index."""
     builder = Builder(Scope("", fields), 0, STEPS_MAX, rules=Rules(dialect))
-    sql = builder.program(decoded(formula)).type.sql
+    try:
+        sql = builder.program(decoded(formula)).type.sql
+    except Error:  # as in ``computed``
+        sql = None
     names = decoded(formula).names
     collation = next((one.collation for one in fields if one.collation and one.name in map(exact, names)), "")
     return Field(column_name(formula), sql.cast_name if sql else "jsonb", collation=collation)

@@ -5,7 +5,8 @@ from __future__ import annotations
 import shutil
 
 import pytest
-from kvql_server.sql.expressions import index_terms
+from kvql_server.sql.expressions import index_terms, partial
+from kvql_server.sql.expressions.library import functions
 from kvql_server.statements.constraints import rows, rules
 from kvql_server.tools import check_rows
 
@@ -126,6 +127,27 @@ def test_cascades_and_undo(con):
 
 def test_a_stored_index_is_made_again(con):
     assert con.execute("SELECT id FROM t WHERE lower(name) = 'ann' ORDER BY id").fetchall() == [(1,), (2,), (3,)]
+
+
+@pytest.mark.parametrize("index", ["((name || upper('x')))", "(n) WHERE name <> upper('x')"])
+def test_an_index_that_cannot_be_compiled_leaves_the_store_usable(tmp_path, monkeypatch, index):
+    with kvql.connect(tmp_path / "store", autocommit=True) as con:
+        con.executescript("CREATE TABLE t (id int PRIMARY KEY, name text, n int); INSERT INTO t VALUES (1, 'a', 1)")
+        con.execute(f"CREATE UNIQUE INDEX odd ON t {index}")
+    find = functions.find
+    monkeypatch.setattr(functions, "find", lambda name: None if name == "upper" else find(name))
+    monkeypatch.setattr(index_terms, "RELEASE", "99.0.0")
+    forget_definitions()
+    partial.column_of.cache_clear()
+    try:
+        with kvql.connect(tmp_path / "store", autocommit=True) as con:
+            con.executescript("UPDATE t SET n = 2; INSERT INTO t VALUES (2, 'b', 3)")
+            assert con.execute("SELECT id FROM t WHERE n > 1 AND name <> 'X'").fetchall() == [(1,), (2,)]
+            assert con.execute("SELECT attnum FROM pg_attribute WHERE attrelid = 'odd'::regclass").fetchall() == [(1,)]
+            con.execute("DROP INDEX odd")
+    finally:
+        forget_definitions()
+        partial.column_of.cache_clear()
 
 
 @pytest.mark.parametrize(
