@@ -36,6 +36,7 @@ from kvql_server.sql.planning import whole_rows
 from kvql_server.sql.planning.names import Names
 
 _SIGNS: Final[dict[int, Any]] = {pb.OP_ADD: pb.OP_PLUS, pb.OP_SUBTRACT: pb.OP_NEGATE}
+_READ_NUMBERS: Final = ("currval", "lastval")
 _ALL: Final = Node(pb.Step())
 """Stands for the keyword in ``SELECT ALL - x``, which the parser has read as a field."""
 _PARENTS: Final[dict[int, tuple[int, ...]]] = {
@@ -77,6 +78,7 @@ class Binder:
     def __init__(self, context: Context, steps_max: int, plan: Callable[[pb.Step, int, Names], Planned]) -> None:
         self._nodes, self._check, self._plan = context.nodes, context.work.check, plan
         self._steps_left, self._builder = steps_max, context.builder
+        self._takes_numbers = context.call.lane.numbers is not None
         self.is_negated = False
         """Whether the query that is being bound stands under a negation in a write."""
         self.volatile = 0
@@ -183,7 +185,7 @@ class Binder:
         elif step.op in QUERIES:
             return self.subquery(step, node.at, names)
         elif step.op == pb.OP_CALL:
-            node.kind = _kind(node)
+            node.kind = _kind(node, takes_numbers=self._takes_numbers)
             self.volatile += bool(node.kind & VOLATILE)
             self.effects += bool(node.kind & EFFECT)
         return self._nodes.made(node)
@@ -217,7 +219,7 @@ def _function(node: Node) -> functions.Function | None:
     return functions.find(node.name) if node.op == pb.OP_CALL else None
 
 
-def _kind(call: Node) -> int:
+def _kind(call: Node, *, takes_numbers: bool) -> int:
     if call.step.clauses and call.children[-1].op == pb.OP_WINDOW:
         return WINDOW
     function = _function(call)
@@ -228,7 +230,11 @@ def _kind(call: Node) -> int:
     if function is None or function.volatility is not Volatility.VOLATILE:
         return 0
     # only through the request can a function change the session or the store
-    return VOLATILE | EFFECT if isinstance(function, functions.Scalar) and function.takes_call else VOLATILE
+    if not isinstance(function, functions.Scalar) or not function.takes_call:
+        return VOLATILE
+    # a view cannot make a statement take numbers, so its ``nextval`` can only fail, and must not run needlessly
+    uses_sequence = function.changes_sequence or function.name in _READ_NUMBERS
+    return VOLATILE if uses_sequence and not takes_numbers else VOLATILE | EFFECT
 
 
 def refuse(nodes: Sequence[Node], kinds: int, clause: str) -> None:

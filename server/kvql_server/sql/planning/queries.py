@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import weakref
 from collections import Counter
 from collections.abc import Callable, Hashable, Sequence
@@ -11,6 +12,7 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Type
 from kvql.values.sql_types import SqlType
 from kvql_server.request.context import Call
 from kvql_server.sql.costing import steps_of
@@ -227,7 +229,8 @@ class Planner:
             casts = casts_in_sides(self.context, sides, is_recursive=last is not None)
             sides = [_with_casts(side, types) for side, types in zip(sides, casts, strict=True)]
         elif source.kind != pb.Source.UNION:
-            sides[1] = _with_casts(sides[1], casts_to_subtract(self.context, first.slots, second.slots))
+            types = casts_to_subtract(self.context, first.slots, second.slots)
+            sides[1] = _with_casts(_only_finite(sides[1], types), types)
         if last is not None:
             recursion = Recursion(sides, last, is_distinct=not source.option)
             return first._replace(last=recursion, slots=recursion.added)
@@ -243,6 +246,18 @@ class Planner:
             sides = [(Once.of(side), slots) for side, slots in sides]
             made = Subtract(self.context, sides, keeps_matches=source.kind == pb.Source.INTERSECT, counts=source.option)
         return first._replace(last=made if source.option else Distinct(made, made.added), slots=made.added)
+
+
+def _only_finite(side: Side, types: Sequence[SqlType | None]) -> Side:
+    """Leave out the rows with NaN or an infinity in a column that is cast to DECIMAL. They equal no decimal."""
+    flow = Flow(side[0])
+    nodes = flow.context.nodes
+    for slot, sql in zip(side[1], types, strict=True):
+        if sql is not None and sql.stored is Type.DECIMAL:
+            size = nodes.operator(pb.OP_CALL, [nodes.of_slot(slot)], "abs")
+            is_finite = nodes.operator(pb.OP_LT, [size, nodes.constant(math.inf)])
+            flow.filter([nodes.operator(pb.OP_OR, [nodes.operator(pb.OP_IS_NULL, [size]), is_finite])], "")
+    return flow.last, side[1]
 
 
 def _with_casts(side: Side, types: Sequence[SqlType | None]) -> Side:

@@ -1,0 +1,35 @@
+"""Results of earlier releases that a correction for PostgreSQL's rules must not take away."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+
+import pytest
+
+import kvql
+
+
+@pytest.fixture
+def con():
+    with kvql.connect(":memory:", autocommit=True) as made:
+        yield made
+
+
+@pytest.mark.parametrize("call", ["nextval('s')", "setval('s', 5)", "currval('s')", "lastval()"])
+def test_a_view_with_a_sequence_can_be_read_without_that_column(con, call):
+    con.executescript(f"""
+        CREATE SEQUENCE s;
+        CREATE TABLE t (id int PRIMARY KEY);
+        INSERT INTO t VALUES (1), (2);
+        CREATE VIEW v AS SELECT id, {call} AS n FROM t;
+    """)
+    assert con.execute("SELECT id FROM v").fetchall() == [(1,), (2,)]
+    assert con.execute("SELECT count(*) FROM v").fetchall() == [(2,)]
+    assert con.execute("SELECT nextval('s')").fetchall() == [(1,)]
+
+
+def test_decimals_can_meet_floats_that_are_not_finite(con):
+    decimals = "SELECT * FROM (VALUES (0.1), (1.5), (NULL)) AS d"
+    floats = "SELECT x::float FROM (VALUES ('NaN'), ('Infinity'), ('-Infinity'), ('0.1'), (NULL)) AS f (x)"
+    assert con.execute(f"{decimals} EXCEPT {floats}").fetchall() == [(Decimal("1.5"),)]
+    assert con.execute(f"{decimals} INTERSECT {floats}").fetchall() == [(Decimal("0.1"),), (None,)]
