@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 from kvql import errors
 from kvql.values.json_text import is_json_null
 from kvql_server.catalog.records import Namespace
+from kvql_server.engines.base import Engine
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import denied
 from kvql_server.request.context import Call
@@ -50,7 +51,7 @@ class Admission:
         if record.fields:
             self._guard_format(call.engine)
 
-    def _guard_format(self, engine: object) -> None:
+    def _guard_format(self, engine: Engine) -> None:
         from kvql_server.statements import formats
 
         if not formats.has(engine, formats.ROW_VALUES):
