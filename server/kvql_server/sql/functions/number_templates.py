@@ -116,6 +116,8 @@ def number_text(number: Any, template: str, float_digits: int | None = None) -> 
     """Fill a template. ``float_digits`` is given under PostgreSQL's rules. Otherwise a float counts as the decimal
     that is displayed for it."""
     parts = _number_parts(template)
+    if float_digits is None:  # PostgreSQL drops these letters, so that "cm" becomes "m"
+        parts = [_Part("", part.text) if part.field in ("B", "C") else part for part in parts]
     fields = [part.field for part in parts]
     if type(number) is float and float_digits is None and Decimal(number).is_finite():
         number = Decimal(display(number))

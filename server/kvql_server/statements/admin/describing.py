@@ -58,6 +58,9 @@ async def show_create(transaction: Transaction, call: Call) -> Result:
     notices: list[Notice] = [
         WarningNotice(f"the meaning may change: {doubt}", hint) for doubt in dict.fromkeys(printer.doubts)
     ]
+    if len({call.dialect.name_key(field.name) for field in record.fields}) < len(record.fields):
+        message = f"{name} has columns that differ only in case, so only PostgreSQL's rules can create it"
+        notices.append(WarningNotice(message, "use kvql copy, or SHOW CREATE TABLE on the PostgreSQL port"))
     return Result(_STATEMENTS, rows, len(rows), notices)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from decimal import Decimal
 
 import pytest
+from kvql_server.sql.expressions.library.pattern_rules import POSTGRES, for_operator
 
 import kvql
 
@@ -33,3 +34,19 @@ def test_decimals_can_meet_floats_that_are_not_finite(con):
     floats = "SELECT x::float FROM (VALUES ('NaN'), ('Infinity'), ('-Infinity'), ('0.1'), (NULL)) AS f (x)"
     assert con.execute(f"{decimals} EXCEPT {floats}").fetchall() == [(Decimal("1.5"),)]
     assert con.execute(f"{decimals} INTERSECT {floats}").fetchall() == [(Decimal("0.1"),), (None,)]
+
+
+def test_letters_stay_in_a_template_for_numbers(con):
+    assert con.execute("SELECT to_char(5, '9 cm'), to_char(0.1, '0.00 CHF')").fetchall() == [(" 5 cm", " 0.10 CHF")]
+
+
+def test_a_negated_class_keeps_its_meaning_under_postgres_rules():
+    matches = for_operator(POSTGRES + "^[[:^digit:]]+$", False)
+    assert (matches("Abc"), matches("A1")) == (True, False)
+
+
+def test_show_create_warns_of_columns_that_differ_only_in_case(con):
+    con.executescript('PRAGMA rules = postgres; CREATE TABLE twins (a int, "A" int); CREATE TABLE plain ("A" int)')
+    [notice] = con.execute("SHOW CREATE TABLE twins").notices
+    assert "differ only in case" in notice.message
+    assert not con.execute("SHOW CREATE TABLE plain").notices

@@ -181,7 +181,7 @@ class Joined(Accumulator):
             if self._empty:
                 self._is_bytes = type(value) is bytes
             kind = bytes if self._is_bytes else str
-            if {type(value), type(separator)} - {kind, _NONE}:
+            if type(value) is not kind or not (separator is None or type(separator) is kind):
                 raise self._no_function(value, separator)
             if self._is_bytes:  # one character for each byte
                 value = str(value, "latin-1")

@@ -245,7 +245,7 @@ class Parser:
     def _member(self) -> str:
         if named := self._read(_NAMED):
             return _in_set(named[2]) if named[2] else named[0]
-        if self._text.startswith(("[.", "[="), self._at):
+        if self._text.startswith(("[.", "[=", "[:"), self._at):
             raise UnknownSyntaxError
         character = self._next()
         if character != "\\":
