@@ -74,13 +74,16 @@ def _beside_floats(builder: Builder, operands: Sequence[Item]) -> Sequence[Item]
 
 def rows_beside(builder: Builder, subquery: Item, values: Sequence[Item]) -> Item:
     """Return the rows of a subquery after IN, ANY or ALL as they are compared with a value for each column."""
-    conversions = []
+    conversions: list[Callable[[Any], Any] | None] = []
     columns = []
     for column, value in zip(subquery.rows, values, strict=True):
         sql = implicit.to_compare(column.type, value.type, builder.rules)
         if value.is_constant and not builder.rules.dialect.resolves_overloads:
             sql = None
-        conversions.append(sql and casts.between(column.type.sql, sql, builder.rules))
+        if sql is None:
+            conversions.append(implicit.equal_form(column.type, builder.rules))
+        else:
+            conversions.append(casts.between(column.type.sql, sql, builder.rules))
         columns.append(column if sql is None else replace(column, type=of_type(sql)))
     if not any(conversions):
         return subquery

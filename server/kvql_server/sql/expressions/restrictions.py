@@ -246,6 +246,8 @@ def _typed(
 ) -> Written | None:
     """Return a comparison with the conversions that its constants need, or None if an index cannot follow them."""
     own = field.type.sql
+    if implicit.equal_form(field.type, rules):
+        return None
     if own is not None and own.category == "S":
         given = [of_type(sql.element or sql) for sql in cast if sql]
         if any(implicit.to_compare(field.type, one, rules) for one in given):

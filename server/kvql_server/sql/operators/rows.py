@@ -247,6 +247,8 @@ class Subtract(Combine):
         super().__init__(context, sides)
         self.name = ("intersect" if keeps_matches else "except") + " all" * counts
         self.keeps_matches, self.counts = keeps_matches, counts
+        self.keys = self.added
+        """The columns that are compared."""
 
     async def run(self) -> Batches:
         self.memory.free()
@@ -268,9 +270,7 @@ class Subtract(Combine):
             first.forget()
             others = await spill.spooled(spill.narrowed(self._side(1, self.again(second, skipped)), self.added))
             rows = spill.narrowed(spill.until_error(self._side(0, first.batches())), self.added, spill.number)
-            async for batch in spill.partitioned(
-                [Input(rows, self.added), Input(others.read(), self.added)], subtracted
-            ):
+            async for batch in spill.partitioned([Input(rows, self.keys), Input(others.read(), self.keys)], subtracted):
                 yield batch
 
     async def _side(self, at: int, stream: Batches) -> Batches:
@@ -278,7 +278,7 @@ class Subtract(Combine):
             yield batch.renamed(self.sides[at][1], self.added)
 
     async def _in_memory(self, stream: Batches, subtracted: Batches) -> Batches:
-        slots, left = self.added, Counter[Hashable]()
+        slots, left = self.keys, Counter[Hashable]()
         is_columnar, subtracted = await peeked(subtracted)
         has_vectors, stream = await peeked(stream)
         if (is_columnar or has_vectors) and not self.counts:

@@ -68,11 +68,12 @@ def group(
     slots = flow.slots([*by, *[value for node in aggregates for value in _inputs(flow, node)]])[: len(by)]
     _check_grouped(later, grouped | {one.identity for one in marks}, frozenset(carried))
     calls = [_call(flow, node) for node in aggregates]
+    hashed = flow.hashable(slots)
     flow.last = Once.of(flow.last)
     if sets or marks:
         slots = _add_grouping_sets(flow, _Groups(by, calls, carried, names.nest), marks, sets or [grouped])
     elif keys is not None:
-        _add_aggregate(flow, _Groups(by, calls, carried, names.nest), slots, source, is_whole=False)
+        _add_aggregate(flow, _Groups(by, calls, [*carried, *slots], names.nest), hashed, source, is_whole=False)
     elif not _add_count(flow, calls):
         calls = _read_only_extremes(flow, source, calls)
         _add_aggregate(flow, _Groups(by, calls, carried, names.nest), slots, source, is_whole=True)
@@ -396,6 +397,8 @@ def _call(flow: Flow, node: Node) -> Call:
         slots[0] = flow.as_item(slots[0])
     elif isinstance(function := _function(node), functions.Aggregate) and not function.takes_json_null:
         slots = [_as_plain(flow, slot) for slot in slots]
+    if node.name == "count" and node.step.flags & DISTINCT:
+        slots = flow.hashable(slots)
     if _chooses_by_order(node):
         slots[0] = flow.sortable(slots[0])
     is_distinct, keys = bool(node.step.flags & DISTINCT), _sort_keys(flow, order)
@@ -474,7 +477,7 @@ def add_windows(flow: Flow, nodes: Sequence[Node], each: Sequence[Slot]) -> None
             *[one.children[0] for one in order],
             *[one for node in some for one in _inputs(flow, node)],
         ]
-        slots, keys = [*each, *flow.slots(inputs)[: len(partition)]], _sort_keys(flow, order)
+        slots, keys = [*each, *flow.hashable(flow.slots(inputs)[: len(partition)])], _sort_keys(flow, order)
         calls = [(_call(flow, node), _frame(flow, node.children[-1], keys)) for node in some]
         if slots or keys:
             flow.last = Sort(flow.last, [*map(SortKey, slots), *keys])

@@ -21,7 +21,7 @@ from kvql_server.sql.expressions.trees import ROWS, SUBQUERY, VOLATILE, Node, Sl
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.evaluation import Evaluator
 from kvql_server.sql.operators.joins import Expand, Producer
-from kvql_server.sql.operators.rows import Compute, Filter
+from kvql_server.sql.operators.rows import Compute, Distinct, Filter
 from kvql_server.sql.operators.sorting import SortKey
 from kvql_server.sql.operators.subqueries import Apply
 from kvql_server.sql.planning.binding import refuse
@@ -96,7 +96,21 @@ class Flow:
         """Return the values of each slot as ``=`` compares them with those of another, so that they can be hashed."""
         rules = self.context.builder.rules
         both = zip(slots, others, strict=True)
-        return self.cast(slots, [implicit.to_compare(slot.type, other.type, rules) for slot, other in both])
+        types = [implicit.to_compare(slot.type, other.type, rules) for slot, other in both]
+        return self.hashable(self.cast(slots, types))
+
+    def hashable(self, slots: Sequence[Slot]) -> list[Slot]:
+        """Return for each slot one whose values are the same where its own are equal. Mostly, it is that slot."""
+        out = []
+        for slot in slots:
+            convert = implicit.equal_form(slot.type, self.context.builder.rules)
+            out += [slot] if convert is None else self.slots([self.context.nodes.converted(slot, convert, "equal")])
+        return out
+
+    def distinct(self, slots: Sequence[Slot]) -> None:
+        """Keep the first of the rows that are equal in these slots."""
+        keys = self.hashable(slots)
+        self.last = Distinct(self.last, keys)
 
     def filter(self, conditions: Sequence[Node], name: str = "filter") -> None:
         """Keep the rows for which all conditions are TRUE. Those with subqueries are checked last, one by one."""
@@ -118,7 +132,7 @@ class Flow:
         key = (
             self.slots([own_order.in_utc(self.context.nodes, slot)])[0]
             if slot.type.has_written_times
-            else self.sortable(slot)
+            else self.sortable(*self.hashable([slot]))
         )
         return SortKey(key, descending, descending if is_largest else nulls_first)
 

@@ -243,9 +243,24 @@ class Planner:
                 self.context, [*before.sides, sides[1]] if isinstance(before, Append) and is_series else sides
             )
         else:
-            sides = [(Once.of(side), slots) for side, slots in sides]
-            made = Subtract(self.context, sides, keeps_matches=source.kind == pb.Source.INTERSECT, counts=source.option)
-        return first._replace(last=made if source.option else Distinct(made, made.added), slots=made.added)
+            made = self._subtraction(source, sides)
+        flow = Flow(made)
+        slots = made.added[: len(first.slots)]
+        if not source.option:
+            flow.distinct(slots)
+        return first._replace(last=flow.last, slots=slots)
+
+    def _subtraction(self, source: pb.Source, sides: Sequence[Side]) -> Subtract:
+        """Return the operator for INTERSECT or EXCEPT. If it must compare other values, these are further columns."""
+        flows = [Flow(last) for last, _ in sides]
+        columns = [[*slots] for _, slots in sides]
+        keys = [flow.hashable(slots) for flow, slots in zip(flows, columns, strict=True)]
+        if keys != columns:
+            columns = [[*own, *more] for own, more in zip(columns, keys, strict=True)]
+        both = [(Once.of(flow.last), slots) for flow, slots in zip(flows, columns, strict=True)]
+        made = Subtract(self.context, both, keeps_matches=source.kind == pb.Source.INTERSECT, counts=source.option)
+        made.keys = made.added[-len(keys[0]) :]
+        return made
 
 
 def _only_finite(side: Side, types: Sequence[SqlType | None]) -> Side:

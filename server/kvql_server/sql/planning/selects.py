@@ -53,12 +53,12 @@ def plan(clauses: Clauses, *, is_ordered: bool) -> Plan:
     late = _late(flow, clauses)
     projected = _project(flow, clauses, late)
     if clauses.command.distinct:
-        flow.last = Distinct(flow.last, [*each, *projected.columns])
+        flow.distinct([*each, *projected.columns])
     if clauses.orders:
         counts_later = each or clauses.distinct_on or clauses.bounds or any(node.contains & ROWS for node in late)
         _sort(flow, clauses, projected.orders, ties, has_limit=not counts_later)
     if clauses.distinct_on:
-        flow.last = Distinct(flow.last, [*each, *projected.distinct_on])
+        flow.distinct([*each, *projected.distinct_on])
         flow.last.detail = "on " + flow.context.text(clauses.distinct_on)
     if any(node.contains & (EFFECT | ROWS) for node in late):
         _compute(flow, clauses, late)  # as in PostgreSQL, the rows that OFFSET skips have their effects

@@ -13,9 +13,10 @@ from typing import Any, Final
 from kvql.errors import Error
 from kvql.values import Type
 from kvql.values.sql_types import SQL_TYPES, SqlType
-from kvql_server.sql.expressions.library import casts
+from kvql_server.sql.expressions.library import casts, types
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.operand_types import OperandType, common, of_type
+from kvql_server.sql.expressions.library.types.base import Conversion
 
 REAL: Final = SQL_TYPES["float4"]
 _FLOAT8: Final = SQL_TYPES["float8"]
@@ -26,16 +27,16 @@ _EXACT_AS_FLOAT: Final = ("int2", "int4", "float8")
 
 def common_type(each: Iterable[OperandType]) -> SqlType | None:
     """Return the type that PostgreSQL gives a column or the alternatives of CASE, or None if they have none."""
-    types = [one for one in each if one.stored]
-    found = common(types)
-    if found is not None or not types:
+    given = [one for one in each if one.stored]
+    found = common(given)
+    if found is not None or not given:
         return found
-    elements = [of_type(one.sql.element) for one in types if one.sql is not None and one.sql.element]
-    if len(elements) == len(types):
+    elements = [of_type(one.sql.element) for one in given if one.sql is not None and one.sql.element]
+    if len(elements) == len(given):
         element = common_type(elements)
         return element and element.array
-    texts = [one.sql for one in types if one.sql is not None and one.sql.category == "S"]
-    if len(texts) < len(types):
+    texts = [one.sql for one in given if one.sql is not None and one.sql.category == "S"]
+    if len(texts) < len(given):
         return None
     # the first type stays, unless only it can be cast implicitly (PostgreSQL's manual, 10.5)
     names = [sql for sql in texts if sql.name == "name" and texts[0].name != "text"]
@@ -71,9 +72,19 @@ def to_compare(operand: OperandType, beside: OperandType, rules: Rules) -> SqlTy
     return _PADDED if (own.name, other.name) == ("varchar", _PADDED.name) else None
 
 
+def equal_form(operand: OperandType, rules: Rules) -> Conversion | None:
+    """Return the function that gives equal arrays or rows one text, or None if they have it.
+
+    Inside them, an interval is a text, and PostgreSQL's rules spell one day and 24 hours differently."""
+    sql = operand.sql
+    if sql is None or sql.stored is not Type.JSON or rules.dialect.folds_intervals:
+        return None
+    return types.of(sql, rules).equal_item
+
+
 def differ(a: OperandType, b: OperandType, rules: Rules) -> bool:
-    """Return whether one of two operands is cast before they are compared."""
-    return bool(to_compare(a, b, rules) or to_compare(b, a, rules))
+    """Return whether one of two operands is converted before they are compared."""
+    return bool(to_compare(a, b, rules) or to_compare(b, a, rules) or equal_form(a, rules))
 
 
 def beside_real(number: Any, rules: Rules) -> float | None:

@@ -151,7 +151,15 @@ def comparable(builder: Builder, operands: Sequence[Item], *, is_list: bool = Fa
         return [_beside_real(builder, subject), *others]
     for item in others:
         subject = compared_with(builder, subject, item)
-    return [subject, *[compared_with(builder, item, subject) for item in others]]
+    compared = [subject, *[compared_with(builder, item, subject) for item in others]]
+    return [_in_equal_form(builder, item) for item in compared]
+
+
+def _in_equal_form(builder: Builder, item: Item) -> Item:
+    convert = implicit.equal_form(item.type, builder.rules)
+    if convert is None or not (item.code or item.parts):  # ``rows_beside`` converts the columns of a subquery
+        return item
+    return computed(builder, convert, sql_of(item), item)
 
 
 def _beside_real(builder: Builder, constant: Item) -> Item:

@@ -37,3 +37,20 @@ SELECT (x * x * x)::text FROM (VALUES (2147483647), (0.5)) v (x) -- 990352030044
 SELECT x::text FROM (SELECT ARRAY['a'::varchar] UNION SELECT ARRAY['a'::text]) v (x) -- {a}
 SELECT x::text FROM (VALUES ('key'), (NULL::bpchar)) v (x) -- key;
 SELECT u::text FROM (SELECT c FROM w) x (u) RIGHT JOIN (SELECT v FROM w) y (u) USING (u) ORDER BY 1 -- a;bb
+
+CREATE TABLE spans (id int PRIMARY KEY, a interval[]); CREATE INDEX ON spans (a)
+INSERT INTO spans VALUES (1, ARRAY['24:00'::interval]), (2, ARRAY['1 day'::interval]), (3, '{1 mon,NULL}'), (4, '{30 days,NULL}'), (5, NULL)
+SELECT ARRAY['1 day'::interval] = ARRAY['24:00'::interval], ROW('1 day'::interval) = ROW('24:00'::interval) -- t|t
+SELECT id FROM spans WHERE a = '{1 day}' ORDER BY id -- 1;2
+SELECT id FROM spans WHERE a >= '{720:00,NULL}' ORDER BY id -- 3;4
+SELECT count(*) FROM (SELECT DISTINCT a FROM spans) s -- 3
+SELECT count(*) FROM (SELECT DISTINCT ROW(id / 5, a[1]) FROM spans) s -- 3
+SELECT DISTINCT ON (a) id, a::text AS t FROM spans ORDER BY a, id -- 1|{24:00:00};3|{"1 mon",NULL};5|
+SELECT count(DISTINCT a) FROM spans -- 2
+SELECT min(id), count(*), cardinality(a) FROM spans GROUP BY a ORDER BY 1 -- 1|2|1;3|2|2;5|1|
+SELECT count(*) OVER (PARTITION BY a), rank() OVER (ORDER BY a) FROM spans ORDER BY id -- 2|1;2|1;2|3;2|3;1|5
+SELECT count(*) FROM spans x JOIN spans y USING (a) -- 8
+SELECT id FROM spans WHERE a IN (SELECT a FROM spans WHERE id = 1) ORDER BY id -- 1;2
+SELECT count(*) FROM (SELECT a FROM spans UNION SELECT a FROM spans) s -- 3
+SELECT a::text FROM (SELECT a FROM spans WHERE id = 1 INTERSECT SELECT a FROM spans WHERE id = 2) s -- {24:00:00}
+SELECT count(*) FROM (SELECT a FROM spans EXCEPT SELECT a FROM spans WHERE id IN (2, 4)) s -- 1

@@ -125,6 +125,13 @@ class Array(DataType):
         return partial(source.map, lambda item: self._stored(cast, read(item)))
 
     @property
+    def equal_item(self) -> Conversion | None:
+        convert = self.element.equal_item
+        if convert is None:
+            return None
+        return lambda value: self.map(convert, value) if arrays.is_array(value) else value
+
+    @property
     def sortable(self) -> Conversion | None:
         if self.rules.dialect.nulls_are_largest:
             return self._sortable

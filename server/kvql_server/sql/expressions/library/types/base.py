@@ -132,6 +132,11 @@ class DataType:
         """Give an item of an array the type that JSON could not keep."""
         return item if self.stored in _KEPT_BY_JSON else self._widest.cast(item)
 
+    @property
+    def equal_item(self) -> Conversion | None:
+        """Gives equal items of an array or a row one spelling. None if JSON compares them rightly as they are."""
+        return None
+
     @cached_property
     def _widest(self) -> DataType:
         return of(OF_STORED[self.stored])

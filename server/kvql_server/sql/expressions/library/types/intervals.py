@@ -7,10 +7,10 @@ from datetime import timedelta
 from typing import Any, Final
 
 from kvql import errors
-from kvql.values import Type
+from kvql.values import Type, to_interval_micros
 from kvql.values.intervals import SplitInterval, interval_with, iso_text, parts_of, postgres_text, spelt_interval
 from kvql.values.texts import shorten
-from kvql_server.sql.expressions.library.types.base import DataType, define, invalid, refused
+from kvql_server.sql.expressions.library.types.base import Conversion, DataType, define, invalid, refused
 
 _FORM: Final = struct.Struct("!qii")
 
@@ -36,6 +36,10 @@ class Interval(DataType):
         if not isinstance(value, timedelta):
             raise refused(value, "INTERVAL")
         return value
+
+    @property
+    def equal_item(self) -> Conversion:
+        return lambda item: timedelta(microseconds=to_interval_micros(self.from_item(item)))
 
     @property
     def has_json_spelling(self) -> bool:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
+from functools import partial
 from typing import Any, Final
 
 from kvql import errors
@@ -14,6 +16,19 @@ from kvql_server.sql.expressions.library.types.base import INT32, NULL, Conversi
 from kvql_server.sql.expressions.library.types.jsons import Nested
 
 _QUOTED: Final = re.compile(r'[(),"\\\s]|^$', re.ASCII)
+
+
+def _with_equal_fields(conversions: Sequence[Conversion | None], row: Any) -> Any:
+    if not json_scalars.is_nested(row):
+        return row
+    pieces = arrays.item_pieces(row) if arrays.is_array(row) else arrays.member_pieces(row).values()
+    if len(pieces) != len(conversions):
+        return row
+    fields = [
+        piece if convert is None or piece == "null" else arrays.piece_of(convert(arrays.value_of(piece)))
+        for piece, convert in zip(pieces, conversions, strict=True)
+    ]
+    return arrays.array_of(fields)
 
 
 @define("record", oid=2249, array_oid=2287)
@@ -32,6 +47,11 @@ class Record(Nested):
             field = of(sql, self.rules)
             fields.append((field, field.from_item(item)))
         return fields
+
+    @property
+    def equal_item(self) -> Conversion | None:
+        conversions = [None if sql.stored is Type.NULL else of(sql, self.rules).equal_item for sql in self.sql.fields]
+        return partial(_with_equal_fields, conversions) if any(conversions) else None
 
     @property
     def sortable(self) -> Conversion | None:
