@@ -94,7 +94,7 @@ def _upper_character(character: str) -> str:
 
 
 def initcap(text: str) -> str:
-    return re.sub(r"[^\W_]+", lambda word: upper(word[0][0]) + word[0][1:], lower(text))
+    return re.sub(r"[^\W_]+", lambda word: upper(word[0][0]) + lower(word[0][1:]), text)
 
 
 define(

@@ -454,6 +454,9 @@ def _until_today(builder: Builder, function: Scalar, operands: list[Item]) -> It
 def _age_in_zone(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     if not builder.rules.zone:
         return plain(operands)
+    names = {sql_of(item).name for item in operands}
+    if MOMENT.name in names or TIMESTAMP.name not in names:  # offsets count, and a skipped time moves on
+        operands = [cast(builder, item, MOMENT) for item in operands]
     return plain([cast(builder, item, TIMESTAMP) for item in [builder.meaning("current_date"), *operands][-2:]])
 
 

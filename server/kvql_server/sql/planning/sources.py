@@ -376,8 +376,12 @@ class From:
         sql = implicit.common_type(types.values())
         if sql is None:
             return sides[0]
-        fitting = [node for node in sides if (own := types[node].sql) is not None and own.name == sql.name]
-        return fitting[0] if fitting else context.nodes.cast(sides[0], sql)
+        fitting = {node: own for node in sides if (own := types[node].sql) is not None and own.name == sql.name}
+        # a side that needs no conversion wins, and to lose a length or a scale counts as one
+        for node, own in fitting.items():
+            if not own.arguments:
+                return node
+        return sides[0] if sides[0] in fitting else context.nodes.cast(sides[0], sql)
 
 
 _JOINED: Final[dict[int, Any]] = {Source.INNER: joining.inner, Source.FULL: joining.full_outer}

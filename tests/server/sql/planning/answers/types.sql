@@ -54,3 +54,11 @@ SELECT id FROM spans WHERE a IN (SELECT a FROM spans WHERE id = 1) ORDER BY id -
 SELECT count(*) FROM (SELECT a FROM spans UNION SELECT a FROM spans) s -- 3
 SELECT a::text FROM (SELECT a FROM spans WHERE id = 1 INTERSECT SELECT a FROM spans WHERE id = 2) s -- {24:00:00}
 SELECT count(*) FROM (SELECT a FROM spans EXCEPT SELECT a FROM spans WHERE id IN (2, 4)) s -- 1
+
+CREATE TABLE sized (i int, a numeric(6,2), b numeric(8,3), c numeric); INSERT INTO sized VALUES (1, 1, 1, 1.0)
+SELECT u::text FROM (SELECT i FROM sized) x (u) JOIN (SELECT a FROM sized) y (u) USING (u) -- 1
+SELECT u::text FROM (SELECT a FROM sized) x (u) JOIN (SELECT b FROM sized) y (u) USING (u) -- 1.00
+SELECT u::text FROM (SELECT a FROM sized) x (u) JOIN (SELECT c FROM sized) y (u) USING (u) -- 1.0
+SELECT age(z, '2024-05-01 12:00+05')::text, age('2024-05-03 00:00+00', d)::text FROM m -- 15:00:00|1 day 02:00:00
+SELECT age(timestamptz '2024-03-31 01:30', timestamp '2024-03-31 02:30')::text -- -02:00:00
+SELECT age(timestamp '2024-03-31 02:30', date '2024-03-31')::text, age(timestamp '2024-01-02', '2024-01-01 00:00+05')::text -- 02:30:00|1 day
