@@ -48,6 +48,7 @@ def merged(statement: Any, rows: list[Any]) -> ast.Statement | None:
 def _request(statement: ast.Insert, rows: list[Any]) -> pb.Request:
     request, [operands] = compile_statement(statement, rows[0]), statement.rows
     request.insert.ClearField("values")
+    request.insert.separate_rows = True
     is_in_order = [one.name for one in operands if isinstance(one, ast.Param)] == list(range(len(operands)))
     if is_in_order and set(map(type, rows)) <= {tuple, list} and set(map(len, rows)) == {len(operands)}:
         values = list(chain.from_iterable(rows))

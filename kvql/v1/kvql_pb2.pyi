@@ -2104,6 +2104,7 @@ class InsertCommand(_message.Message):
     DEFAULT_VALUES_FIELD_NUMBER: _builtins.int
     OVERRIDING_FIELD_NUMBER: _builtins.int
     RESOLUTION_FIELD_NUMBER: _builtins.int
+    SEPARATE_ROWS_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     """Empty for the namespace in use."""
     width: _builtins.int
@@ -2118,6 +2119,10 @@ class InsertCommand(_message.Message):
     """OVERRIDING … VALUE: SYSTEM or USER."""
     resolution: _builtins.str
     """INSERT OR …: IGNORE or REPLACE."""
+    separate_rows: _builtins.bool
+    """Each row stands for an INSERT of its own. If foreign keys could treat such statements differently than this one,
+    it fails with 22023 or 23503; then send them one by one. Older servers ignore this field.
+    """
     @_builtins.property
     def columns(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The columns: key, value, key.ttl, key.expires_at, or declared fields. If empty: key and value, or all
@@ -2153,10 +2158,11 @@ class InsertCommand(_message.Message):
         default_values: _builtins.bool = ...,
         overriding: _builtins.str = ...,
         resolution: _builtins.str = ...,
+        separate_rows: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["on_conflict", b"on_conflict", "select", b"select", "values", b"values"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["alias", b"alias", "columns", b"columns", "default_values", b"default_values", "namespace", b"namespace", "on_conflict", b"on_conflict", "overriding", b"overriding", "resolution", b"resolution", "returning", b"returning", "select", b"select", "ttl_ms", b"ttl_ms", "values", b"values", "width", b"width"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["alias", b"alias", "columns", b"columns", "default_values", b"default_values", "namespace", b"namespace", "on_conflict", b"on_conflict", "overriding", b"overriding", "resolution", b"resolution", "returning", b"returning", "select", b"select", "separate_rows", b"separate_rows", "ttl_ms", b"ttl_ms", "values", b"values", "width", b"width"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

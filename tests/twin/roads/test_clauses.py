@@ -27,7 +27,12 @@ MESSAGES = (
     pb.DeleteRowsCommand, pb.MergeCommand, pb.OnConflict, pb.Assignment, pb.MergeClause, pb.TruncateCommand,
     pb.RestoreCommand, pb.RestoreRevisionCommand,
 )  # fmt: skip
-OF_RUNS = {"WriteCommand.statement_sizes", "WriteCommand.each", "WriteCommand.tell_revisions"}
+OF_RUNS = {
+    "InsertCommand.separate_rows",
+    "WriteCommand.statement_sizes",
+    "WriteCommand.each",
+    "WriteCommand.tell_revisions",
+}
 """The fields that only the roads set."""
 NOT_IN_HISTORY = {
     "InsertCommand.returning", "UpdateRowsCommand.returning", "DeleteRowsCommand.returning", "MergeCommand.returning",

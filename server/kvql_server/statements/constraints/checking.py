@@ -74,6 +74,17 @@ async def check_deferred(transaction: Transaction, turn: Turn, *, is_commit: boo
             checks.deferred = pending
 
 
+async def check_order(transaction: Transaction, name: str, keys: Sequence[str], turn: Turn) -> None:
+    """Raise 23503 if the parent of a written row comes later among these rows, unless its foreign key is deferred."""
+    checker = _Checker(transaction, turn)
+    with transaction.names.unrestricted():
+        table = await checker.table(name)
+        assert table is not None
+        for key in table.foreign_keys:
+            if key.parent == table.name:
+                await checker.parents_come_first(table, key, keys)
+
+
 async def validate(transaction: Transaction, call: Call, table: str, name: str) -> None:
     """Check all rows of a table against one of its constraints or unique indexes."""
     checker = _Checker(transaction, call.work.turn, rules_of(call.statement), may_defer=False)
@@ -340,6 +351,17 @@ class _Checker:
             is_shown = self._shows(table, list(rows)[found.index(values)])
             if not self._defers(table, key, values, (violations.no_parent, is_shown)):
                 raise violations.no_parent(table.name, key, values if is_shown else None)
+
+    async def parents_come_first(self, table: Table, key: Constraint, keys: Sequence[str]) -> None:
+        own: Mapping[str, Any] = self._transaction.writes.of(table.storage)
+        later: set[Values] = set()
+        async for page in pages_of(reversed(keys), self._turn):
+            rows = table.rows([own[name].value for name in page if name in own])
+            for wanted, offered in zip(values_of(rows, key.columns), values_of(rows, key.parent_columns), strict=True):
+                is_early = wanted in later and None not in wanted
+                if is_early and not self._defers(table, key, wanted, (violations.no_parent, True)):
+                    raise violations.no_parent(table.name, key, wanted)
+                later.add(offered)
 
     async def _orphans(self, key: Constraint, wanted: list[Values]) -> list[Values]:
         self._transaction.writing.widen_guards()

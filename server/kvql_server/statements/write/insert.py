@@ -162,6 +162,8 @@ async def _insert(transaction: Transaction, call: Call) -> Result:
         new and not call.dialect.insert_creates_namespaces and namespace != call.request.namespace
     ):  # probably a misspelt table
         raise await call.access.no_such(transaction, call.principal, namespace)
+    if command.separate_rows and command.resolution == "REPLACE" and _replaces_related_rows(record):
+        raise _not_together()
     transaction.will_read(("value", "key.ttl"))
     with closing(await source_of(transaction, call, namespace, record)) as rows:
         stage = Stage("insert", f"{rows.shown} into namespace {namespace}{_shown(command)}".strip())
@@ -195,6 +197,8 @@ async def _insert_all(
     count = updated = 0
     async for page in rows.pages():
         changes = await write_rows(transaction, call, namespace, conflicts, page, default)
+        if command.separate_rows and record.foreign_keys:
+            await _check_separately(transaction, call, namespace, record, [key for key, _ in changes])
         count += len(changes)
         updated += len([before for _, before in changes if before is not None])
         if returning.wanted:
@@ -203,6 +207,29 @@ async def _insert_all(
     result = returning.result(count)
     result.notices = [*rows.notices, *notices, *result.notices]
     return result
+
+
+def _replaces_related_rows(record: Namespace) -> bool:
+    """Return whether OR REPLACE can delete a child or a parent, or change the values that children refer to."""
+    key = record.enforced_by_keys
+    has_unique = any(one.unique and not (key and key.name == one.name) for one in record.indexes)
+    return has_unique and bool(record.foreign_keys or record.children)
+
+
+def _not_together() -> errors.Error:
+    return errors.error(errors.INVALID, "foreign keys need these rows one by one")
+
+
+async def _check_separately(
+    transaction: Transaction, call: Call, namespace: str, record: Namespace, keys: list[str]
+) -> None:
+    """Refuse what separate INSERTs of these written rows would refuse, but a check at the end would not see."""
+    if len(set(keys)) < len(keys):  # a row was replaced before its check
+        raise _not_together()
+    if namespace in record.children:
+        from kvql_server.statements.constraints.checking import check_order
+
+        await check_order(transaction, namespace, keys, call.work.turn)
 
 
 def default_end(call: Call, record: Namespace, now: int) -> int | None:

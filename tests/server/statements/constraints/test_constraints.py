@@ -91,6 +91,49 @@ def test_executemany_names_the_row_that_fails(db: Any) -> None:
     assert raised.value.statement == 50
 
 
+_TREE = "CREATE TABLE t (id int PRIMARY KEY, up int REFERENCES t {}, n int)"
+_CHILDREN = "CREATE TABLE t (id int PRIMARY KEY, up int REFERENCES teams, n int {})"
+_PARENTS = (
+    "CREATE TABLE t (id int PRIMARY KEY, up int, n int UNIQUE); INSERT INTO t VALUES (1, 1, 1);"
+    "CREATE TABLE c (t int REFERENCES t ON DELETE CASCADE); INSERT INTO c VALUES (1)"
+)
+
+
+@pytest.mark.parametrize(
+    ("tables", "resolution", "rows", "failing"),
+    [
+        (_TREE.format(""), "", [(1, 2, 0), (2, None, 0)], 40),
+        (_TREE.format(""), "OR IGNORE", [(1, 2, 0), (2, 1, 0)], 40),
+        (_TREE.format(""), "", [(1, 1, 0), (2, 1, 0)], None),
+        (_TREE.format(""), "OR REPLACE", [(1, 100, 0), (100, None, 7)], None),
+        (_TREE.format("DEFERRABLE"), "", [(1, 2, 0), (2, None, 0)], 40),
+        (_TREE.format("DEFERRABLE INITIALLY DEFERRED"), "", [(1, 2, 0), (2, None, 0)], None),
+        (_TREE.format("(n)").replace("n int", "n int UNIQUE"), "", [(1, 8, 7), (2, None, 8)], 40),
+        (_CHILDREN.format(""), "OR REPLACE", [(1, 9, 0), (1, 1, 0)], 40),
+        (_CHILDREN.format("UNIQUE"), "OR REPLACE", [(1, 9, 0), (2, 1, 0)], 40),
+        (_PARENTS, "OR REPLACE", [(2, 0, 1), (1, 0, 5)], None),
+    ],
+)
+def test_executemany_checks_foreign_keys_row_by_row(db, tables, resolution, rows, failing):
+    db.executescript(tables)
+    statement = f"INSERT {resolution} INTO t VALUES (?, ?, ?)"
+    rows = [*[(n, None, n) for n in range(100, 140)], *rows]
+    db.execute("BEGIN")
+    if failing is not None:
+        with pytest.raises(kvql.IntegrityError) as raised:
+            db.executemany(statement, rows)
+        assert (raised.value.sqlstate, raised.value.statement) == ("23503", failing)
+        return
+    probes = ["SELECT * FROM t ORDER BY id", *["SELECT * FROM c"] * (tables == _PARENTS)]
+    for row in rows:
+        db.execute(statement, row)
+    expected = [run(db, probe) for probe in probes]
+    run(db, "ROLLBACK", "BEGIN")
+    db.executemany(statement, rows)
+    db.execute("COMMIT")
+    assert [run(db, probe) for probe in probes] == expected
+
+
 def test_many_rows_are_stored_like_single_ones(db: Any) -> None:
     rows = [(n, f'é"{n}\n', Decimal(n) / 3, n / 7, n % 2, None if n % 3 else {"a": [n]}, b"\0") for n in range(40)]
     for table in "ab":
