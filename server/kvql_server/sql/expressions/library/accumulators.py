@@ -183,7 +183,7 @@ class Joined(Accumulator):
             kind = bytes if self._is_bytes else str
             if type(value) is not kind or not (separator is None or type(separator) is kind):
                 raise self._no_function(value, separator)
-            if self._is_bytes:  # one character for each byte
+            if isinstance(value, bytes):  # one character for each byte
                 value = str(value, "latin-1")
                 separator = str(separator or b"", "latin-1")
             if self._empty:
