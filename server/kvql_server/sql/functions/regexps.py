@@ -6,18 +6,25 @@ import re
 from collections.abc import Iterator
 from functools import partial
 from itertools import islice
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.values import Json, Type
 from kvql.values.sql_types import SQL_TYPES
 from kvql_server.model.rules import check_pattern
+from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library.arrays import array_of_values
 from kvql_server.sql.expressions.library.functions import Help, define
 from kvql_server.sql.expressions.library.lengths import check_length
 from kvql_server.sql.expressions.library.operand_types import OperandType, Origin
 from kvql_server.sql.expressions.library.pattern_rules import POSTGRES, with_flags
 from kvql_server.sql.expressions.library.signatures import INTEGER, PATTERN, TEXT, Signature
+from kvql_server.sql.expressions.postgres import conversions
+from kvql_server.sql.expressions.postgres.calls import Plain
+from kvql_server.sql.expressions.postgres.conversions import computed
+
+if TYPE_CHECKING:
+    from kvql_server.sql.expressions.builder import Builder
 
 _help: Final = partial(Help, "regular expressions")
 TEXTS_RESULT: Final = OperandType(frozenset({Type.JSON}), Origin.SQL_ARRAY, SQL_TYPES["_text"])
@@ -206,16 +213,21 @@ define(
 )
 
 
-def of_similar(pattern: str, escape: str = "\\") -> str:
+def of_similar(pattern: str, escape: str = "\\", *, has_part: bool = False) -> str:
     from kvql_server.sql.expressions.library import patterns
 
     check_pattern(pattern)
-    return patterns.of_similar(pattern, escape)
+    return patterns.of_similar(pattern, escape, has_part)
 
 
 def similar_substring(text: str, pattern: str, escape: str) -> str | None:
     """Compute ``substring(text FROM pattern FOR escape)``."""
-    return substring(text, POSTGRES + of_similar(pattern.removeprefix(POSTGRES), escape))
+    return substring(text, POSTGRES + of_similar(pattern.removeprefix(POSTGRES), escape, has_part=True))
+
+
+def _similar_with_part(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    plain(operands)  # it checks the arguments
+    return computed(builder, partial(of_similar, has_part=True), conversions.TEXT, *operands)
 
 
 define(
@@ -227,4 +239,5 @@ define(
         ["similar_to_escape('a%')"],
     ),
     is_slow=True,
+    postgres=_similar_with_part,
 )

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+import kvql
 from tests.server.frontends.postgres.test_statements import fails, firsts
 
 LINES = Path(__file__).with_name("edge_values.txt").read_text(encoding="utf-8").splitlines()
@@ -76,3 +77,10 @@ def test_the_catalog_suits_tools(con):
 def test_an_array_of_json_has_one_dimension(con):
     with fails("0A000", "several dimensions"):
         con.execute("SELECT '{{1},{2}}'::jsonb[]")
+
+
+def test_an_escaped_quote_marks_a_part_only_on_this_port(con):
+    text = r"""SELECT 'ab' SIMILAR TO '%\"%', 'a"b' SIMILAR TO '%\"%', NULL SIMILAR TO 'a', 'a' SIMILAR TO NULL"""
+    assert con.execute(text).fetchone() == (True, True, None, None)
+    with kvql.connect(":memory:") as own:
+        assert own.execute(text).fetchone() == (False, True, None, None)

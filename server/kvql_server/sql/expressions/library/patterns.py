@@ -37,8 +37,9 @@ def for_re2(pattern: str, *, all_scripts: bool = False) -> str:
     return _PART.sub(translated, pattern)
 
 
-def of_similar(pattern: str, escape: str) -> str:
-    """Return the regular expression for a pattern of SIMILAR TO."""
+def of_similar(pattern: str, escape: str, has_part: bool) -> str:
+    """Return the regular expression for a pattern of SIMILAR TO. Without ``has_part``, an escaped double quote is that
+    character."""
     if len(escape) > 1:
         error = errors.error(errors.INVALID, "invalid escape string", hint="it must be empty or one character")
         raise error.about(specific_sqlstate=errors.INVALID_ESCAPE)
@@ -47,7 +48,7 @@ def of_similar(pattern: str, escape: str) -> str:
     separators = ["){1,1}?(", "){1,1}(?:"]  # they enclose the part that ``substring`` returns
 
     def translated(part: re.Match[str]) -> str:
-        if escape and part[0] == escape + '"':
+        if has_part and escape and part[0] == escape + '"':
             if not separators:
                 raise errors.error("2200C", "a pattern may not contain more than two escape-double-quote separators")
             return separators.pop(0)
