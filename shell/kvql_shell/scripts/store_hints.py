@@ -29,7 +29,8 @@ _IN_USE: Final = re.compile(r"\b(FROM|UPDATE) ns\b")
 def hint(client: Client, error: Error, source: str) -> str | None:
     """Return a hint for an error of the statement ``source``, or None if nothing in the store explains it."""
     if error.sqlstate == errors.SYNTAX and _CLAUSE.match(source):
-        return "Enter has already run the line before; to make SQL wait for its ;, type \\multiline"
+        advice = "Enter has already run the line before; to make SQL wait for its ;, type \\multiline"
+        return f"{error.hint}. {advice}" if error.hint else advice
     if error.sqlstate == errors.SYNTAX:
         # the parser does not know the namespace in use, and writes ``ns``
         return _IN_USE.sub(lambda found: f"{found[1]} {client.namespace}", error.hint or "")
