@@ -60,11 +60,29 @@ async def columns_of(transaction: Transaction, call: Call) -> tuple[Column, ...]
 
 async def builder_of(transaction: Transaction, call: Call) -> Builder:
     """Plan a query, and return the builder that has translated its expressions."""
+    return (await _planner_of(transaction, call)).context.builder
+
+
+async def named_columns(transaction: Transaction, call: Call, table: str) -> set[str]:
+    """Return the declared columns of a table that a query or its views mention by name."""
+    planner = await _planner_of(transaction, call)
+    slots = {one.entries for one in planner.pairs if one.table.namespace == table}
+    references = [node.reference for bound in planner.binder.bound for node in bound.names.values() if node.reference]
+    found = set()
+    for reference in references:
+        while reference.slot.origin is not None:
+            reference = reference.slot.origin
+        if reference.slot in slots and reference.found.path:
+            found.add(reference.found.path[0])
+    return found
+
+
+async def _planner_of(transaction: Transaction, call: Call) -> Planner:
     planning = _Planning(call.request, Parameters())
     command = call.request.select
     with ExitStack() as closing:
         planner, _ = await planned.planned(transaction, call, command, range(steps_of(command)), closing, planning.plan)
-    return planner.context.builder
+    return planner
 
 
 async def describe(

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from base64 import b64encode
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from copy import copy
 from typing import Final
 
 from msgspec.structs import replace
@@ -166,25 +168,43 @@ async def remove_field(schema: Schema, table: str, column: str) -> None:
 
 
 async def reading(schema: Schema, table: str, column: str) -> list[str]:
-    """Return the views that read a column: those that cannot be planned without it."""
-    record, found = await schema.get(table), []
+    """Return the views that read a column: those that name it, or cannot be planned without it.
+
+    Without the column, its name could come to mean something else, such as a column of an outer query."""
+    from kvql_server.statements.read.described import named_columns
+
+    record, found = await schema.get(table), list[str]()
     if len(record.fields) == 1 or not record.readers:
         return list(record.readers)
+    call = schema.call
+    star = pb.Projection(expression=encoding.star())
+    requests = {
+        name: request_for(call, pb.SelectCommand(namespace=name, projections=[star])) for name in record.readers
+    }
+    for name, request in requests.items():
+        own = call.other(copy(request), call.lane, replace(LOCAL, temporary=schema_of(name)), call.work)
+        with _noting_failure(name, found):
+            if column in await named_columns(schema.transaction, own, table):
+                found.append(name)
     before = {name: await schema.get(name) for name in (table, *record.readers)}
     await remove_field(schema, table, column)
     await schema.change(table, indexes=tuple([one for one in record.indexes if not one.condition]), keyed=False)
-    star = pb.Projection(expression=encoding.star())
-    for name in record.readers:
-        try:
-            request = request_for(schema.call, pb.SelectCommand(namespace=name, projections=[star]))
-            await fields_of(schema, request, (), replace(LOCAL, temporary=schema_of(name)))
-        except Error as e:
-            if not e.sqlstate.startswith("42"):
-                raise
-            found.append(name)
+    for name in [one for one in requests if one not in found]:
+        with _noting_failure(name, found):
+            await fields_of(schema, requests[name], (), replace(LOCAL, temporary=schema_of(name)))
     for name, one in before.items():
         schema.put(name, one)
-    return found
+    return [name for name in record.readers if name in found]
+
+
+@contextmanager
+def _noting_failure(view: str, failed: list[str]) -> Iterator[None]:
+    try:
+        yield
+    except Error as e:
+        if not e.sqlstate.startswith("42"):
+            raise
+        failed.append(view)
 
 
 def check_none(readers: Sequence[str], action: str, sqlstate: str = errors.STILL_NEEDED) -> None:

@@ -15,3 +15,11 @@ ALTER TABLE p DROP COLUMN IF EXISTS madeat; SELECT * FROM p -- 1|7
 ALTER TABLE p ADD COLUMN IF NOT EXISTS madeat int; UPDATE p SET madeat = 0 RETURNING * -- 1|7|0
 ALTER TABLE p ALTER madeat TYPE text, ALTER "madeAt" TYPE numeric(5, 1); SELECT madeat, "madeAt" FROM p -- 0|7.0
 ALTER TABLE p RENAME id TO "MADEAT"; ALTER TABLE p DROP madeat; CREATE VIEW both_cases AS SELECT * FROM p; SELECT * FROM both_cases -- 1|7.0
+
+CREATE TABLE outside (x int, key int, unread int); CREATE TABLE inside (x int, inside int, unread int)
+CREATE VIEW both_sides AS SELECT outside.key FROM outside WHERE EXISTS (SELECT 1 FROM inside WHERE x = 1 AND inside IS NULL)
+ALTER TABLE inside DROP x -- 2BP01
+ALTER TABLE inside DROP inside -- 2BP01
+ALTER TABLE outside DROP key -- 2BP01
+ALTER TABLE outside DROP x; ALTER TABLE inside DROP unread; SELECT count(*) FROM both_sides -- 0
+SELECT 0.5::float8 > 0 FROM both_sides GROUP BY GROUPING SETS (0.5::float8, ()) HAVING 0.5::float8 > 0 -- t
