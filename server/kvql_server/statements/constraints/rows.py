@@ -71,7 +71,8 @@ class Table:
     ) -> list[Values]:
         """Return those of some values that no row has in these unique columns."""
         if wanted and self._exact_key is not None and set(columns) == set(self._exact_key.columns):
-            keys = keys_of([[one[at] for one in wanted] for at in map(columns.index, self._exact_key.columns)])
+            places = map(columns.index, self._exact_key.columns)
+            keys = keys_of([_decoded([one[at] for one in wanted]) for at in places])
             exist = await transaction.reading.exist(self.storage, keys)
             return [values for values, exists in zip(wanted, exist, strict=True) if not exists]
         if (index := self.record.unique_index(columns)) is None:
@@ -94,8 +95,14 @@ class Table:
 
 
 def row_of(columns: Sequence[str], values: Values) -> Json:
-    pieces = [json_python(one) if type(one) is Json else one for one in values]
-    return Json.dump(dict(zip(columns, pieces, strict=True)))
+    return Json.dump(dict(zip(columns, _decoded(values), strict=True)))
+
+
+def _decoded(values: Sequence[Any]) -> Sequence[Any]:
+    """Return the results of ``values_of`` as a row has them."""
+    if Json not in map(type, values):
+        return values
+    return [json_python(one) if type(one) is Json else one for one in values]
 
 
 def values_of(rows: Sequence[Row], columns: Iterable[str]) -> list[Values]:

@@ -70,7 +70,8 @@ class Assignments:
                 if not assignment.path and not assignment.HasField("target"):
                     raise errors.error(errors.INVALID, "an assignment needs a column")
                 self.targets.append(Target(builder.scope, assignment, builder.rules.dialect))
-            if self.targets[-1].field and _means_default(assignment.expression, admission.fields):
+            is_default = _means_default(assignment.expression, admission.fields)
+            if self.targets[-1].field and is_default:
                 items.append(_default(builder, self.targets[-1].field))
             elif (field := self.targets[-1].field) and (field.generated or field.identity == ALWAYS):
                 from kvql_server.statements.constraints.violations import only_default
@@ -88,7 +89,8 @@ class Assignments:
                     builder.program(one) if isinstance(one, pb.Expression) else builder.constant(one) for one in rest
                 ]
                 items[-1] = Item(cells(builder, [items[-1], *steps]))
-            self.programs.append(Program(assignment.expression, base, ANY))
+            if not (self.targets[-1].field and is_default):  # the word is not the name of a field
+                self.programs.append(Program(assignment.expression, base, ANY))
             base += count_steps(assignment.expression)
             self.targets[-1].step = base
         self._check_once(base)

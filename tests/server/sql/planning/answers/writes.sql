@@ -34,3 +34,7 @@ UPDATE doc SET j['2']['b'] = '5' WHERE id = 3 RETURNING j::text -- [1, null, {"b
 UPDATE doc SET j['-1'] = '6' WHERE id = 3 RETURNING j::text -- [1, null, 6]
 UPDATE doc SET j[-9] = '6' WHERE id = 3 -- 22023
 UPDATE doc SET j['a']['b'] = '6' WHERE id = 2 -- 22023
+
+CREATE TABLE pair (id int, j jsonb, value int, n int DEFAULT 3, PRIMARY KEY (j, id)); INSERT INTO pair VALUES (1, '{"a": 1}', 1, 1)
+ALTER TABLE pair ADD FOREIGN KEY (j, id) REFERENCES pair (j, id); SELECT id FROM pair -- 1
+UPDATE pair SET value = value + pair.value, n = DEFAULT WHERE EXISTS (SELECT FROM pair WHERE false); SELECT n FROM pair -- 1
