@@ -10,6 +10,7 @@ from kvql.compiler.expressions import compile_expression, constant_array
 from kvql.compiler.parameters import Parameters, encodable, text_of
 from kvql.dialects import KVQL, POSTGRES, Dialect
 from kvql.full_names import parts_in
+from kvql.node import changed
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, from_python, type_of
 
@@ -112,6 +113,8 @@ def column_name(item: ast.Item, dialect: Dialect = KVQL) -> str:
             return ".".join(parts[-2:]) if names.is_metadata(parts) else names.exact(parts[-1])
         case ast.Call(name="->" | "~"):
             pass
+        case ast.Call(name="array_slice", arguments=(whole, _, _)) if cast and dialect.names_columns_internally:
+            return column_name(ast.Item(changed(cast, operand=whole)), dialect)
         case ast.Call(name="array_slice", arguments=(whole, _, _)):
             return column_name(ast.Item(whole), dialect)
         case ast.Row():

@@ -63,6 +63,8 @@ number of places to remove from the stack, the way to compute the rule's value, 
 
 def _recipe(rule: int, preferred: dict[str, build.Builder]) -> Recipe:
     symbol, size, what, kept = RULES[rule]
+    if what == "+pass" and size == 3 and "enclosed" in preferred:
+        what = "enclosed"
     mode = _MODES.get(what, BUILD)
     cells = tuple(3 * (k - size) + 1 for k in kept)
     extra: Any = cells

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from kvql import ast, errors
 from kvql.full_names import TEMPORARY
+from kvql.node import changed
 from kvql.parser import build
 from kvql.parser.build import Builder, expressions, literals, queries, sessions
 from kvql.span import Span
@@ -159,11 +160,38 @@ def without_nested_comments(text: str) -> str:
 
 
 def _chain(first: ast.Expression, rest: list[Any], *, span: Span) -> ast.Expression:
-    """Read ``~ a + b`` as ``~ (a + b)``, because this sign binds less tightly than arithmetic in PostgreSQL."""
-    is_bare = first.span is not None and first.span.start == span.start
-    if isinstance(first, ast.Call) and first.name == "~" and is_bare and rest[0] in _ARITHMETIC:
-        return expressions.inverted(expressions.chain(first.arguments[0], rest, span=span), span=span)
-    return expressions.chain(first, rest, span=span)
+    """Read ``a * ~ b + c`` as ``a * ~ (b + c)``, because this sign binds less tightly than arithmetic in PostgreSQL."""
+    parts = [first, *rest]
+    for at in range(len(parts) - 3, -1, -2) if rest[0] in _ARITHMETIC else ():
+        if _is_open(parts[at]):
+            parts[at:] = [_continued(parts[at], parts[at + 1 :], span.end)]
+    return expressions.chain(parts[0], parts[1:], span=span) if parts[1:] else parts[0]
+
+
+class _Closed(Span):
+    """The span of an expression that stands in parentheses."""
+
+
+def enclosed(node: Any, *, span: Span) -> Any:
+    return changed(node, span=_Closed(*node.span)) if _is_open(node) else node
+
+
+def _is_open(node: Any) -> bool:
+    """Return whether an expression ends with the operand of a ``~``, to which more arithmetic would belong."""
+    while type(node) in (ast.Chain, ast.Sign) and type(node.span) is not _Closed:
+        node = node.operand if type(node) is ast.Sign else node.rest[-1][1]
+    return type(node) is ast.Call and node.name == "~" and len(node.arguments) == 1 and type(node.span) is Span
+
+
+def _continued(node: Any, rest: list[Any], end: int) -> Any:
+    """Append operators and operands to the last ``~`` of an open expression."""
+    span = Span(node.span.start, end)
+    if type(node) is ast.Sign:
+        return changed(node, operand=_continued(node.operand, rest, end), span=span)
+    if type(node) is ast.Chain:
+        operator, last = node.rest[-1]
+        return changed(node, rest=(*node.rest[:-1], (operator, _continued(last, rest, end))), span=span)
+    return expressions.inverted(_chain(node.arguments[0], rest, span=span), span=span)
 
 
 _ARITHMETIC: Final = ("+", "-", "*", "/", "%", "^")

@@ -98,9 +98,14 @@ def type_of(own: OperandType) -> SqlType | None:
     return column.type if column.is_known or column.type == JSONB else None
 
 
-def _common(operands: Operands) -> SqlType | None:
+def _of_alternatives(operands: Operands) -> SqlType | None:
     known = [one for one in operands if one is not None]
-    sql = (common(map(of_type, known)) or known[0]) if known else None
+    return (common(map(of_type, known)) or known[0]) if known else None
+
+
+def _common(operands: Operands) -> SqlType | None:
+    """Return the type for the operands of an operator. ``varchar`` has none of its own."""
+    sql = _of_alternatives(operands)
     return TEXT if sql is not None and sql.name == "varchar" else sql
 
 
@@ -117,14 +122,17 @@ def _wanted(node: Node, operands: Operands) -> Operands:
         return [operands[-1] and operands[-1].element, (_common(operands[:1]) or TEXT).array]
     if op == pb.OP_CASE:
         results = node.results
-        result, test = (
-            _common([one for at, one in enumerate(operands) if (at in results) is own]) for own in (True, False)
-        )
+        result = _of_alternatives([operands[at] for at in results])
+        test = _common([one for at, one in enumerate(operands) if at not in results])
         return [result if at in results else test if node.step.flags & HAS_OPERAND else BOOL for at in range(count)]
     if op == pb.OP_INDEX:
         return [JSONB, INT4 if alike and alike.element_oid else TEXT]
     if op == pb.OP_CONCAT:
         return [alike if alike and alike.stored in (Type.JSON, Type.BYTES) else TEXT] * count
+    if op == pb.OP_PLUS:
+        return [named("float8")]
+    if alike is not None and (op == pb.OP_JSON_ARRAY or (_is_choice(node) and node.name.lower() != "nullif")):
+        return [_of_alternatives(operands)] * count
     if op == pb.OP_CALL:
         arguments = [*_arguments(node, operands[: node.step.arity]), *[None] * count][: node.step.arity]
         return [*arguments, BOOL if node.step.flags & FILTER else None]

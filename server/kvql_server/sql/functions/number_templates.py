@@ -166,14 +166,18 @@ def _filled(parts: list[_Part], digits: str, is_negative: bool, blank: str) -> s
     return "".join(out)
 
 
-def read_number(text: str, template: str) -> Decimal:
-    """Read one character for each part of the template. Signs and separators may be absent."""
+def read_number(text: str, template: str, *, fills_groups: bool = True) -> Decimal:
+    """Read one character for each part of the template. Signs and separators may be absent.
+
+    Without ``fills_groups``, FM takes the group separators out of the template, as it does in PostgreSQL."""
     rest, digits, is_negative = text[: 2 * LENGTH_MAX], "", False
     fields = [
         field for part in _number_parts(template) for field in ([part.field] if part.field else [""] * len(part.text))
     ]
     for field in {"RN", "EEEE", "V"}.intersection(fields):
         raise errors.error(errors.NOT_SUPPORTED, f'"{field}" not supported for input')
+    if "FM" in fields and not fills_groups:
+        fields = [field for field in fields if field != ","]
     places = sum(map(fields[fields.index(".") :].count, _DIGITS)) if "." in fields else 0
     for field in fields:
         if field in (*_DIGITS, "."):

@@ -430,6 +430,14 @@ def power(base: Any, exponent: Any) -> Any:
     return _computed(lambda context: context.power(base, exponent), scale, base, exponent)
 
 
+def _with_typed_null(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    """Beside a ``numeric``, a NULL without a type is a ``numeric`` too."""
+    sql = common(operands).sized(())
+    if sql.stored is Type.DECIMAL:
+        operands = [item if item.types else cast(builder, item, sql) for item in operands]
+    return plain(operands)
+
+
 define(
     "power",
     [
@@ -440,6 +448,7 @@ define(
     _help("power(x, y)", "x to the power of y; the same as `x ^ y`.", ["power(2, 10)", "power(1.05, 2)"]),
     aliases=["pow", "^"],
     kernel="POWER",
+    postgres=_with_typed_null,
 )
 
 

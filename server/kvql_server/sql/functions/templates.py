@@ -7,6 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from kvql.values import Type, zones
+from kvql.values.sql_types import SQL_TYPES
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library.functions import Help, define
 from kvql_server.sql.expressions.library.signatures import FLOAT, NUMBER, TEXT, TIME, Signature
@@ -79,6 +80,12 @@ def _formatted_in_zone(builder: Builder, name: str, operands: list[Item], plain:
     return plain([time, template])
 
 
+def _read_number(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    if any(item.types != {Type.TEXT} for item in operands):
+        return plain(operands)
+    return computed(builder, partial(read_number, fills_groups=False), SQL_TYPES["numeric"], *operands)
+
+
 def _as_text(builder: Builder, item: Item) -> Item:
     return cast(builder, item, conversions.TEXT)
 
@@ -111,4 +118,5 @@ define(
     "to_number",
     [Signature([TEXT, TEXT], Type.DECIMAL, read_number)],
     Help("numbers", "to_number(text, template)", "Reads a formatted number.", ["to_number('1,234.5', '9,999.9')"]),
+    postgres=_read_number,
 )

@@ -13,7 +13,7 @@ from kvql.values import Json, Type
 from kvql.values.sql_types import SqlType, named
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.items import DISTINCT, FILTER
-from kvql_server.sql.expressions.library import functions, implicit, json_scalars
+from kvql_server.sql.expressions.library import functions, implicit, json_scalars, types
 from kvql_server.sql.expressions.library.arrays import object_of, piece_of
 from kvql_server.sql.expressions.library.functions import RowFunction, Rows
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, of_type
@@ -160,10 +160,12 @@ class Flow:
     def as_item(self, slot: Slot) -> Slot:
         """Return a slot that has the values of this one as an array stores them."""
         if slot.type.only is Type.BYTES and self.context.dialect.has_exact_types:
-            return self.cast([slot], [named("text")])[0]
-        if not (slot.type.is_json and self.context.dialect.has_json_scalars):
+            convert = _bytes_as_item
+        elif slot.type.is_json and self.context.dialect.has_json_scalars:
+            convert = json_scalars.to_item
+        else:
             return slot
-        return self.slots([self.context.nodes.converted(slot, json_scalars.to_item, "as_item")])[0]
+        return self.slots([self.context.nodes.converted(slot, convert, "as_item")])[0]
 
     def producer(self, call: Node, *, is_value: bool = False) -> Producer:
         """Compute the arguments of a function that returns rows, and make slots for its columns."""
@@ -239,3 +241,7 @@ def share(conditions: Sequence[Node]) -> float:
     for condition in conditions:
         out *= 0.1 if condition.op == pb.OP_EQ else 0.9 if condition.op == pb.OP_NE else 0.4
     return out
+
+
+def _bytes_as_item(value: Any) -> Any:
+    return None if value is None else types.of(named("bytea")).to_item(value)

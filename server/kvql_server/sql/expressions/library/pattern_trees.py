@@ -244,6 +244,8 @@ class Parser:
 
     def _member(self) -> str:
         if named := self._read(_NAMED):
+            if self.is_insensitive and named[0] in ("[:upper:]", "[:lower:]"):
+                return "[:alpha:]"  # this includes the letters that have no case
             return _in_set(named[2]) if named[2] else named[0]
         if self._text.startswith(("[.", "[=", "[:"), self._at):
             raise UnknownSyntaxError

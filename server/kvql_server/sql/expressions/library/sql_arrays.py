@@ -85,6 +85,13 @@ def stacked(record: Array, rows: Json) -> Json:
     return rows if any(shapes) else EMPTY
 
 
+def filled(record: Array, array: Json, sizes: Any) -> Json:
+    """Check the result of ``array_fill``."""
+    if type(sizes) is Json and len(item_pieces(sizes)) > 1:
+        record.check_dimensions_allowed()
+    return array
+
+
 def accumulated(record: Array, rows: Json | None) -> Json | None:
     """Check the result of ``array_agg`` for arrays."""
     if rows is None:

@@ -118,8 +118,13 @@ class Covariance(Spread):
     def result(self) -> float | None:
         with localcontext(_UNROUNDED):
             shared = self._count * self._products - self._sum * self._other._sum
-            divisor = _NEAR.sqrt(self.spread() * self._other.spread()) if self._name == "corr" else self.divisor()
+            divisor = _NEAR.sqrt(self._both_spreads()) if self._name == "corr" else self.divisor()
         return _float(_NEAR.divide(shared, divisor)) if divisor else None
+
+    def _both_spreads(self) -> Decimal:
+        """Return the product of the spreads. It is 0 if one of them is, even if the other is NaN."""
+        own, other = self.spread(), self._other.spread()
+        return _UNROUNDED.multiply(own, other) if own and other else Decimal(0)
 
 
 class Regression(Covariance):
@@ -143,7 +148,8 @@ class Regression(Covariance):
                 "regr_sxy": (xy, count),
                 "regr_slope": (xy, xx),
                 "regr_intercept": (self._sum * xx - self._other._sum * xy, count * xx),
-                "regr_r2": (xy * xy, xx * yy) if yy else (xx, xx),  # a level line fits perfectly
+                # a level line fits perfectly
+                "regr_r2": (xy * xy, self._both_spreads()) if yy else (count, count if xx else xx),
             }[self._name]
         return _float(_NEAR.divide(dividend, divisor)) if divisor else None
 

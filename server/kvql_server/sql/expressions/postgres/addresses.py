@@ -21,7 +21,12 @@ if TYPE_CHECKING:
 
 _INET: Final = SQL_TYPES["inet"]
 _MAC: Final = SQL_TYPES["macaddr"]
-_OF_BITS: Final[dict[str, Callable[..., int]]] = {"&": operator.and_, "|": operator.or_, "~": operator.invert}
+_OF_BITS: Final[dict[str, Callable[..., int]]] = {
+    "&": operator.and_,
+    "|": operator.or_,
+    "~": operator.invert,
+    "trunc": lambda number: number >> 24 << 24,
+}
 
 
 def _out_of_range() -> Error:
@@ -82,7 +87,7 @@ _OF_ADDRESSES: Final[dict[str, tuple[Callable[..., Any], Any]]] = {
     "~": (_inverted, _INET),
     "-": (_distance, INT8),
 }
-OPERATORS: Final = frozenset({*_OF_ADDRESSES, "+"})
+OPERATORS: Final = frozenset({*_OF_ADDRESSES, *_OF_BITS, "+"})
 
 
 def are_meant(operands: list[Item]) -> bool:
@@ -96,7 +101,8 @@ def _of_hardware(combine: Callable[..., int], *addresses: str) -> str:
 
 def translated(builder: Builder, sign: str, operands: list[Item]) -> Item:
     is_hardware = any(sql_of(item) is _MAC for item in operands)
-    if len(operands) != (1 if sign == "~" else 2) or (is_hardware and sign not in _OF_BITS):
+    exists = sign in _OF_BITS if is_hardware else sign != "trunc"
+    if not exists or len(operands) != (1 if sign in ("~", "trunc") else 2):
         titles = ", ".join([sql_of(item).title for item in operands])
         raise errors.error(errors.UNKNOWN_FUNCTION, f"operator does not exist: {sign} for {titles}")
     if is_hardware:

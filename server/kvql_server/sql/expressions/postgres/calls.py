@@ -128,7 +128,8 @@ def _type_for(parameter: Parameter, others: list[tuple[OperandType, Parameter]],
             return None  # it can be an interval, too
         return SQL_TYPES["date" if parameter.sql == "date" else "timestamptz"]
     if Type.TEXT in accepts:
-        if Type.BYTES in accepts and any(own.only is Type.BYTES for own, _ in others):
+        is_any = Type.JSON in accepts and not parameter.is_alike  # it does not follow the other arguments
+        if Type.BYTES in accepts and not is_any and any(own.only is Type.BYTES for own, _ in others):
             return SQL_TYPES["bytea"]
         return SQL_TYPES[parameter.sql] if parameter.sql in ("bytea", "interval") else None
     alike = common([own for own, one in others if one.is_alike]) if parameter.is_alike else None

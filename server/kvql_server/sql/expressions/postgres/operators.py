@@ -17,7 +17,7 @@ from kvql.values.sql_types import SQL_TYPES, VECTORS, SqlType, find, named, spel
 from kvql.values.times import difference
 from kvql_server.sql.expressions import comparands, conditions
 from kvql_server.sql.expressions.calls import call
-from kvql_server.sql.expressions.items import AS_WRITTEN, HAS_ELSE, HAS_OPERAND, NEGATED, OR_FIELD, Item
+from kvql_server.sql.expressions.items import AS_WRITTEN, HAS_ELSE, HAS_OPERAND, NEGATED, OF_ROW, OR_FIELD, Item
 from kvql_server.sql.expressions.library import (
     arrays,
     functions,
@@ -109,6 +109,8 @@ def translated(builder: Builder, step: pb.Step, name: str, operands: list[Item],
             raise errors.error("42704", f'type "{name[:64]}" does not exist')
         is_one_character = spelling(name).removesuffix("[]") in ("char", "character")
         sizes = [one.value for one in operands[1:]] or ([1] if is_one_character else [])
+        if spelling(name) == "bpchar" and not sizes and operands[0].kind is str and operands[0].known is not None:
+            sizes = [*builder.constants.derive(_padded_size, operands[0].known).value]
         is_real = spelling(name) == "float" and sizes and sizes[0] <= 24
         item, used = cast(builder, operands[0], SQL_TYPES["float4"] if is_real else named(name, sizes)), operands
     elif step.op == pb.OP_FIELD:
@@ -122,6 +124,11 @@ def translated(builder: Builder, step: pb.Step, name: str, operands: list[Item],
         or not all(_suits_vectors(new, operands[at]) for at, new in changed.items())
     )
     return replace(item, is_special=is_special, converted=changed)
+
+
+def _padded_size(text: str) -> tuple[int, ...]:
+    """Return the length with which a ``bpchar`` keeps the spaces at its end, or nothing if it has none."""
+    return (len(text),) if text.endswith(" ") else ()
 
 
 def _suits_vectors(new: Item, old: Item) -> bool:
@@ -344,6 +351,8 @@ def _concat(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain)
         item = Item(f"{builder.bind(array_cat.call)}({', '.join(codes)})", max(i.depth for i in both) + 2)
         return builder.folded(marked(item, sql.sized(())), both)
     sql = common(operands)
+    if sql.name == "json" and any(map(is_quoted, operands)):  # only jsonb has an operator of its own
+        return plain([as_text(builder, item) for item in operands])
     if sql.name in JSONS:
         return computed(builder, jsons.joined, JSONB, *[placed(builder, item, JSONB) for item in operands])
     if sql.stored is Type.BYTES:
@@ -384,7 +393,15 @@ def _array(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) 
 
 
 def _object(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
+    if step.flags & OF_ROW:
+        operands = [
+            computed(builder, _as_json_number, JSONB, item) if item.types == {Type.FLOAT} else item for item in operands
+        ]
     return plain([for_json(builder, item) for item in operands])
+
+
+def _as_json_number(number: float) -> int | float:
+    return int(number) if number.is_integer() and abs(number) < 1e15 else number
 
 
 _RULES: Final[dict[int, Callable[[Any, pb.Step, list[Item], Plain], Item]]] = {
