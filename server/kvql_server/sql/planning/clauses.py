@@ -175,7 +175,7 @@ class ClauseBinder:
         self._aliases.come_first = True
         sets = self._sets(keys or ())
         if keys and sets:
-            self._keep_constants([*[node for _, node in self._items], *having], keys)
+            having = self._keep_constants(having, keys)
         bounds = self._bounds()
         orders = self._order_by()
         distinct_on = self._distinct_on()
@@ -451,8 +451,9 @@ class ClauseBinder:
         self._items = [(name, apart.get(node, node)) for name, node in self._items]
         return [apart.get(key, key) for key in keys]
 
-    def _keep_constants(self, roots: Sequence[Node], keys: Sequence[Node]) -> None:
-        """Let a constant operand keep its value in a total, although it equals a key of the grouping sets."""
+    def _keep_constants(self, having: Sequence[Node], keys: Sequence[Node]) -> list[Node]:
+        """Let a constant operand or condition keep its value in a total, although it equals a key of the grouping sets.
+        Return the conditions of HAVING."""
         constants = {key.identity for key in keys if key.children and not (key.slots or key.contains)}
         grouped = {key.identity for key in keys}
         nodes = self._context.nodes
@@ -460,11 +461,14 @@ class ClauseBinder:
         def enters(node: Node) -> bool:
             return node.identity not in grouped and not node.kind & AGGREGATE and node.name != "grouping"
 
-        for node in filter(enters, walk(roots if constants else (), enters)):
-            node.children = [
-                replace(one, identity=nodes.of_both(one, one)) if one.identity in constants else one
-                for one in node.children
-            ]
+        def kept(node: Node) -> Node:
+            return replace(node, identity=nodes.of_both(node, node)) if node.identity in constants else node
+
+        conditions = [*map(kept, having)]
+        roots = [*[node for _, node in self._items], *conditions] if constants else []
+        for node in filter(enters, walk(roots, enters)):
+            node.children = [*map(kept, node.children)]
+        return conditions
 
     def _listed(self, expression: pb.Expression, base: int, clause: str) -> list[Node]:
         """Bind an expression of ORDER BY or DISTINCT ON. Return the expressions that it stands for."""

@@ -423,9 +423,16 @@ class Names:
                 member = level.member(parts[0])
                 assert member is not None
                 if name in RESERVED and (member.has_documents or not member.declares(parts[1])):
-                    return None  # as in ``key.ttl``
+                    if names.is_metadata(parts[:2]) or self._has_members(name):
+                        return None
+                    raise unknown(parts, member.columns)
                 return self.nest.imported(level.nest, member.column(parts[1:], parts))
         return None
+
+    def _has_members(self, word: str) -> bool:
+        """Return whether ``key`` or ``value`` can be a document or a JSON column."""
+        members = [one for level in self._levels() for one in level.members]
+        return any(one.has_documents or (one.lists(word) and Type.JSON in one.type_of(word).stored) for one in members)
 
     def _exact_column(self, parts: Sequence[str]) -> Node | None:
         name = exact(parts[0])

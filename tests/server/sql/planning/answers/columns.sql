@@ -23,3 +23,4 @@ ALTER TABLE inside DROP inside -- 2BP01
 ALTER TABLE outside DROP key -- 2BP01
 ALTER TABLE outside DROP x; ALTER TABLE inside DROP unread; SELECT count(*) FROM both_sides -- 0
 SELECT 0.5::float8 > 0 FROM both_sides GROUP BY GROUPING SETS (0.5::float8, ()) HAVING 0.5::float8 > 0 -- t
+SELECT 1, true::bool FROM both_sides GROUP BY CUBE (2) HAVING true::bool -- 1|

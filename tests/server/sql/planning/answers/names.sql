@@ -34,3 +34,8 @@ SELECT int8, id FROM (SELECT ('{1}'::int8[])[1], (SELECT id FROM pair UNION SELE
 SELECT id AS a, id AS b, id FROM pair GROUP BY GROUPING SETS (a, 2) ORDER BY 1 -- 1||1;|1|
 SELECT '1'::int, '1'::int FROM pair GROUP BY ROLLUP ('1'::int) HAVING grouping('1'::int) = 1 -- |1
 SELECT version FROM (SELECT key.version FROM (VALUES (0)) key (version)) x -- 0
+
+CREATE TABLE lone (id int, key int); INSERT INTO lone VALUES (1, 2)
+SELECT value.absent FROM lone AS value -- 42703
+SELECT key.absent FROM lone AS key -- 42703
+SELECT key.key, value.id FROM lone AS key, lone AS value -- 2|1
