@@ -8,11 +8,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
+from kvql.dialects import dialect_of
 from kvql.names import short
 from kvql_server.catalog.records import CHECK, NAMESPACE, Constraint, Index, Namespace, decode_entry, formula_in
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
 from kvql_server.engines.index_entries import is_null
 from kvql_server.sql.expressions.index_terms import definition
+from kvql_server.sql.expressions.partial import compile_error
 from kvql_server.statements.constraints.rows import Table, row_of, values_of
 from kvql_server.statements.constraints.rules import is_broken
 
@@ -27,9 +29,12 @@ Pairs = Callable[[str], Iterable[tuple[str, Entry]]]
 class BrokenRow(NamedTuple):
     table: str
     key: str
+    """It is empty if the reason holds for all rows."""
     reason: str
 
     def __str__(self) -> str:
+        if not self.key:
+            return f"{self.table}: {self.reason}"
         return f"{self.table}, key {short(self.key)}: {self.reason}"
 
 
@@ -89,6 +94,12 @@ class RowsCheck:
                 yield BrokenRow(name, key, f'it violates check constraint "{check.name}"')
 
     def _duplicates(self, name: str, index: Index) -> Iterator[BrokenRow]:
+        formulas = [formula for formula in map(formula_in, index.paths) if formula]
+        error = compile_error(index.condition, formulas, self._records[name].fields, dialect_of(index))
+        if error is not None:
+            reason = f'unique index "{index.name}" enforces nothing ({error.message}); drop it and create it again'
+            yield BrokenRow(name, "", reason)
+            return
         for share in self._shares(name):
             firsts: dict[str, str] = {}
             for key, term in self._terms(name, index, share):

@@ -113,12 +113,30 @@ class _Pair:
         self.value = value
 
 
+def _condition_builder(fields: Sequence[Field], dialect: Dialect) -> Builder:
+    builder = Builder(Scope("", fields, has_clocks=False), 0, STEPS_MAX, rules=Rules(dialect))
+    builder.clause = "WHERE"
+    # earlier releases accepted constants and names that now fail or mean the time, and their stores must open
+    builder.is_lenient = True
+    return builder
+
+
+def compile_error(condition: str, formulas: Sequence[str], fields: Sequence[Field], dialect: Dialect) -> Error | None:
+    """Return the error with which this release refuses the stored condition or an expression of an index."""
+    try:
+        if condition:
+            _condition_builder(fields, dialect).program(decoded(condition), 0)
+        for formula in formulas:
+            Builder(Scope("", fields), 0, STEPS_MAX, rules=Rules(dialect)).program(decoded(formula))
+    except Error as e:
+        return e
+    return None
+
+
 def test(condition: str, fields: Sequence[Field], dialect: Dialect = KVQL) -> Callable[[str, Any], bool]:
     """Return a function that tells whether a pair, given by key and value, belongs to a partial index. A pair for which
     the condition fails with an error does not."""
-    # earlier releases accepted constants and names that now fail or mean the time, and their stores must open
-    builder = Builder(Scope("", fields, has_clocks=False), 0, STEPS_MAX, rules=Rules(dialect))
-    builder.clause, builder.is_lenient = "WHERE", True
+    builder = _condition_builder(fields, dialect)
     try:
         truth = builder.program(decoded(condition), 0).truth
     except Error:  # under a corrected meaning, it fails for every pair
