@@ -72,7 +72,7 @@ class Expressions:
         value = None if dice.chance(null) else values.draw(dice.random, type, special, theme)
         if can_be_bare(type, value) and dice.chance(0.85):
             spelling = Spelling.BARE
-        elif is_placed and dice.chance(0.7):
+        elif is_placed and dice.chance(dice.uncast):
             spelling = Spelling.QUOTED
         elif not type.endswith("[]") and dice.chance(0.2):
             spelling = Spelling.ESCAPED if type == "text" else Spelling.PREFIXED
@@ -309,9 +309,11 @@ class Expressions:
             is_known = parameter == type or (
                 parameter != "any" and not (ITEMS | ARRAYS).isdisjoint(parameters[:position])
             )
-            is_placed = (
-                is_known and (is_open or position > 0) and overload.kind is not Kind.AGGREGATE and dice.chance(0.7)
-            )
+            is_placed = is_known and (is_open or position > 0) and overload.kind is not Kind.AGGREGATE
+            is_placed = is_placed and dice.chance(dice.uncast)
+            if not overload.is_strict and dice.chance(0.15):
+                arguments.append(self.constant(type, null=1))
+                continue
             if theme:
                 arguments.append(self.constant(type, theme, is_placed=is_placed and type.startswith("text")))
                 continue
@@ -349,14 +351,25 @@ class Expressions:
         return self.call(self.dice.choose(overloads) if overloads else self.overload(Kind.SCALAR), scope, 0)
 
     def overload(self, kind: Kind) -> Overload:
-        """Choose a name first, so that one with many overloads does not push the others aside."""
-        vocabulary = self.dice.vocabulary
-        overloads = vocabulary.overloads[self.dice.choose(vocabulary.names(kind))]
-        if kind is Kind.SCALAR and self.dice.chance(0.25):
-            overloads = vocabulary.overloads.get(self.dice.pick(("+", "-", "-", "*", "/", "%", "||")), overloads)
-        elif kind is Kind.SCALAR and self.dice.chance(0.15):
-            overloads = vocabulary.with_themes or overloads  # a format or a pattern has many more cases than a number
-        return self.dice.choose(overloads)
+        """Choose a name first, so that one with many overloads does not push the others aside.
+
+        Formats, zones, patterns, arrays and a NULL that counts have many more cases than a number, so they come more
+        often."""
+        dice = self.dice
+        vocabulary = dice.vocabulary
+        named = vocabulary.overloads[dice.choose(vocabulary.names(kind))]
+        if kind is not Kind.SCALAR:
+            return dice.choose(named)
+        theme = dice.pick((*values.THEMES, *("zone", "time format", "number format") * 3))
+        groups = {
+            "name": named,
+            "operator": vocabulary.overloads.get(dice.pick(("+", "-", "-", "*", "/", "%", "||", "||"))),
+            "theme": vocabulary.by_theme[theme],
+            "array": vocabulary.with_arrays,
+            "null": vocabulary.not_strict,
+        }
+        group = dice.weighted({"name": 48, "operator": 20, "theme": 20, "array": 5, "null": 7})
+        return dice.choose(groups[group] or named)
 
     # ── conditions ────────────────────────────────────────────────────────────────────────────────────────────────
 

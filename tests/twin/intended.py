@@ -15,6 +15,7 @@ from tests.twin import tree
 from tests.twin.compare import Difference, Verdict, have_same_rows
 from tests.twin.model import Case
 from tests.twin.sides import Answer
+from tests.twin.vocabulary import FAMILIES
 
 _ITEM: Final = re.compile(r'"((?:[^"\\]|\\.)*)"|[^{},"]+')
 """An item in the text of an array."""
@@ -95,9 +96,20 @@ def _zero_in_array(case: Case, difference: Difference) -> bool:
     return _same_after(case, difference, change)
 
 
+def _one_dimension(case: Case, difference: Difference) -> bool:
+    """PostgreSQL reads the inner arrays of a document as a second dimension, and KVQL as items."""
+    is_read = any("_record" in label for label in tree.labels(case.sql))
+    has_dimensions = any((cell or "").startswith("{{") for row in difference.expected.rows for cell in row)
+
+    def change(cell: str, type: str) -> str:
+        return re.sub(r'[]["\\ {}]', "", cell) if type in ("json[]", "jsonb[]") else cell
+
+    return is_read and has_dimensions and _same_after(case, difference, change)
+
+
 def _padding(case: Case, difference: Difference) -> bool:
     """A computed ``char`` lacks spaces at its end. A column that is only read must have them."""
-    is_computed = any(node.label and node.type.startswith("bpchar") for node in tree.walk(case.sql))
+    is_computed = any(node.label and node.type.startswith(FAMILIES[1]) for node in tree.walk(case.sql))
 
     def change(cell: str, type: str) -> str:
         if type == "bpchar[]":
@@ -129,6 +141,7 @@ ENTRIES: Final = (
     Entry("12.7", "The row of a table is a `jsonb` object", _row_as_object),
     Entry("12.7", "`pg_typeof` returns `text`", _name_of_type),
     Entry("12.7", "`-0` is 0 inside an array", _zero_in_array),
+    Entry("12.7", "an array of JSON has one dimension", _one_dimension),
     Entry("12.7", "`char(n)` loses its padding where its length is unknown", _padding),
     Entry("12.7", "No time is before the year 1", _first_year),
     Entry("4.73", "Names of declared fields can be written in any case", _any_case),

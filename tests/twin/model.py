@@ -125,6 +125,8 @@ class Dice:
     """The probability that a value is a special one."""
     wild: float = 0.1
     """The probability that an expression uses any function or cast, and not only those that cannot fail."""
+    uncast: float = 0.7
+    """The probability that a constant has no cast if it needs none."""
 
     def chance(self, probability: float) -> bool:
         return self.random.random() < probability

@@ -200,9 +200,22 @@ class Runner:
         return True
 
     def _shrink_statement(self, finding: Finding) -> None:
+        executions = finding.case.executions
+
         def still_differs(case: Case) -> bool:
+            nonlocal executions
             self._refresh()
-            return self._differs(case, finding)
+            difference = finding.difference
+            if not self._differs(case, finding):
+                return False
+            if case.executions < executions:
+                # the earlier attempts have prepared this shape, and only new tables make the server forget it
+                _fill((self.theirs, self.ours), self._history)
+                finding.difference = difference
+                if not self._differs(case, finding):
+                    return False
+                executions = case.executions
+            return True
 
         undone = replace(finding.case, is_undone=True)
         if finding.case.lasts and still_differs(undone):

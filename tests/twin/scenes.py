@@ -82,14 +82,16 @@ class _Maker:
             "names": self._names,
         }
         dice = self.dice
-        usual = dice.special, dice.wild
+        usual = dice.special, dice.wild, dice.uncast
         if kind in ("expressions", "repeats"):
             dice.wild = 0.7
+        if kind == "repeats":
+            dice.uncast = 0.9
         dice.special = {"expressions": 0.4, "pairs": 0.3, "repeats": 0.0}.get(kind, dice.special)
         case = makers[kind]()
-        dice.special, dice.wild = usual
+        dice.special, dice.wild, dice.uncast = usual
         can_bind = kind in ("expressions", "queries", "writes", "repeats")
-        return replace(case, kind=kind, is_bound=can_bind and dice.chance(0.3 if kind == "repeats" else 0.1))
+        return replace(case, kind=kind, is_bound=can_bind and dice.chance(0.25 if kind == "repeats" else 0.1))
 
     def _value(self, scope: Scope) -> Sql:
         dice = self.dice
@@ -140,27 +142,61 @@ class _Maker:
     def _repeated(self) -> Case:
         """Return one shape with other constants in each execution. An early execution has special ones."""
         dice = self.dice
+        table = dice.pick(self.schema.stored)
+        scope = Scope([Source(table.name, table.columns)], is_bare=True)
+        key = Constant(type=table.columns[0].type, values=("1",), spelling=Spelling.QUOTED, theme="key")
         if dice.chance(0.55):
+            case = self._call_by_key(table, key)
+        elif dice.chance(0.65):
             case = self.writes.write(is_short=True)
         else:
-            table = dice.pick(self.schema.stored)
-            scope = Scope([Source(table.name, table.columns)], is_bare=True)
-            key = Constant(type=table.columns[0].type, values=("1",), spelling=Spelling.QUOTED, theme="key")
             where = sql("id = ", key) if dice.chance(0.7) else self.expressions.condition(scope, 0)
             value = self.expressions.call_on_column(scope) if dice.chance(0.6) else self._value(scope)
             case = Case(sql("SELECT ", value, f" FROM {table.name} WHERE ", where), "")
         # a server usually prepares a shape at its third execution
         odd_one = dice.pick((0, 1, 2, 2, 2, 2, 2, 3))
-        varied: dict[Sql, Sql | None] = {one: self._varied(one, odd_one) for one in tree.constants(case.sql)}
+        constants = tree.constants(case.sql)
+        # special values in all places at once often end in an error, and then nothing is prepared
+        uncast = [one for one in constants if one.spelling is Spelling.QUOTED and not one.theme]
+        chosen = dice.some(uncast or constants, 1, 1)
+        varied: dict[Sql, Sql | None] = {}
+        for one in constants:
+            varied[one] = self._varied(one, odd_one if one in chosen or dice.chance(0.25) else None)
         return replace(case, sql=tree.rewritten(case.sql, varied), executions=_EXECUTIONS)
 
-    def _varied(self, constant: Constant, odd_one: int) -> Constant:
+    def _call_by_key(self, table: Table, key: Sql) -> Case:
+        """Return a statement for one row, with a call of constants. It often fits the type of a column."""
+        dice = self.dice
+        columns = [one for one in table.columns if not one.is_key and not one.is_computed]
+        wanted = dice.pick(columns or table.columns).type
+        overloads = dice.vocabulary.with_literals
+        if dice.chance(0.6):
+            overloads = [one for one in overloads if one.result == wanted] or overloads
+        overload = dice.choose(overloads)
+        dice.uncast = 1.0
+        # an operator needs one operand with a type
+        call = self.expressions.call(overload, Scope(), 0, "" if overload.name.isidentifier() else wanted)
+        constants = tree.constants(call)
+        first = next((one for one in columns if constants[1:] and one.type == constants[0].type), None)
+        if first is not None and dice.chance(0.6):
+            call = tree.rewritten(call, {constants[0]: sql(first.name, type=first.type)})
+        targets = [one for one in columns if one.type == call.type]
+        if not targets or dice.chance(0.2):
+            return Case(sql("SELECT ", call, f" FROM {table.name} WHERE id = ", key), "")
+        name = dice.pick(targets).name
+        # a later execution can write the same row again, so each returns its value
+        statement = sql(f"UPDATE {table.name} SET {name} = ", call, " WHERE id = ", key, f" RETURNING {name}")
+        return Case(statement, "", probes=self.schema.probes(table), changes=True, is_undone=dice.chance(0.2))
+
+    def _varied(self, constant: Constant, odd_one: int | None) -> Constant:
         found: list[str | None] = []
         for execution in range(_EXECUTIONS):
             special = 0.9 if execution == odd_one and constant.theme != "key" else 0.1
-            value = values.draw(self.dice.random, constant.type, special, constant.theme)
-            if special > 0.5 and self.dice.chance(0.5):
+            value: str | None = values.draw(self.dice.random, constant.type, special, constant.theme)
+            if special > 0.5 and self.dice.chance(0.6):
                 value = values.oddest(constant.type, constant.theme) or value
+            elif special > 0.5 and self.dice.chance(0.2):
+                value = None
             is_spelt_alike = constant.spelling is not Spelling.BARE or can_be_bare(constant.type, value)
             found.append(value if is_spelt_alike else constant.values[0])
         return replace(constant, values=tuple(found))
@@ -176,6 +212,8 @@ class _Maker:
         if dice.chance(0.3):
             name = f"{dice.pick((source.alias, table.name))}.{name}"
         current = [one.name.strip('"').lower() for one in table.columns]
+        if name.strip('"').lower() == source.alias.strip('"').lower() and name.strip('"').lower() not in current:
+            name = own  # it would mean the row
         label = "name in another case" if name.rpartition(".")[2].strip('"').lower() in current else "former name"
         if dice.chance(0.7):
             return Case(sql(f"SELECT {name} FROM ", item, label=label), "")

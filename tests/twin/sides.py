@@ -57,7 +57,7 @@ class Answer(NamedTuple):
 
 class Outcome(NamedTuple):
     answers: list[Answer]
-    """One for each execution. In a transaction, the first error ends them."""
+    """One for each execution. The first error ends them in a transaction, and where it leaves a sequence undefined."""
     probes: list[Answer]
     effects: list[Answer]
 
@@ -116,7 +116,7 @@ class Side:
                 outcome.answers.append(self.ask(*tree.render_bound(case.sql, execution)))
             else:
                 outcome.answers.append(self.ask(tree.render(case.sql, execution, backwards=self._backwards)))
-            if case.is_undone and outcome.has_failed:
+            if (case.is_undone or case.before) and outcome.has_failed:
                 break
         if not (case.is_undone and outcome.has_failed):
             outcome.probes.extend(map(self.ask, case.probes))

@@ -11,7 +11,7 @@ from tests.twin.compare import Verdict
 from tests.twin.runner import REFUSED_SHARE_MAX, Runner
 
 pytestmark = pytest.mark.long
-COUNT = 1_000
+COUNT = 3_000
 
 
 @pytest.fixture(scope="module")

@@ -147,6 +147,7 @@ THEMES: Final[dict[str, Pool]] = {
     "sizes": _pool("{1} ¦ {2} ¦ {2,2}", "{0} ¦ {} ¦ {NULL} ¦ {1,3}"),
     "key": _pool("1 ¦ 2 ¦ 3 ¦ 4 ¦ 5", "8 ¦ 9 ¦ 0"),
     "fraction": _pool("0.5 ¦ 0.25 ¦ 0.9", "0 ¦ 1"),
+    "near time": _pool("2024-02-29 ¦ 2024-03-10 02:30:00 ¦ 2024-03-31 12:30:00 ¦ 2023-12-31", "2024-11-03 01:30:00"),
     "step": _pool("1 mon ¦ 20 days ¦ 500 hours", "-1 mon ¦ 1 year"),
 }
 ZONES: Final = ("UTC", "UTC", "Europe/Berlin", "America/New_York", "Asia/Kolkata")
@@ -156,6 +157,8 @@ def draw(random: Random, type: str, special: float, theme: str = "") -> str:
     """Return the text of a value. ``special`` is the probability of a special one."""
     if type.endswith("[]") and not theme:
         return _array(random, type[:-2], special)
+    if theme in _TEMPLATES and random.random() < special:
+        return _TEMPLATES[theme](random)
     pool = THEMES[theme] if theme else POOLS.get(type, _UNKNOWN)
     if not pool.special or random.random() >= special:
         return random.choice(pool.usual)
@@ -168,6 +171,29 @@ def oddest(type: str, theme: str = "") -> str | None:
     return pool.special[0] if pool.special else None
 
 
+def _time_template(random: Random) -> str:
+    fields = " ".join(THEMES["time format"].special).split()
+    parts = []
+    for _ in range(random.randint(1, 3)):
+        prefix = random.choice(("", "", "", "FM"))
+        suffix = random.choice(("", "", "", "", "th", "TH"))
+        parts.append(prefix + random.choice(fields) + suffix)
+    return random.choice(" -/").join(parts)
+
+
+def _number_template(random: Random) -> str:
+    fill = random.choice(("", "FM"))
+    whole = random.choice(("9", "99", "990", "0999", "9,999", "9G990", "999,999,999", ""))
+    fraction = random.choice(("", "", ".9", ".99", ".00", "D09", ".", "V9"))
+    sign = random.choice(
+        ("{}", "{}", "{}", "S{}", "{}S", "MI{}", "{}MI", "{}PR", "SG{}", "{}PL", "L{}", "{}th", "{} %")
+    )
+    return fill + sign.format(whole + fraction)
+
+
+_TEMPLATES: Final = {"time format": _time_template, "number format": _number_template}
+
+
 def _array(random: Random, item_type: str, special: float) -> str:
     def items(count: int) -> str:
         texts = []
@@ -176,7 +202,7 @@ def _array(random: Random, item_type: str, special: float) -> str:
             texts.append("NULL" if is_null else _item(draw(random, item_type, special / 2)))
         return "{" + ",".join(texts) + "}"
 
-    if random.random() < special / 3:
+    if random.random() < special / 2:
         width = random.randint(1, 2)
         return "{" + ",".join(items(width) for _ in range(random.randint(1, 2))) + "}"
     return items(random.choice((0, 1, 1, 2, 2, 2, 3)))

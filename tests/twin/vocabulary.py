@@ -55,12 +55,13 @@ _THEMES: Final = (
 """The meanings of text parameters, by their positions. Any other text parameter gets arbitrary texts."""
 _OVERLOADS: Final = """
     SELECT proname, proargtypes::oid[], prorettype, pronargdefaults, provariadic,
-        coalesce(array_length(proallargtypes, 1) > pronargs, false)
+        coalesce(array_length(proallargtypes, 1) > pronargs, false), proisstrict
     FROM pg_proc
     WHERE pronamespace <> 'information_schema'::regnamespace AND provolatile <> 'v'
         AND NOT EXISTS (SELECT FROM pg_aggregate WHERE aggfnoid = pg_proc.oid AND aggkind = 'h')
     UNION ALL
-    SELECT oprname, array_remove(ARRAY[oprleft, oprright], 0), oprresult, 0, 0, false FROM pg_operator
+    SELECT oprname, array_remove(ARRAY[oprleft, oprright], 0), oprresult, 0, 0, false, proisstrict
+    FROM pg_operator JOIN pg_proc ON pg_proc.oid = oprcode
     ORDER BY 1, 2"""
 
 
@@ -73,15 +74,24 @@ class Overload(NamedTuple):
     optional: int = 0
     repeats: bool = False
     record: Function | None = None
+    is_strict: bool = True
+    """Whether NULL in any argument makes the result NULL."""
 
     @property
     def kind(self) -> Kind:
         return self.record.kind if self.record else Kind.SCALAR
 
     @property
-    def has_theme(self) -> bool:
+    def themes(self) -> set[str]:
         themes = {self.theme(position, type) for position, type in enumerate(self.parameters)}
-        return bool(themes - {"", "small", "member", "path"})
+        return themes - {"", "small", "member", "path"}
+
+    @property
+    def reads_literal(self) -> bool:
+        """Whether a quoted constant is usual in some place, and must be read as another type than a text."""
+        parameters = self.parameters if self.name.isidentifier() else self.parameters[1:]
+        plain = {*FAMILIES[0], *FAMILIES[1], "name", "bool", "any", "text[]"}
+        return not plain.issuperset(parameters)
 
     def theme(self, position: int, type: str) -> str:
         """Return the meaning of an argument of this type, or nothing if any value will do."""
@@ -90,8 +100,8 @@ class Overload(NamedTuple):
             return "small"
         if type == "int4[]" and self._grows(position, "int4"):
             return "sizes"
-        if type == "interval" and self.kind is Kind.ROWS:
-            return "step"
+        if self.kind is Kind.ROWS and type in ("interval", *FAMILIES[2]):
+            return "step" if type == "interval" else "near time"
         if type == "text[]" and is_json:
             return "path"
         if type != "text":
@@ -126,9 +136,14 @@ class Vocabulary:
     def __post_init__(self) -> None:
         self._names: dict[Kind, list[str]] = defaultdict(list)
         self._by_result: dict[tuple[Kind, str], list[Overload]] = defaultdict(list)
-        self.with_themes = [
-            one for some in self.overloads.values() for one in some if one.kind is Kind.SCALAR and one.has_theme
-        ]
+        scalars = [one for some in self.overloads.values() for one in some if one.kind is Kind.SCALAR]
+        self.by_theme: dict[str, list[Overload]] = defaultdict(list)
+        for one in scalars:
+            for theme in one.themes:
+                self.by_theme[theme].append(one)
+        self.with_literals = [one for one in scalars if one.reads_literal and one.name not in _COMPARISONS]
+        self.with_arrays = [one for one in scalars if not ARRAYS.isdisjoint(one.parameters)]
+        self.not_strict = [one for one in scalars if not one.is_strict]
         self._by_first: dict[str, list[Overload]] = defaultdict(list)
         for name, overloads in self.overloads.items():
             self._names[overloads[0].kind].append(name)
@@ -230,11 +245,11 @@ def _of_record(record: Function) -> Iterator[Overload]:
 def _of_postgres(postgres: Any) -> dict[str, list[Overload]]:
     pseudo = dict(postgres.execute("SELECT oid, typname FROM pg_type WHERE typtype = 'p'").fetchall())
     found = defaultdict(list)
-    for name, oids, result, defaults, variadic, has_columns in postgres.execute(_OVERLOADS):
+    for name, oids, result, defaults, variadic, has_columns, is_strict in postgres.execute(_OVERLOADS):
         given = [*oids[:-1], variadic] if variadic else oids
         *parameters, returned = [pseudo.get(oid) or type_name(oid) or "?" for oid in (*given, result)]
         returned = "record" if has_columns else returned
-        found[name].append(Overload(name, tuple(parameters), returned, defaults, bool(variadic)))
+        found[name].append(Overload(name, tuple(parameters), returned, defaults, bool(variadic), is_strict=is_strict))
     return found
 
 
