@@ -226,8 +226,12 @@ def similar_substring(text: str, pattern: str, escape: str) -> str | None:
 
 
 def _similar_with_part(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
-    plain(operands)  # it checks the arguments
-    return computed(builder, partial(of_similar, has_part=True), conversions.TEXT, *operands)
+    checked = plain(operands)  # it is NULL or fails if an argument is not a text
+
+    def compute(_: str, *texts: str) -> str:
+        return of_similar(*texts, has_part=True)
+
+    return computed(builder, compute, conversions.TEXT, checked, *operands)
 
 
 define(
