@@ -11,6 +11,7 @@ Each collection of rows is a dict that ``scratch.lightened`` can move to a file.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable, Mapping, MutableMapping, Sequence
+from operator import ne
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvql import errors
@@ -182,7 +183,8 @@ class _Checker:
             page = await self._compared(table, dict(some))
             moved = _misplaced(table, page)
             if not keeps_all:
-                page = {key: one for key, one in page.items() if one[0] != one[1] or key in moved}
+                differ = _differ_in_text if table.passes_on_scales else ne
+                page = {key: one for key, one in page.items() if differ(*one) or key in moved}
             if table.record.children:
                 changes.update({key: one for key, one in page.items() if one[0] is not None})
             if is_again:  # the last check compares a row with its state before the statement
@@ -250,7 +252,8 @@ class _Checker:
         for name, (old, new) in changes.items():
             await turn()
             before, after = values_of([old or {}, new or {}], columns)
-            if None in before or before == after:
+            differ = _differ_in_text if cascades and key.on_update == CASCADE and parent.passes_on_scales else ne
+            if None in before or not differ(before, after):
                 continue
             if new is None and not await parent.lacking(transaction, columns, [before], turn):
                 continue  # the row has only got another key
@@ -422,6 +425,11 @@ class _Checker:
 def _is_plain(index: Index) -> bool:
     """Return whether the terms of an index depend only on its columns."""
     return not index.condition and all(len(path) == 1 for path in index.paths)
+
+
+def _differ_in_text(old: Any, new: Any) -> bool:
+    """Tell 1.0 from 1.00, too."""
+    return repr(old) != repr(new)
 
 
 def _first(earlier: Change | None, old: Row | None) -> Row | None:

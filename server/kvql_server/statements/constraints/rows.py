@@ -8,7 +8,8 @@ from typing import Any, TypeAlias
 
 import msgspec
 
-from kvql.values import Json
+from kvql.values import Json, Type
+from kvql.values.sql_types import named
 from kvql_server.catalog.records import NAMESPACE, Constraint, Index, Namespace, decode
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.index_entries import is_null
@@ -37,7 +38,11 @@ class Table:
         self._exact_key = exact = record.enforced_by_keys
         self.uniques = [one for one in record.indexes if one.unique and not (exact and exact.name == one.name)]
         """The unique indexes that the keys of the pairs do not enforce."""
-        self._decode = narrow_decoder({path[0] for index in record.indexes for path in index.paths if path})
+        indexed = {path[0] for index in record.indexes for path in index.paths if path}
+        self._decode = narrow_decoder(indexed)
+        decimals = {one.name for one in record.fields if named(one.type).stored is Type.DECIMAL and not one.arguments}
+        self.passes_on_scales = bool(record.children and decimals & indexed)
+        """Whether a cascade can be due although the values stay equal, as from 1.0 to 1.00."""
 
     def rows(self, values: Sequence[Any]) -> list[Any]:
         """Decode the indexed columns of some values. A None stays as it is."""

@@ -207,6 +207,8 @@ async def rename(schema: Schema, table: str, old: str, new: str) -> None:
         await schema.change(child, constraints=theirs)
     for name, sequence in (await sequences.owned(schema, table, old)).items():
         sequences.put(schema, name, replace(sequence, column=new))
+    # the new name could hide a column of an outer query
+    views.check_none(await views.naming(schema, table, new), f"rename column {old} to {new}")
     await column_changes.follow(schema, table, record.fields)
     await build_again(schema, table, {one: index(one) for one in indexes_on(table, record, old)})
 

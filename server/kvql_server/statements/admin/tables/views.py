@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from base64 import b64encode
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
-from copy import copy
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -171,40 +169,45 @@ async def reading(schema: Schema, table: str, column: str) -> list[str]:
     """Return the views that read a column: those that name it, or cannot be planned without it.
 
     Without the column, its name could come to mean something else, such as a column of an outer query."""
-    from kvql_server.statements.read.described import named_columns
-
-    record, found = await schema.get(table), list[str]()
+    record = await schema.get(table)
     if len(record.fields) == 1 or not record.readers:
         return list(record.readers)
-    call = schema.call
-    star = pb.Projection(expression=encoding.star())
-    requests = {
-        name: request_for(call, pb.SelectCommand(namespace=name, projections=[star])) for name in record.readers
-    }
-    for name, request in requests.items():
-        own = call.other(copy(request), call.lane, replace(LOCAL, temporary=schema_of(name)), call.work)
-        with _noting_failure(name, found):
-            if column in await named_columns(schema.transaction, own, table):
-                found.append(name)
+    found = await naming(schema, table, column)
     before = {name: await schema.get(name) for name in (table, *record.readers)}
     await remove_field(schema, table, column)
     await schema.change(table, indexes=tuple([one for one in record.indexes if not one.condition]), keyed=False)
-    for name in [one for one in requests if one not in found]:
-        with _noting_failure(name, found):
-            await fields_of(schema, requests[name], (), replace(LOCAL, temporary=schema_of(name)))
+    for name in [one for one in record.readers if one not in found]:
+        try:
+            await fields_of(schema, _all_of(schema, name), (), replace(LOCAL, temporary=schema_of(name)))
+        except Error as e:
+            if not e.sqlstate.startswith("42"):
+                raise
+            found.append(name)
     for name, one in before.items():
         schema.put(name, one)
     return [name for name in record.readers if name in found]
 
 
-@contextmanager
-def _noting_failure(view: str, failed: list[str]) -> Iterator[None]:
-    try:
-        yield
-    except Error as e:
-        if not e.sqlstate.startswith("42"):
-            raise
-        failed.append(view)
+async def naming(schema: Schema, table: str, column: str) -> list[str]:
+    """Return the views in which a name means this column. A view that cannot be planned is not among them."""
+    from kvql_server.statements.read.described import named_columns
+
+    call = schema.call
+    found = []
+    for name in (await schema.get(table)).readers:
+        own = call.other(_all_of(schema, name), call.lane, replace(LOCAL, temporary=schema_of(name)), call.work)
+        try:
+            if column in await named_columns(schema.transaction, own, table):
+                found.append(name)
+        except Error as e:
+            if not e.sqlstate.startswith("42"):
+                raise
+    return found
+
+
+def _all_of(schema: Schema, view: str) -> pb.Request:
+    star = pb.Projection(expression=encoding.star())
+    return request_for(schema.call, pb.SelectCommand(namespace=view, projections=[star]))
 
 
 def check_none(readers: Sequence[str], action: str, sqlstate: str = errors.STILL_NEEDED) -> None:

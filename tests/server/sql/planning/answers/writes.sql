@@ -38,3 +38,6 @@ UPDATE doc SET j['a']['b'] = '6' WHERE id = 2 -- 22023
 CREATE TABLE pair (id int, j jsonb, value int, n int DEFAULT 3, PRIMARY KEY (j, id)); INSERT INTO pair VALUES (1, '{"a": 1}', 1, 1)
 ALTER TABLE pair ADD FOREIGN KEY (j, id) REFERENCES pair (j, id); SELECT id FROM pair -- 1
 UPDATE pair SET value = value + pair.value, n = DEFAULT WHERE EXISTS (SELECT FROM pair WHERE false); SELECT n FROM pair -- 1
+
+CREATE TABLE rate (id numeric PRIMARY KEY); CREATE TABLE rated (rate numeric REFERENCES rate ON UPDATE CASCADE)
+INSERT INTO rate VALUES (1.0); INSERT INTO rated VALUES (1.0); UPDATE rate SET id = 1.000; SELECT rate::text FROM rated -- 1.000
