@@ -131,22 +131,31 @@ def number_text(number: Any, template: str, float_digits: int | None = None) -> 
         shift = sum(map(fields[fields.index("V") :].count, _DIGITS))
         number = number * 10.0 ** min(shift, 308) if type(number) is float else Decimal(number).scaleb(shift, _EXACT)
     before, after, is_negative = _digits(number, whole, fraction, is_short, float_digits or 0)
-    has_point = bool(after) or ("." in fields and not fraction and before.startswith("#"))
-    return _filled(parts, before + ("." if has_point else "") + after, is_negative, "" if is_short else " ")
+    is_cut = float_digits is not None
+    overflows = before.startswith("#") or (is_cut and not whole)
+    has_point = bool(after) or ("." in fields and overflows and (is_cut or not fraction))
+    digits = before + ("." if has_point else "") + after
+    return _filled(parts, digits, is_negative, "" if is_short else " ", is_cut=is_cut)
 
 
-def _filled(parts: list[_Part], digits: str, is_negative: bool, blank: str) -> str:
-    """Put the characters of a number into the places for digits and the point."""
+def _filled(parts: list[_Part], digits: str, is_negative: bool, blank: str, *, is_cut: bool) -> str:
+    """Put the characters of a number into the places for digits and the point.
+
+    With ``is_cut``, the text ends at the first place that gets nothing, as in PostgreSQL."""
     fields = [part.field for part in parts]
     sign = _leading_sign(fields, is_negative, blank)
     closing = "+-"[is_negative] if sign is None else _SIGNS["PR"][is_negative] if "PR" in fields else ""
     closing = blank if closing == " " else closing
+    if is_cut and "." in fields and "." not in digits:
+        closing = ""
     out = []
     at = 0
     has_begun = False
     for field, plain in parts:
         if field in (*_DIGITS, "."):
             shown = digits[at : at + 1]
+            if is_cut and not shown and (blank or field != "9" or "." not in digits):
+                break
             at += 1
             if shown == " ":
                 shown = blank
@@ -166,18 +175,20 @@ def _filled(parts: list[_Part], digits: str, is_negative: bool, blank: str) -> s
     return "".join(out)
 
 
-def read_number(text: str, template: str, *, fills_groups: bool = True) -> Decimal:
+def read_number(text: str, template: str, *, is_strict: bool = False) -> Decimal:
     """Read one character for each part of the template. Signs and separators may be absent.
 
-    Without ``fills_groups``, FM takes the group separators out of the template, as it does in PostgreSQL."""
+    With ``is_strict``, as in PostgreSQL, FM takes the group separators out of the template, and PR reads no minus
+    after the digits."""
     rest, digits, is_negative = text[: 2 * LENGTH_MAX], "", False
     fields = [
         field for part in _number_parts(template) for field in ([part.field] if part.field else [""] * len(part.text))
     ]
     for field in {"RN", "EEEE", "V"}.intersection(fields):
         raise errors.error(errors.NOT_SUPPORTED, f'"{field}" not supported for input')
-    if "FM" in fields and not fills_groups:
+    if "FM" in fields and is_strict:
         fields = [field for field in fields if field != ","]
+    signs = _SIGNS.keys() - {"PR"} if is_strict else _SIGNS.keys()
     places = sum(map(fields[fields.index(".") :].count, _DIGITS)) if "." in fields else 0
     for field in fields:
         if field in (*_DIGITS, "."):
@@ -188,8 +199,8 @@ def read_number(text: str, template: str, *, fills_groups: bool = True) -> Decim
                 digits += rest[0]
             elif rest[:1] == "." and "." in fields and "." not in digits:
                 digits += "."
-            is_negative, rest = is_negative or (rest[:1] == "-" and not _SIGNS.keys().isdisjoint(fields)), rest[1:]
-        elif field in _SIGNS and rest[:1] in ("-", "+"):
+            is_negative, rest = is_negative or (rest[:1] == "-" and not signs.isdisjoint(fields)), rest[1:]
+        elif field in signs and rest[:1] in ("-", "+"):
             is_negative, rest = rest[0] == "-", rest[1:]
         elif not field or (
             rest[:1] == ","

@@ -83,7 +83,7 @@ def _formatted_in_zone(builder: Builder, name: str, operands: list[Item], plain:
 def _read_number(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     if any(item.types != {Type.TEXT} for item in operands):
         return plain(operands)
-    return computed(builder, partial(read_number, fills_groups=False), SQL_TYPES["numeric"], *operands)
+    return computed(builder, partial(read_number, is_strict=True), SQL_TYPES["numeric"], *operands)
 
 
 def _as_text(builder: Builder, item: Item) -> Item:

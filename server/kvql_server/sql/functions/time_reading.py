@@ -194,7 +194,7 @@ class _Reading:
             year, month, day = known.year, month or known.month, day or known.day
         if get("WW") and not is_iso:
             in_year = (self._values["WW"] - 1) * 7 + 1
-        if get("W") and not get("DD"):
+        if get("W"):
             day = (self._values["W"] - 1) * 7 + 1
         if in_year and (month <= 1 or day <= 1):
             if not year:
