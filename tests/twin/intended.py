@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable
+from decimal import Decimal
 from typing import Final, NamedTuple
 
 from tests.twin import tree
@@ -46,7 +47,7 @@ def _has_type(case: Case, name: str) -> bool:
 
 def _normal_json(text: str) -> str:
     try:
-        return repr(json.loads(text, parse_int=_Number, parse_float=_Number))
+        return repr(json.loads(text, parse_int=_Number, parse_float=_without_exponent))
     except ValueError:
         return text
 
@@ -55,6 +56,10 @@ class _Number(NamedTuple):
     """Keeps the digits of a number, and differs from a string with these digits."""
 
     text: str
+
+
+def _without_exponent(text: str) -> _Number:
+    return _Number(format(Decimal(text), "f"))
 
 
 def _json_text(case: Case, difference: Difference) -> bool:

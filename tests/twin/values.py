@@ -175,9 +175,10 @@ def _time_template(random: Random) -> str:
     fields = " ".join(THEMES["time format"].special).split()
     parts = []
     for _ in range(random.randint(1, 3)):
-        prefix = random.choice(("", "", "", "FM"))
+        field = random.choice(fields)
+        prefix = "FM" if random.random() < 0.25 and not field.startswith(("FM", "TM")) else ""
         suffix = random.choice(("", "", "", "", "th", "TH"))
-        parts.append(prefix + random.choice(fields) + suffix)
+        parts.append(prefix + field + suffix)
     return random.choice(" -/").join(parts)
 
 
