@@ -126,9 +126,10 @@ define_json(_JSONB_BUILD_OBJECT)
 
 
 def _as_field(builder: Builder, item: Item) -> Item:
-    if sql_of(item).name == "bpchar":  # it is padded only when the row is written
-        return item
-    return as_item(builder, item) if contains_json(sql_of(item)) else for_json(builder, item)
+    if contains_json(sql_of(item)):
+        return as_item(builder, item)
+    # a char(n) is padded only when the row is written
+    return item if sql_of(item).name in ("bpchar", "record") else for_json(builder, item)
 
 
 def _row(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:

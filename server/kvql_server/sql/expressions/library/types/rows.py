@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.values import Json, Type, type_of
-from kvql.values.sql_types import OF_STORED, SQL_TYPES
+from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType
 from kvql_server.sql.expressions.library import arrays, json_scalars
 from kvql_server.sql.expressions.library.types import composites
 from kvql_server.sql.expressions.library.types.base import INT32, NULL, Conversion, DataType, define, of, sized
@@ -67,12 +67,12 @@ class Record(Nested):
 
     @property
     def has_json_spelling(self) -> bool:
-        return json_scalars.contains_json(self.sql)
+        return _is_spelt_late(self.sql)
 
     def json_text(self, value: Json) -> Json:
         pieces = arrays.member_pieces(value)
         for name, (field, item) in zip(pieces, self._fields(value), strict=True):
-            if item is not None and json_scalars.contains_json(field.sql):
+            if item is not None and _is_spelt_late(field.sql):
                 pieces[name] = arrays.piece_of(field.json_text(item))
         return arrays.object_of(pieces)
 
@@ -90,6 +90,11 @@ class Record(Nested):
 
     def unpack(self, data: bytes) -> Any:
         raise errors.error(errors.NOT_SUPPORTED, "a record as a parameter is not supported")
+
+
+def _is_spelt_late(sql: SqlType) -> bool:
+    """Return whether a row keeps a field of this type in another form than JSON shows it."""
+    return json_scalars.contains_json(sql) or sql.name == "bpchar" or any(map(_is_spelt_late, sql.fields))
 
 
 def _quoted(text: str) -> str:
