@@ -86,6 +86,8 @@ class Binder:
         self.effects = 0
         """The same for those with effects, such as ``nextval``."""
         self.bound: list[Bound] = []
+        self.compared: list[Node] = []
+        """The columns that rows are joined, grouped or sorted by. A ``*`` can put them there without a name."""
         self.has_used_alias = False
         self.roots: list[Node] = []
         """The trees of all expressions."""

@@ -179,6 +179,9 @@ class ClauseBinder:
         bounds = self._bounds()
         orders = self._order_by()
         distinct_on = self._distinct_on()
+        if self._context.describes:
+            items = [node for _, node in self._items if self._command.distinct]
+            self._binder.compared += [*items, *(keys or ()), *[one.node for one in orders], *distinct_on]
         starred = [node.reference for node in self._stars.fields if node.reference] if self._stars else []
         return Clauses(
             command=self._command,

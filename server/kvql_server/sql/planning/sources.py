@@ -352,6 +352,7 @@ class From:
         for name in shared:
             a, b = (replace(self._names(side), outer=None).find([names.part(name)]) for side in (left, right))
             conditions.append(nodes.operator(pb.OP_EQ, [a, b]))
+            self._binder.compared += [a, b]
             merged.append((name, self._merged(source.kind, a, b)))
             replaced |= {(name.lower(), a.identity), (name.lower(), b.identity)}
         both = (*left.columns, *right.columns)

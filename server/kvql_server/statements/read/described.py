@@ -7,7 +7,7 @@ from contextlib import ExitStack
 from copy import copy
 from dataclasses import replace
 from datetime import timedelta
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from kvql import ast, compiler, values
 from kvql.dialects import POSTGRES, copy_rules
@@ -45,6 +45,9 @@ _OPERANDS: Final[dict[str, tuple[SqlType, Any]]] = {
 }
 """The fields of the syntax tree that are no expressions, each with its type and a valid value."""
 
+Meaning: TypeAlias = frozenset[tuple[str, str]]
+"""The tables and columns from which a value comes unchanged."""
+
 
 class _Columns(NamedTuple):
     columns: tuple[Column, ...] | None
@@ -63,18 +66,28 @@ async def builder_of(transaction: Transaction, call: Call) -> Builder:
     return (await _planner_of(transaction, call)).context.builder
 
 
-async def named_columns(transaction: Transaction, call: Call, table: str) -> set[str]:
-    """Return the declared columns of a table that a query or its views mention by name."""
+async def meanings_of(transaction: Transaction, call: Call) -> list[Meaning]:
+    """Return the meaning of each name in a query and its views, and of each column that they compare."""
     planner = await _planner_of(transaction, call)
-    slots = {one.entries for one in planner.pairs if one.table.namespace == table}
-    references = [node.reference for bound in planner.binder.bound for node in bound.names.values() if node.reference]
-    found = set()
-    for reference in references:
-        while reference.slot.origin is not None:
-            reference = reference.slot.origin
-        if reference.slot in slots and reference.found.path:
-            found.add(reference.found.path[0])
-    return found
+    tables = {one.entries: one.table.namespace for one in planner.pairs}
+
+    def meaning(root: Node) -> Meaning:
+        found = set()
+        seen = set()
+        waiting = [root.reference]
+        for reference in waiting:
+            if reference is None:
+                continue
+            slot = reference.slot
+            if slot in tables:
+                found.add((tables[slot], "".join(reference.found.path[:1])))
+            elif slot not in seen:
+                seen.add(slot)
+                waiting += [slot.origin, *[node.reference for node in planner.context.made_of.get(slot, ())]]
+        return frozenset(found)
+
+    named = [node for bound in planner.binder.bound for node in bound.names.values()]
+    return [*map(meaning, named), *map(meaning, planner.binder.compared)]
 
 
 async def _planner_of(transaction: Transaction, call: Call) -> Planner:

@@ -186,7 +186,8 @@ async def rename(schema: Schema, table: str, old: str, new: str) -> None:
     name_key = schema.dialect.name_key
     if new == old or any(name_key(field.name) == name_key(new) for field in without(record.fields, old)):
         raise errors.error(errors.DUPLICATE_COLUMN, f'column "{new}" of relation "{table}" already exists')
-    views.check_none(await views.reading(schema, table, old), f"rename column {old}")
+    views.check_none(await views.reading(schema, table, old, by_meaning=False), f"rename column {old}")
+    meanings = await views.meanings(schema, table)
     scope = Scope(table, record.fields)
 
     def names(columns: Sequence[str]) -> tuple[str, ...]:
@@ -207,8 +208,7 @@ async def rename(schema: Schema, table: str, old: str, new: str) -> None:
         await schema.change(child, constraints=theirs)
     for name, sequence in (await sequences.owned(schema, table, old)).items():
         sequences.put(schema, name, replace(sequence, column=new))
-    # the new name could hide a column of an outer query
-    views.check_none(await views.naming(schema, table, new), f"rename column {old} to {new}")
+    await views.check_renamed(schema, table, old, new, meanings)
     await column_changes.follow(schema, table, record.fields)
     await build_again(schema, table, {one: index(one) for one in indexes_on(table, record, old)})
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from base64 import b64encode
 from collections.abc import Iterable, Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from msgspec.structs import replace
 
@@ -21,6 +21,11 @@ from kvql_server.sql.expressions import encoding
 from kvql_server.statements.admin.tables.schema import INVALID_DEFINITION, TABLE, VIEW, Schema, without, wrong_kind
 from kvql_server.transaction import Transaction
 
+if TYPE_CHECKING:
+    from kvql_server.statements.read.described import Meaning
+
+Meanings: TypeAlias = "dict[str, list[Meaning] | None]"
+"""For each view of a table: the meanings of its names, or None if it cannot be planned."""
 _BYTES_MAX: Final = 200_000
 _READERS_MAX: Final = 1_000
 _RECURSION: Final = "42P17"
@@ -165,49 +170,48 @@ async def remove_field(schema: Schema, table: str, column: str) -> None:
             await schema.change(name, view=replace(view, widths=tuple(widths)))
 
 
-async def reading(schema: Schema, table: str, column: str) -> list[str]:
-    """Return the views that read a column: those that name it, or cannot be planned without it.
+async def reading(schema: Schema, table: str, column: str, *, by_meaning: bool = True) -> list[str]:
+    """Return the views that read a column: those that cannot be planned without it.
 
-    Without the column, its name could come to mean something else, such as a column of an outer query."""
+    With ``by_meaning``, a view also counts if one of its names would mean something else, such as an outer column."""
     record = await schema.get(table)
     if len(record.fields) == 1 or not record.readers:
         return list(record.readers)
-    found = await naming(schema, table, column)
+    earlier = await meanings(schema, table) if by_meaning else None
     before = {name: await schema.get(name) for name in (table, *record.readers)}
     await remove_field(schema, table, column)
     await schema.change(table, indexes=tuple([one for one in record.indexes if not one.condition]), keyed=False)
-    for name in [one for one in record.readers if one not in found]:
-        try:
-            await fields_of(schema, _all_of(schema, name), (), replace(LOCAL, temporary=schema_of(name)))
-        except Error as e:
-            if not e.sqlstate.startswith("42"):
-                raise
-            found.append(name)
+    later = await meanings(schema, table)
     for name, one in before.items():
         schema.put(name, one)
-    return [name for name in record.readers if name in found]
+    return [name for name, own in later.items() if own is None or (earlier is not None and own != earlier[name])]
 
 
-async def naming(schema: Schema, table: str, column: str) -> list[str]:
-    """Return the views in which a name means this column. A view that cannot be planned is not among them."""
-    from kvql_server.statements.read.described import named_columns
+async def meanings(schema: Schema, table: str) -> Meanings:
+    from kvql_server.statements.read.described import meanings_of
 
     call = schema.call
-    found = []
+    star = pb.Projection(expression=encoding.star())
+    found: Meanings = {}
     for name in (await schema.get(table)).readers:
-        own = call.other(_all_of(schema, name), call.lane, replace(LOCAL, temporary=schema_of(name)), call.work)
+        request = request_for(call, pb.SelectCommand(namespace=name, projections=[star]))
+        user = replace(LOCAL, temporary=schema_of(name))
         try:
-            if column in await named_columns(schema.transaction, own, table):
-                found.append(name)
+            found[name] = await meanings_of(schema.transaction, call.other(request, call.lane, user, call.work))
         except Error as e:
             if not e.sqlstate.startswith("42"):
                 raise
+            found[name] = None
     return found
 
 
-def _all_of(schema: Schema, view: str) -> pb.Request:
-    star = pb.Projection(expression=encoding.star())
-    return request_for(schema.call, pb.SelectCommand(namespace=view, projections=[star]))
+async def check_renamed(schema: Schema, table: str, old: str, new: str, earlier: Meanings) -> None:
+    """Raise 2BP01 if a name in a view has got another meaning, because a column was renamed."""
+    renamed = {(table, old): (table, new)}
+    for name, own in (await meanings(schema, table)).items():
+        expected = [frozenset([renamed.get(one, one) for one in meaning]) for meaning in earlier[name] or ()]
+        if own is not None and own != expected:
+            check_none([name], f"rename column {old}")
 
 
 def check_none(readers: Sequence[str], action: str, sqlstate: str = errors.STILL_NEEDED) -> None:

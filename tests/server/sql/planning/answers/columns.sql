@@ -22,5 +22,13 @@ ALTER TABLE inside DROP x -- 2BP01
 ALTER TABLE inside DROP inside -- 2BP01
 ALTER TABLE outside DROP key -- 2BP01
 ALTER TABLE outside DROP x; ALTER TABLE inside DROP unread; SELECT count(*) FROM both_sides -- 0
+CREATE TABLE wide (x int, y int, z int, unread int)
+CREATE VIEW by_nature AS SELECT count(*) FROM wide NATURAL JOIN inside; ALTER TABLE wide DROP unread
+ALTER TABLE wide DROP x -- 2BP01
+DROP VIEW by_nature; CREATE VIEW by_place AS SELECT q FROM (SELECT * FROM wide) AS w (p, q)
+ALTER TABLE wide DROP x -- 2BP01
+DROP VIEW by_place; CREATE VIEW by_star AS SELECT count(*) FROM (SELECT DISTINCT * FROM wide) AS w
+ALTER TABLE wide DROP z -- 2BP01
+ALTER TABLE wide RENAME z TO last; SELECT * FROM by_star -- 0
 SELECT 0.5::float8 > 0 FROM both_sides GROUP BY GROUPING SETS (0.5::float8, ()) HAVING 0.5::float8 > 0 -- t
 SELECT 1, true::bool FROM both_sides GROUP BY CUBE (2) HAVING true::bool -- 1|
