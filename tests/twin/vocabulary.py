@@ -117,6 +117,8 @@ class Overload(NamedTuple):
         """Return whether a large number here could make a huge result."""
         if self.kind is Kind.ROWS or self.name == "factorial":
             return True
+        if self.name == "right":
+            return type == "int4"  # PostgreSQL overflows when it negates the smallest integer
         grows = getattr(self.record, "growth", 1) != 1 or self.name in ("round", "trunc")
         return grows and position > 0 and type == "int4"
 

@@ -16,7 +16,7 @@ class Writes:
         self.queries = schema.queries
         self.expressions = schema.expressions
         self.dice = schema.dice
-        self._next_number = 100
+        self._next_number = 10_000  # above the ids that an INSERT of a large join makes
         self._tables: Sequence[Table] = schema.tables
         """The tables that the current write can read."""
 
