@@ -559,7 +559,7 @@ def _shift(builder: Builder, name: str, operands: list[Item], plain: Plain) -> I
     sql = sql_of(operands[0])
     if not operands[0].types:
         return typed_null(builder.constant(None), INT4)
-    if sql.name not in ("int2", "int4") or operands[1].types != {Type.INTEGER}:
+    if sql.name not in ("int2", "int4") or not operands[1].types <= {Type.INTEGER}:
         return plain(operands)
     half, shift = 1 << 8 * sql.size - 1, functions.get(name, Scalar).call
     return computed(builder, lambda number, by: (shift(number, by % 32) + half) % (2 * half) - half, sql, *operands)

@@ -15,6 +15,8 @@ from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import Field, Namespace
 from kvql_server.request.context import PIECE_ROWS, Call
 from kvql_server.sql.expressions import Builder, Scope, encoding
+from kvql_server.sql.expressions.decoding import lone
+from kvql_server.sql.expressions.postgres import jsons
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.reading.explain import Stage, explained, with_totals
 from kvql_server.statements.constraints import defaults
@@ -99,7 +101,7 @@ class _Merge:
             request.queries.add(sources=[target], where=command.condition, projections=[pb.Projection(expression=key)])
         if tests:
             query.where.CopyFrom(tests[0] if len(tests) == 1 else encoding.applied(pb.OP_AND, tests))
-        values = [key, *clause.values, *[one.expression for one in clause.assignments]]
+        values = [key, *clause.values, *self._assigned(clause)]
         skipped = list(map(self._is_default, values))
         for number, value in enumerate(values):
             query.projections.add(expression=key if skipped[number] else value)
@@ -110,6 +112,17 @@ class _Merge:
         if request.mode != pb.MODE_EXPLAIN and any(skipped):
             rows = [[defaults.DEFAULT if skipped[at] else one for at, one in enumerate(row)] for row in rows]
         return _Found(rows, [None if skipped[at] else slot for at, slot in enumerate(slots)])
+
+    def _assigned(self, clause: pb.MergeClause) -> list[pb.Expression]:
+        """Return the expressions of SET. As in UPDATE, a quoted constant for a part of a JSON column is JSON."""
+        expressions = [one.expression for one in clause.assignments]
+        if not expressions or not self._call.dialect.has_json_scalars:
+            return expressions
+        for at, target in enumerate(self._assignments(clause).targets):
+            constant = lone(expressions[at], (pb.OP_CONSTANT,))
+            if target.is_in_json and constant and type(constant.value) is str and jsons.is_json(constant.value):
+                expressions[at] = encoding.applied(pb.OP_CAST, [expressions[at]], "jsonb")
+        return expressions
 
     async def _cast(self, found: _Found, fields: Sequence[Field | None]) -> list[Any]:
         """Return the rows of a clause, with the values in the types of their fields."""

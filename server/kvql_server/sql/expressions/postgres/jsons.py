@@ -51,8 +51,8 @@ def as_array(builder: Builder, item: Item) -> Item:
 
 def literal(builder: Builder, item: Item) -> Item:
     """Read a quoted literal beside JSON. One that is not JSON stays a text, as in ``value -> 'name' = 'ann'``."""
-    is_json = is_quoted(item) and item.known is not None and builder.constants.derive(_is_json, item.known).value
-    return cast(builder, item, JSONB) if is_json else item
+    is_read = is_quoted(item) and item.known is not None and builder.constants.derive(is_json, item.known).value
+    return cast(builder, item, JSONB) if is_read else item
 
 
 def is_null(builder: Builder, item: Item) -> bool:
@@ -60,7 +60,7 @@ def is_null(builder: Builder, item: Item) -> bool:
     return item.known is not None and item.kind is Json and builder.constants.derive(is_json_null, item.known).value
 
 
-def _is_json(text: str) -> bool:
+def is_json(text: str) -> bool:
     try:
         casts.json_value(text)
     except Error:

@@ -36,6 +36,7 @@ UPDATE doc SET j[-9] = '6' WHERE id = 3 -- 22023
 UPDATE doc SET j['a']['b'] = '6' WHERE id = 2 -- 22023
 
 CREATE TABLE pair (id int, j jsonb, value int, n int DEFAULT 3, PRIMARY KEY (j, id)); INSERT INTO pair VALUES (1, '{"a": 1}', 1, 1)
+MERGE INTO pair USING (SELECT 1) AS s (x) ON id = x WHEN MATCHED THEN UPDATE SET j['b'] = '1'; SELECT jsonb_typeof(j -> 'b') FROM pair -- number
 ALTER TABLE pair ADD FOREIGN KEY (j, id) REFERENCES pair (j, id); SELECT id FROM pair -- 1
 UPDATE pair SET value = value + pair.value, n = DEFAULT WHERE EXISTS (SELECT FROM pair WHERE false); SELECT n FROM pair -- 1
 
