@@ -242,6 +242,8 @@ def _truncated_in_zone(builder: Builder, name: str, operands: list[Item], plain:
     elif name == "date_bin":
         rest = [as_time(builder, rest[0]) if sql_of(time).name != "timestamp" else rest[0]]
         time = cast(builder, time, sql_of(rest[0])) if not time.types else placed(builder, time, common([time, *rest]))
+        if (sql_of(time).name, sql_of(rest[0]).name) == ("timestamp", "timestamptz"):  # in UTC, no cast was needed
+            time = marked(time, MOMENT)
         rest = [placed(builder, rest[0], sql_of(time))]
     item = plain([unit, time, *rest])
     return (
@@ -707,7 +709,9 @@ def _periods(builder: Builder, name: str, operands: list[Item], plain: Plain) ->
     for at in (1, 3):
         if is_interval(items[at]) and sql_of(items[at - 1]).category == "D":
             items[at] = moved_time(builder, "+", items[at - 1], items[at], partial(_sum, builder))
-    if sql.name == "time":  # its texts have the order of the times
+    is_time = [not item.types or sql_of(item).name == "time" for item in items]
+    fits = all(is_time[at] or (at % 2 and is_interval(items[at])) for at in range(4))
+    if sql.name == "time" and fits:  # its texts have the order of the times
         return conversions.computed_with_null(builder, overlaps, conversions.BOOL, *items)
     return plain(items)
 

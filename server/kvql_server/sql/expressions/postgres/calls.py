@@ -47,7 +47,7 @@ def translated(builder: Builder, name: str, operands: list[Item], plain: Plain) 
             return cast(builder, now, sql.sized([operands[0].value]))
     if not isinstance(function, Scalar) or not function.takes(len(operands)):
         return plain(operands)
-    if name == "@@" and sql_of(operands[0]).category == "S":
+    if name == "@@" and _searches_text(*operands):
         check_not_text_search("tsquery")
     operands = [
         item if not item.type.is_json or _takes_scalars(function, len(operands), at) else as_plain(builder, item)
@@ -69,6 +69,11 @@ def translated(builder: Builder, name: str, operands: list[Item], plain: Plain) 
         return typed_null(item, FLOAT8)
     is_plain_integer = item.type.declared is None and item.types == {Type.INTEGER} and function.postgres is None
     return marked(item, INT4) if is_plain_integer and not function.takes_call else item
+
+
+def _searches_text(subject: Item, query: Item) -> bool:
+    """Return whether ``@@`` is the operator of full-text search, and not that of a JSON path."""
+    return sql_of(subject).category == "S" or (is_quoted(subject) and sql_of(query).name != "jsonpath")
 
 
 def _takes_double(parameter: Parameter) -> bool:
