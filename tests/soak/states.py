@@ -16,13 +16,13 @@ def soak(seconds: float, seed: int) -> str:
     ends = time.monotonic() + seconds
     counts: list[Counts] = []
     while not counts or time.monotonic() < ends:
-        # a whole long workload takes a minute; if there is less time, try a part of a short one
+        # a whole long workload takes minutes; if there is less time, try a part of a short one
         steps = rng.choice((24, 40, 40, 60)) if seconds >= 60 else 24
         for mode in (*MODES, None):
             workload = rng.randrange(2**32)
             open_folder = ALL[(seed + len(counts)) % len(ALL)]
             busy = open_folder is as_server and rng.random() < 0.5
-            counts.append(explore(open_folder, workload, mode, steps, whole=seconds >= 60, busy=busy))
+            counts.append(explore(open_folder, workload, mode, steps, whole=seconds >= 60, busy=busy, ends=ends))
             print(open_folder.__name__, "with a busy worker" if busy else "alone", end=", ")
             print(f"seed {workload}, {steps} steps, sync {mode or 'of all kinds'}: {counts[-1]}", flush=True)
             if time.monotonic() >= ends:

@@ -15,7 +15,9 @@ returning watcher receives.
 from __future__ import annotations
 
 import logging
+import math
 import random
+import time
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -100,7 +102,7 @@ class Explorer:
         self._open_folder = open_folder
         self.rng = random.Random(seed)
         self.counts = Counts()
-        self._whole = whole
+        self.whole = whole
         self._draws = draws
         self._seen: set[int] = set()
         self._seen_in_recovery: set[int] = set()
@@ -142,12 +144,12 @@ class Explorer:
     def _crash_recovery(self, photo: Photo, photos: list[tuple[str, Disk]]) -> None:
         shape = tuple(name for name, _ in photos)
         chosen = photos
-        if not self._whole and shape in self.counts.shapes:
+        if not self.whole and shape in self.counts.shapes:
             chosen = [self.rng.choice(photos)]
         self.counts.shapes.add(shape)
         for _, moment in chosen:
             found = list(crash_states.states(moment, self.rng, self._seen_in_recovery))
-            if not self._whole and len(chosen) == 1 and found:
+            if not self.whole and len(chosen) == 1 and found:
                 found = [self.rng.choice(found)]
             for contents in found:
                 self.counts.in_recovery += 1
@@ -253,12 +255,19 @@ class Explorer:
 
 
 def explore(
-    open_folder: Opener, seed: int, mode: SyncMode | None, steps: int, *, whole: bool = False, busy: bool = False
+    open_folder: Opener,
+    seed: int,
+    mode: SyncMode | None,
+    steps: int,
+    *,
+    whole: bool = False,
+    busy: bool = False,
+    ends: float = math.inf,
 ) -> Counts:
     """Run a workload and judge all its crashes. Raise :class:`Violation`, with the seed, for the first failure.
 
     With the mode ``None``, each opening uses another mode. If it is ``busy``, the worker of a server writes
-    the layers while the workload goes on.
+    the layers while the workload goes on. After the time ``ends`` of ``time.monotonic``, ``whole`` no longer applies.
     """
     explorer = Explorer(open_folder, seed, whole=whole, draws=mode is None)
     photos: list[Photo] = []
@@ -271,6 +280,7 @@ def explore(
         try:
             Workload(Busy.open if busy else open_folder, seed, mode, steps, photos.append).run()
             for photo in photos:
+                explorer.whole = whole and time.monotonic() < ends
                 explorer.see(photo)
         except Violation as e:
             where = f"{open_folder.__name__}, seed {seed}, sync {mode}, moment {explorer.counts.photos}"
