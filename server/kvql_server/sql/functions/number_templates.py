@@ -65,6 +65,7 @@ def _digits(number: Any, whole: str, fraction: str, is_short: bool, float_digits
     if type(number) is float and not Decimal(number).is_finite():
         before, after, is_negative = "NaN" if number != number else "Infinity", "", number < 0
         after = fraction if len(before) > len(whole) else ""
+        after = after[: max(float_digits - len(before), 0)] if float_digits else after
     else:
         number, _ = _rounded(number, len(fraction), float_digits)
         before, _, after = format(number.copy_abs(), "f").partition(".")
