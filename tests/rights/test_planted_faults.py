@@ -79,7 +79,7 @@ FAULTS: Final = (
     ),
     Fault(
         "a prefix does not apply to COUNT", "transaction.reading", "Reading.count",
-        "self.names.reach(namespace) is not None or", "", random_statements,
+        "self.names.reach(namespace) is not None", "False", random_statements,
     ),
     Fault(
         "a prefix does not apply to AS OF", "sql.history.as_of", "AsOf.__init__",
