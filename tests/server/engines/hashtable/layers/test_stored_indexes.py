@@ -198,6 +198,7 @@ def test_an_index_whose_condition_has_a_new_meaning_is_rebuilt(tmp_path: Path, m
     monkeypatch.setenv(BUDGET_VARIABLE, "0")
     query = "SELECT key FROM main WHERE n = 7 AND tags = '{old}'"
     with monkeypatch.context() as earlier, kvql.connect(tmp_path, autocommit=True) as con:
+        earlier.setattr(index_terms, "RELEASE", "0.1.0")
         earlier.setattr("kvql_server.sql.expressions.library.arrays.texts_in", lambda text: None)
         earlier.setattr("kvql_server.sql.expressions.partial.texts_in", lambda text: None)
         con.executemany("PUT ? ?", [(f"k{n}", {"n": n, "tags": ["old"]}) for n in range(5000)])
