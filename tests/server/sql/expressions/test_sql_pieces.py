@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 import pytest
-from kvql_server.sql.expressions import conditions, values, writer
+from kvql_server.sql.expressions import conditions, doubts, values, writer
 from kvql_server.sql.functions import general
 
 from kvql.errors import Error
@@ -80,7 +80,7 @@ def test_pieces_give_the_same_results(busy: BusyStore, monkeypatch: pytest.Monke
         ]
     whole = _answers(busy, statements)
     assert sum(isinstance(answer, tuple) for answer in whole) > 30
-    for module in (writer, conditions, values, general):
+    for module in (writer, conditions, doubts, values, general):
         for name, small in (("PIECE", 2), ("WIDE", 1), ("DEPTH_MAX", 3), ("SOURCE_MAX", 30)):
             if hasattr(module, name):
                 monkeypatch.setattr(module, name, small)
