@@ -94,7 +94,7 @@ def _check_migration(series: Series, path: str, report: _Report) -> None:
         report.add(series.mistakes(path, text), text)
     if series.are_independent and not were_independent:
         message = f"{path} creates something that exists already, so it and the later scripts are checked alone"
-        report.output.notice(Notice(message, "as a migration, it would fail; if it is none, add --alone"))
+        report.output.notice(Notice(message, "as a migration, it would fail; if it is not a migration, add --alone"))
     if (error := series.down_section(path)) is not None:
         report.reported.add((path, 0, error.span, error.message))
         report.output.error(error, error.file, error.first)
