@@ -11,6 +11,8 @@ from kvql_server.system.accounts import Held
 
 _SAMPLE: Final = 16
 _ROOM_MIN: Final = 16_384
+WIDE_CELLS: Final = 16
+"""Up to this number of cells, the limit of a single value bounds a row well enough."""
 
 
 class Overflow(Exception):
@@ -27,6 +29,31 @@ def weight(value: Any) -> int:
     if kind is Json:
         return 110 + len(value.text)
     return 40
+
+
+class RowSize:
+    """Counts the bytes of one row at a time, cell by cell, and raises 54001 above ``bytes_max``."""
+
+    def __init__(self, bytes_max: int) -> None:
+        self._max = bytes_max
+        self._left = bytes_max
+
+    def begin(self) -> None:
+        self._left = self._max
+
+    def cell(self, value: Any) -> Any:
+        """Count a value, or a tuple of them, and return it."""
+        self._left -= weight(value)
+        if self._left < 0:
+            hint = "select fewer columns at a time"
+            raise errors.error(errors.TOO_COMPLEX, f"a row has at most {self._max:,} bytes", hint=hint)
+        return value
+
+
+def wide_row_size(query_bytes_max: int) -> RowSize:
+    """Return the counter for rows with more than ``WIDE_CELLS`` cells. A row is copied several times until it is sent,
+    so it gets only a part of the query's memory."""
+    return RowSize(query_bytes_max // 4)
 
 
 class Memory:

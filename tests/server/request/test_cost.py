@@ -192,6 +192,32 @@ def test_a_row_is_no_longer_than_a_message() -> None:
     assert (error.sqlstate, error.message) == (errors.TOO_COMPLEX, "a row has at most 4,194,304 bytes")
 
 
+def wide(operand: str, *, differ: bool) -> list[str]:
+    """Return 100 expressions of about 4 MB each."""
+    return [f"replace({operand}, 'a', '{'b' * (4_000 - n * differ)}')" for n in range(100)]
+
+
+@pytest.mark.long
+@pytest.mark.alone
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "SELECT " + ", ".join(wide(f"'{'a' * 1_000}'", differ=False)),
+        "SELECT " + ", ".join(wide("value.text", differ=False)) + " FROM t",
+        "SELECT " + ", ".join(wide("value.text", differ=True)) + " FROM t",
+        "DELETE FROM t WHERE key = 'k' RETURNING " + ", ".join(wide("value.text", differ=True)),
+        "UPDATE t SET " + ", ".join(f"f{n} = {one}" for n, one in enumerate(wide("value.text", differ=True))),
+    ],
+    ids=["one constant", "one expression", "many expressions", "RETURNING", "SET"],
+)
+def test_a_wide_row_fails_before_it_takes_the_memory(statement: str) -> None:
+    store = BusyStore()
+    store.run("UPSERT k ?", [{"text": "a" * 1_000}])
+    with memory_below(100_000_000):
+        error = store.refused(statement)
+    assert (error.sqlstate, error.message) == (errors.TOO_COMPLEX, "a row has at most 67,108,864 bytes")
+
+
 @pytest.mark.long
 def test_a_chain_of_constants_keeps_no_partial_result() -> None:
     terms = 4_000

@@ -3,7 +3,7 @@ pairs at once."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, TypeAlias
 
 from kvql.names import ABSENT_FIELD, RESERVED, nearest, short
@@ -11,6 +11,7 @@ from kvql.result import Notice, WarningNotice
 from kvql.values import Type
 from kvql.values.texts import shorten
 from kvql_server.engines.base import Page
+from kvql_server.request.memory import WIDE_CELLS, RowSize, wide_row_size
 from kvql_server.sql.expressions.builder import Builder
 from kvql_server.sql.expressions.fields import FieldPath, shown
 from kvql_server.sql.expressions.items import Item
@@ -26,6 +27,20 @@ of the query."""
 def cells(builder: Builder, items: Iterable[Item]) -> str:
     """Return the Python code of a tuple that contains the values of these operands."""
     return f"({builder.spread([item.code for item in items])})"
+
+
+def counted_cells(builder: Builder, items: Iterable[Item], size: RowSize) -> str:
+    """Return the same as ``cells``, for a row that fails as soon as it has become too large."""
+    cell = builder.bind(builder.checked(size.cell))
+    counted = [Item(f"{cell}({item.code})") for item in items]
+    return f"({builder.bind(size.begin)}() or {cells(builder, counted)})"
+
+
+def row_cells(builder: Builder, items: Sequence[Item], *, is_heavy: bool) -> str:
+    """Return the same as ``cells``, for a whole row. ``is_heavy`` says that its expressions can make long values."""
+    if not is_heavy or len(items) <= WIDE_CELLS or builder.call is None:
+        return cells(builder, items)
+    return counted_cells(builder, items, wide_row_size(builder.call.settings.query_bytes_max))
 
 
 def page_function(builder: Builder, row: str, condition: str = "") -> PageFunction:

@@ -67,6 +67,7 @@ class Context:
         """Whether the planning may use the engine. It must not in a thread."""
         self.transaction = transaction
         self.work = call.work
+        self.settings = call.settings
         self.builder = Builder.of(call, Scope(""), transaction.time, is_checked=has_one_row)
         self.row_bytes_max = call.settings.message_bytes_max if has_one_row and call.constants is None else 0
         """For a query without sources: the maximum size of its row, which is checked while it is computed."""

@@ -7,14 +7,13 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
-from kvql import errors
 from kvql.errors import Error
 from kvql_server.engines.base import Page
 from kvql_server.request import time_slices
 from kvql_server.request.context import PIECE_ROWS
-from kvql_server.request.memory import weight
+from kvql_server.request.memory import RowSize, weight
 from kvql_server.sql.expressions import Item
-from kvql_server.sql.expressions.generated import cells
+from kvql_server.sql.expressions.generated import counted_cells, row_cells
 from kvql_server.sql.expressions.trees import EFFECT, Node, Slot
 from kvql_server.sql.operators import batches
 from kvql_server.sql.operators.base import Context, columnar
@@ -26,20 +25,6 @@ if TYPE_CHECKING:
 _BYTES_MAX: Final = 4 * 1024 * 1024
 """The estimated size of computed values after which a batch is cut, so that long values need little memory."""
 WHOLE: Final = "the whole expression"
-
-
-def _counter(bytes_max: int) -> Callable[[Any], Any]:
-    """Return a function that returns its argument, and raises 54001 if all its arguments have more than these bytes."""
-    left = bytes_max
-
-    def cell(value: Any) -> Any:
-        nonlocal left
-        if (left := left - weight(value)) < 0:
-            hint = "select fewer columns at a time"
-            raise errors.error(errors.TOO_COMPLEX, f"a row has at most {bytes_max:,} bytes", hint=hint)
-        return value
-
-    return cell
 
 
 class Evaluator:
@@ -78,11 +63,14 @@ class Evaluator:
         """Prepare ``values`` for the expressions with these indexes."""
         items, self._nodes = [self.items[at] for at in used], [self._nodes[at] for at in used]
         self.slots = frozenset[Slot]().union(*[node.slots for node in self._nodes])
-        if self._context.row_bytes_max:
-            cell = self._builder.bind(self._builder.checked(_counter(self._context.row_bytes_max)))
-            items = [Item(f"{cell}({item.code})") for item in items]
         self.codes = [item.code for item in items]
-        row = items[0].code if len(items) == 1 else cells(self._builder, items)
+        if self._context.row_bytes_max:
+            row = counted_cells(self._builder, items, RowSize(self._context.row_bytes_max))
+            row += "[0]" if len(items) == 1 else ""
+        elif len(items) == 1:
+            row = items[0].code
+        else:
+            row = row_cells(self._builder, items, is_heavy=self.heavy)
         self._compile(f"[{row} for e in page.entries]")
 
     def _compile(self, rows: str) -> None:

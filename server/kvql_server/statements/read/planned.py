@@ -14,6 +14,7 @@ from kvql_server.catalog.records import Namespace
 from kvql_server.engines.errors import Unusual
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
+from kvql_server.request.memory import WIDE_CELLS, wide_row_size
 from kvql_server.sql.costing import costs, steps_of
 from kvql_server.sql.operators.base import columnar, peeked
 from kvql_server.sql.operators.rows import Limit, Pass
@@ -105,6 +106,13 @@ class Last(list[tuple[Any, ...]]):
     """A page of rows that no other follows."""
 
 
+def _check_sizes(rows: list[tuple[Any, ...]], query_bytes_max: int) -> None:
+    size = wide_row_size(query_bytes_max)
+    for row in rows:
+        size.begin()
+        size.cell(row)
+
+
 async def rows_of(plan: Plan) -> AsyncIterator[list[tuple[Any, ...]]]:
     """Yield the rows in pages. The first one is not small, so that a short result fails before it has any rows."""
     rows: list[tuple[Any, ...]] = []
@@ -114,9 +122,13 @@ async def rows_of(plan: Plan) -> AsyncIterator[list[tuple[Any, ...]]]:
     if isinstance(steps[0], Sort) and all(isinstance(one, Limit | Pass) for one in steps[1:]):
         is_columnar, stream = await peeked(stream)
         stream = columnar().sorting.read_ahead(plan.last, stream, plan.slots) if is_columnar else stream
+    # equal expressions share one value here, but each has its own copy when the row is sent
+    repeats_much = len(plan.slots) > WIDE_CELLS + len(set(plan.slots))
     async for whole in stream:
         async for batch in whole.listed(plan.slots, plan.last.work):
             rows += batch.rows(plan.slots)
+            if repeats_much:
+                _check_sizes(rows, plan.last.context.settings.query_bytes_max)
             if len(rows) >= least or batch.weight(plan.slots) > _FIRST_BYTES:
                 plan.last.work.page_done()
                 yield rows

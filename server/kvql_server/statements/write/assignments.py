@@ -23,7 +23,7 @@ from kvql_server.sql.costing import costs, count_steps
 from kvql_server.sql.expressions import Builder, Item, Scope
 from kvql_server.sql.expressions.calls import call as function_call
 from kvql_server.sql.expressions.fields import kvql, plain, shown, with_member
-from kvql_server.sql.expressions.generated import cells
+from kvql_server.sql.expressions.generated import cells, row_cells
 from kvql_server.sql.expressions.library.assigning import assigned
 from kvql_server.sql.expressions.library.glue import Glued, unglued
 from kvql_server.sql.expressions.library.ordering import json_python
@@ -100,7 +100,7 @@ class Assignments:
         is_known = not self._sets_whole and None not in changed
         self._kept = {field.name for field in admission.fields} - changed if is_known else ()
         self.begin(now)
-        self.row = cells(builder, items)
+        self.row = row_cells(builder, items, is_heavy=builder.heavy)
         self.base = base
         """The number of expression steps (operators, constants and names) in the statement up to the end of its SET
         clause. Errors in later clauses need it to say which step is wrong."""

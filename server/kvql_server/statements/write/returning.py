@@ -19,7 +19,7 @@ from kvql_server.sql import expressions
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import Builder, Scope, encoding
 from kvql_server.sql.expressions.decoding import lone
-from kvql_server.sql.expressions.generated import cells
+from kvql_server.sql.expressions.generated import row_cells
 from kvql_server.sql.expressions.scope import without
 from kvql_server.sql.expressions.trees import STARS, blamed
 from kvql_server.sql.planning.given import STAR
@@ -77,7 +77,7 @@ class Returning:
             items.append(self.builder.program(encoding.column(expiry.PARTS), base))
             names.append(expiry.COLUMN.name)
         self.columns = tuple(i.type.column(n) for n, i in zip(names, items, strict=True))
-        self.row = cells(self.builder, items)
+        self.row = row_cells(self.builder, items, is_heavy=self.builder.heavy)
         if record.keyed and record.primary_key and "key" in self.builder.columns and not self.builder.given:
             from kvql_server.sql.reading.row_keys import key_of
 
