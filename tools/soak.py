@@ -56,6 +56,7 @@ SOAKS: Final[dict[str, Soak]] = {
     "sharing": Soak("tests.soak.sharing", "programs that share a folder: killed and suspended while all write", 0.5),
     "attacks": Soak("tests.soak.attacks", "attacks on the server, several at once: another user goes on working"),
     "model": Soak("tests.soak.model", "both engines against dictionaries, by hypothesis", 0.5),
+    "memory": Soak("tests.soak.memory", "steady writes on four ports: the server's memory levels off"),
     "columns": Soak("tests.soak.columns", "random statements with columns and without: the same answers"),
     "redis": Soak("tests.soak.redis", "random Redis commands and KVQL statements beside a redis-server"),
     "cluster": Soak("tests.cluster.run", "three servers and etcd, killed, stopped and ended under twelve clients"),

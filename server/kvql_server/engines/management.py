@@ -114,6 +114,15 @@ def scrubbing(engine: Engine) -> Scrubbing | None:
     return cast(Scrubbing, engine) if engine.abilities.has_layers else None
 
 
+class Archiving(Protocol):
+    def limit_history_memory(self, size: int) -> None:
+        """Keep about so many bytes of history in memory, over all namespaces. The rest is read from files."""
+
+
+def archiving(engine: Engine) -> Archiving | None:
+    return cast(Archiving, engine) if engine.abilities.has_layers else None
+
+
 class Sampling(Protocol):
     def sample_ranges(self, namespace: str, count: int, least: int) -> list[tuple[str, str]]:
         """Return up to ``count`` short ranges of keys from all parts of a namespace, in order. Return none if the files

@@ -22,7 +22,7 @@ import click
 
 from kvql_server.catalog import first_start
 from kvql_server.catalog.tokens import Tokens
-from kvql_server.engines import base
+from kvql_server.engines import base, management
 from kvql_server.engines.opening import LockedEngine
 from kvql_server.executor import Executor
 from kvql_server.frontends.grpc import listening
@@ -136,6 +136,8 @@ async def _serve_engine(settings: Settings, engine: LockedEngine, clock: SystemC
     ports.followed, ports.executor = None, executor
     executor.sessions.figures.sources.append(ports.gauges)
     await executor.start()
+    if (archiving := management.archiving(engine)) is not None:
+        archiving.limit_history_memory(settings.history_memory_bytes)
     if settings.history:
         await retention.choose(engine, executor.catalog, settings.history)
     await count_stored(engine, executor.sessions)

@@ -55,6 +55,9 @@ class Settings(Struct, frozen=True):
     history: str = ""
     """How long namespaces without the option ``history`` keep replaced and deleted values, such as ``30d``. The store
     remembers it. Until then, a folder created by this release keeps ``7d``, and any other store ``1h``."""
+    history_memory_bytes: int = 64 * MEBIBYTE
+    """The approximate memory, in bytes, for the history of all namespaces of a folder. The rest is read from its files,
+    so no history is lost."""
     max_bytes: int = 0
     """The approximate limit, in bytes, for all data, including history and dropped namespaces, counted as if they were
     in memory. 0 means no limit."""

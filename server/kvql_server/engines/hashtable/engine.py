@@ -110,6 +110,10 @@ class HashTableEngine:
     def trim_history(self, namespace: str) -> None:
         self._store.trim_history(namespace)
 
+    def limit_history_memory(self, size: int) -> None:
+        assert self._store.resident is not None
+        self._store.resident.history_max = size
+
     def scrub(self, namespace: str, scrubs: Sequence[Scrub] | None) -> None:
         if scrubs:
             self._store.scrubs[namespace] = list(scrubs)

@@ -14,6 +14,7 @@ from contextlib import suppress
 from datetime import datetime
 from decimal import Decimal
 from functools import partial
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql.values import Json
@@ -60,6 +61,8 @@ class Resident:
     def __init__(self, store: Store, budget: int) -> None:
         self._store = store
         self.budget = budget
+        self.history_max: int | None = None
+        """The bytes that all journals with a history may have together, if a server limits them."""
         self.stack = Stack()
         """The layers on which the tables lie. No open snapshot is older than they are."""
         self._waiting: Stack | None = None
@@ -334,6 +337,22 @@ class Resident:
             if next(self._leaving[0], True):
                 self._leaving.popleft()
             yield
+
+    def shed_excess(self) -> bool:
+        """Free saved history beyond ``history_max``, from the largest journal on. Return whether too much is left."""
+        if self.history_max is None or self._store.backlog is not None:
+            return False
+        journals = [journal for journal in self._store.journals.values() if journal.keep_us]
+        excess = sum([journal.bytes for journal in journals]) - self.history_max
+        if excess <= 0:
+            return False
+        for journal in sorted(journals, key=attrgetter("bytes"), reverse=True):
+            before = journal.bytes
+            self.shed(journal)
+            excess -= before - journal.bytes
+            if excess <= 0:
+                return False
+        return True
 
     def shed(self, journal: Journal) -> bool:
         """Leave the saved changes of a journal to the archive. Return False if it has done so already."""

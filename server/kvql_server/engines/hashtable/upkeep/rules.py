@@ -85,6 +85,8 @@ class State(Struct, frozen=True, kw_only=True):
     is_vacuum_asked: bool = False
     is_history_due: bool = False
     """Whether the archive has history that has ended or exceeds its budget."""
+    has_excess_history: bool = False
+    """Whether the unsaved history alone needs more memory than a server allows for all."""
     is_overdue: bool = False
     """Whether the layers or the log have values that must leave the disk."""
     has_purged: bool = False
@@ -163,6 +165,8 @@ def _saves_in_worker(state: State, limits: Limits) -> bool:
         return True
     if not state.log.commits:
         return False
+    if state.has_excess_history:
+        return True
     return state.is_interval_over or state.has_failed or is_log_long(state, limits)
 
 

@@ -55,6 +55,7 @@ class ServerRunner:
         """The free disk space at the last look."""
         self._is_erasing = saver.merger.is_erasing  # this loads the merger before two threads use it
         self._is_overrun = False
+        self._has_excess_history = False
         self._vacuumed_revision = -1
         self._vacuumed_until = 0
         """Until this steady time, a VACUUM at the same revision need not repeat the work of the last one."""
@@ -113,9 +114,11 @@ class ServerRunner:
         if store.revision != self._seen_revision:
             self._seen_revision = store.revision
             self._quiet_at = self._clock.steady() + LOOK_US
+        resident = self._saver.resident
         with store.mutex:
             self._saver.move_tables()
-            self._saver.resident.tidy()
+            resident.tidy()
+            self._has_excess_history = resident.shed_excess()
         self._worker.drive()
         self._set_pace()
 
@@ -178,6 +181,8 @@ class ServerRunner:
             levels=saver.stack.depth if self._is_erasing else 0,
             is_busy=steady < self._quiet_at,
             is_interval_over=steady >= self._save_at,
+            # while an old snapshot keeps the tables on older layers, another save would free nothing
+            has_excess_history=self._has_excess_history and saver.resident.stack is saver.stack,
         )
 
     def _restart_timers(self, job: Job | None, steady: int) -> None:
