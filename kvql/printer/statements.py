@@ -314,7 +314,8 @@ def _admin(node: ast.Management) -> str:
         case ast.ShowCreate(namespace=made):
             return f"SHOW CREATE TABLE {namespace(made)}"
         case ast.CreateIndex(namespace=made, columns=columns):
-            head = f"CREATE {'UNIQUE ' if node.unique else ''}INDEX {'CONCURRENTLY ' if node.concurrently else ''}"
+            head = "CREATE UNIQUE INDEX " if node.unique else "CREATE INDEX "
+            head += "CONCURRENTLY " if node.concurrently else ""
             head += "IF NOT EXISTS " if node.if_not_exists else ""
             using = node.method and f" USING {name(node.method)}"
             listed = ", ".join(definitions.index_column(node, at, _indexed(one)) for at, one in enumerate(columns))

@@ -69,13 +69,19 @@ def abbreviated(zone: str) -> str:
     """Return the offset for an abbreviation, and other zones as they are. In PostgreSQL's functions, ``CET`` has no
     summer time, although the zone with this name has."""
     hours = OFFSETS.get(zone.lower())
-    return zone if hours is None else f"{'-' if hours > 0 else '+'}{int(abs(hours))}:{int(hours * 60 % 60):02}"
+    if hours is None:
+        return zone
+    sign = "-" if hours > 0 else "+"
+    return f"{sign}{int(abs(hours))}:{int(hours * 60 % 60):02}"
 
 
 def with_iso_sign(zone: str) -> str:
     """Return the zone for an offset such as ``+02`` that lies east of Greenwich, and other zones as they are."""
     offset = re.fullmatch(_ISO, zone)
-    return zone if offset is None else f"{'-' if offset[1] == '+' else '+'}{offset[2]}:{offset[3] or '00'}"
+    if offset is None:
+        return zone
+    sign = "-" if offset[1] == "+" else "+"
+    return f"{sign}{offset[2]}:{offset[3] or '00'}"
 
 
 def by_name(zone: str) -> str:

@@ -111,11 +111,11 @@ class PartialEntry(msgspec.Struct, gc=False):
 
     def after(self, put: Put) -> Entry:
         """Return the pair as it will be after a write."""
-        raise NotImplementedError
+        raise NotImplementedError  # each subclass defines it
 
     def lacks(self, name: str) -> Exception:
         """Return the error for metadata with this name."""
-        raise NotImplementedError
+        raise NotImplementedError  # each subclass defines it
 
 
 class WholeEntry(msgspec.Struct, frozen=True, gc=False):

@@ -157,7 +157,9 @@ class Reading:
 
     def _over(self, write: Put | Delete, stored: Entry | None) -> Entry | None:
         """Return the pair after an own write, given the one in the snapshot."""
-        return self._after(write, None if type(write) is PutNew else stored) if self.lives(write) else None
+        if not self.lives(write):
+            return None
+        return self._after(write, None if type(write) is PutNew else stored)
 
     def _after(self, put: Put, before: Entry | None) -> Entry:
         if isinstance(before, PartialEntry):

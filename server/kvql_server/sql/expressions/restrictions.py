@@ -321,9 +321,14 @@ def values_of(written: Written, constants: Sequence[Any]) -> list[Any]:
 
 def _as_compared(written: Written, given: Sequence[Any], values: Sequence[Any]) -> list[Any]:
     """Return constants after the casts that their comparison adds. ``given`` are those before any cast."""
-    field, rules, out = written.field.type, written.rules, []
+    field = written.field.type
+    rules = written.rules
+    out = []
     for before, value, cast in zip(given, values, written.casts, strict=True):
-        source = of_type(cast) if cast else field if type(before) is str else exactly(type_of(value))
+        if cast:
+            source = of_type(cast)
+        else:
+            source = field if type(before) is str else exactly(type_of(value))
         sql = implicit.to_compare(source, field, rules)
         if field.sql == implicit.REAL and source.sql != field.sql and type(value) in (int, Decimal, float):
             bound = implicit.beside_real(value, rules)

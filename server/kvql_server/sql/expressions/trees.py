@@ -198,8 +198,9 @@ class Nodes:
 
     def cast(self, node: Node, sql: SqlType) -> Node:
         """Return a cast to a type without its length. ``character`` would mean ``character(1)``."""
-        is_padded = (sql.element or sql).name == "bpchar"
-        name = ("bpchar[]" if sql.element else "bpchar") if is_padded else sql.key
+        name = sql.key
+        if (sql.element or sql).name == "bpchar":
+            name = "bpchar[]" if sql.element else "bpchar"
         return self.operator(pb.OP_CAST, [node], name)
 
     def converted(self, slot: Slot, convert: Callable[[Any], Any], name: str) -> Node:

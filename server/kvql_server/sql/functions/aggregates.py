@@ -49,8 +49,10 @@ def _like(argument: OperandType, result: OperandType) -> OperandType:
     """Give a result the origin of the argument, and its type of SQL if both have the same values."""
     sql = argument.sql
     is_same = sql is not None and result.stored == argument.stored and sql.name not in ("varchar", "name")
-    # a char(n) needs its length for the padding
-    declared = (sql if sql.name == "bpchar" else sql.sized(())) if sql and is_same else None
+    declared = None
+    if sql and is_same:
+        # a char(n) needs its length for the padding
+        declared = sql if sql.name == "bpchar" else sql.sized(())
     return OperandType(result.stored, united([argument]).origin, declared, times=argument.times)
 
 

@@ -63,7 +63,8 @@ def _digits(number: Any, whole: str, fraction: str, is_short: bool, float_digits
     """Return the characters before and after the point, and whether the rounded number is negative. ``whole`` and
     ``fraction`` are the digits of the template. A space stands for a digit that is not shown."""
     if type(number) is float and not Decimal(number).is_finite():
-        before, after, is_negative = "NaN" if number != number else "Infinity", "", number < 0
+        before = "NaN" if number != number else "Infinity"
+        is_negative = number < 0
         after = fraction if len(before) > len(whole) else ""
         after = after[: max(float_digits - len(before), 0)] if float_digits else after
     else:
@@ -99,7 +100,8 @@ def _in_roman(number: Any, parts: list[_Part], is_short: bool) -> str:
     numeral = roman(int(whole)) if 0 < whole < 4000 else "#" * 15
     numeral = numeral if is_short else numeral.rjust(15)
     spellings = {"RN": numeral, "rn": numeral.lower()}
-    return "".join([spellings.get(text, numeral) if field == "RN" else "" if field else text for field, text in parts])
+    shown = [spellings.get(text, numeral) if field else text for field, text in parts if field == "RN" or not field]
+    return "".join(shown)
 
 
 def _leading_sign(fields: list[str], is_negative: bool, blank: str) -> str | None:
@@ -110,7 +112,9 @@ def _leading_sign(fields: list[str], is_negative: bool, blank: str) -> str | Non
         return "+-"[is_negative] if (has_whole or "V" in before) and "." not in before else None
     if "PR" in fields:
         return "<" if is_negative else blank
-    return "" if {"SG", "MI"} & {*fields} else "-" if is_negative else blank
+    if {"SG", "MI"} & {*fields}:
+        return ""
+    return "-" if is_negative else blank
 
 
 def number_text(number: Any, template: str, float_digits: int | None = None) -> str:
@@ -145,7 +149,10 @@ def _filled(parts: list[_Part], digits: str, is_negative: bool, blank: str, *, i
     With ``is_cut``, the text ends at the first place that gets nothing, as in PostgreSQL."""
     fields = [part.field for part in parts]
     sign = _leading_sign(fields, is_negative, blank)
-    closing = "+-"[is_negative] if sign is None else _SIGNS["PR"][is_negative] if "PR" in fields else ""
+    if sign is None:
+        closing = "+-"[is_negative]
+    else:
+        closing = _SIGNS["PR"][is_negative] if "PR" in fields else ""
     closing = blank if closing == " " else closing
     if is_cut and "." in fields and "." not in digits:
         closing = ""
@@ -170,8 +177,10 @@ def _filled(parts: list[_Part], digits: str, is_negative: bool, blank: str, *, i
             shown = _SIGNS[field][is_negative].replace(" ", blank)
         elif field == "TH" and not is_negative and "." not in fields and digits.strip().isdigit():
             shown = ordinal(int(digits), plain)
+        elif field == "L":
+            shown = " "
         else:
-            shown = " " if field == "L" else "" if field else plain
+            shown = "" if field else plain
         out.append(shown)
     return "".join(out)
 
@@ -181,7 +190,9 @@ def read_number(text: str, template: str, *, is_strict: bool = False) -> Decimal
 
     With ``is_strict``, as in PostgreSQL, FM takes the group separators out of the template, and PR reads no minus
     after the digits."""
-    rest, digits, is_negative = text[: 2 * LENGTH_MAX], "", False
+    rest = text[: 2 * LENGTH_MAX]
+    digits = ""
+    is_negative = False
     fields = [
         field for part in _number_parts(template) for field in ([part.field] if part.field else [""] * len(part.text))
     ]

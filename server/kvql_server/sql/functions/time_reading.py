@@ -140,8 +140,12 @@ class _Reading:
         if field == "MS" or _VALUES.get(field) == "US":
             return int(value * 10 ** max((3 if field == "MS" else 6) - length, 0))
         if field in (*_YEARS[:3], *_ISO_YEARS[:3]) and length < 4:  # the year is the one nearest to 2020
-            return value + (2000 if value < 70 or 100 <= value < 520 else 1900 if value < 100 else 1000)
-        return (value + 1 if value < 7 else 1) if field == "ID" else value
+            if value < 70 or 100 <= value < 520:
+                return value + 2000
+            return value + (1900 if value < 100 else 1000)
+        if field == "ID":  # this counts from Monday, and the result from Sunday
+            return value + 1 if value < 7 else 1
+        return value
 
     def _read_zone_sign(self) -> None:
         sign = self._text[self._at : self._at + 1]
@@ -162,7 +166,10 @@ class _Reading:
         is_packed = following is not None and (
             following.field in (*NUMBERS, "TZM") if following.field else following.text[0].isdigit()
         )
-        width = 2 if part.field[0] == "T" else len(part.field) if part.field[0] == "S" else NUMBERS[part.field][0]
+        if part.field[0] == "T":
+            width = 2
+        else:
+            width = len(part.field) if part.field[0] == "S" else NUMBERS[part.field][0]
         is_fixed = is_packed and part.prefix != "FM" and not part.suffix
         found = _INTEGER.match(self._text, self._at, self._at + width if is_fixed else len(self._text))
         if found is None or (is_fixed and len(found[0]) < width):
@@ -191,7 +198,9 @@ class _Reading:
         elif get("J"):
             known = datetime.fromordinal(self._values["J"] - JULIAN_START)
         if known is not None:
-            year, month, day = known.year, month or known.month, day or known.day
+            year = known.year
+            month = month or known.month
+            day = day or known.day
         if get("WW") and not is_iso:
             in_year = (self._values["WW"] - 1) * 7 + 1
         if get("W"):
@@ -204,7 +213,8 @@ class _Reading:
                 return known.replace(tzinfo=UTC)
             if known.year != year:
                 raise ValueError
-            month, day = month if month > 1 else known.month, day if day > 1 else known.day
+            month = month if month > 1 else known.month
+            day = day if day > 1 else known.day
         return datetime(year or 1, month or 1, day or 1, tzinfo=UTC)
 
     def clock(self) -> timedelta:

@@ -208,19 +208,23 @@ def _word(part: Part, time: Any) -> str:
     word = _WORDS[part.field](time)
     if part.prefix == "FM" and part.field == "OF":
         return re.sub("^(.)0", r"\1", word)
-    word = word.upper() if part.text.isupper() else word.lower() if part.text.islower() else word
+    if part.text.isupper():
+        word = word.upper()
+    elif part.text.islower():
+        word = word.lower()
     return word.rstrip() if part.prefix == "FM" or (part.prefix and part.field != "RM") else word
+
+
+def _part_text(part: Part, time: Any) -> str:
+    if part.field in NUMBERS:
+        return _number(part, time)
+    return _word(part, time) if part.field else part.text
 
 
 def time_text(time: Any, template: str) -> str | None:
     if type(time) is datetime and is_infinite(time):
         return None
-    return "".join(
-        [
-            _number(part, time) if part.field in NUMBERS else _word(part, time) if part.field else part.text
-            for part in parts_in(template)
-        ]
-    )
+    return "".join([_part_text(part, time) for part in parts_in(template)])
 
 
 def interval_text(interval: timedelta, template: str, *, is_folded: bool = True) -> str | None:

@@ -170,7 +170,9 @@ def _exact(value: Any) -> Hashable:
     kind = type(value)
     if kind is str or kind is int:
         return cast("Hashable", value)
-    return kind, value.text if kind is Json else repr(value) if kind in (Decimal, float, SplitInterval) else value
+    if kind is Json:
+        return kind, value.text
+    return kind, repr(value) if kind in (Decimal, float, SplitInterval) else value
 
 
 class Apply(Operator):

@@ -440,7 +440,9 @@ class ClauseBinder:
         """Return the keys of grouping sets. A result column among them is NULL in a total by itself, even if it is a
         constant, or equals an earlier such column."""
         nodes = self._context.nodes
-        apart, seen, chosen = dict[Node, Node](), set[int](), set(keys)
+        apart: dict[Node, Node] = {}
+        seen: set[int] = set()
+        chosen = set(keys)
         for node in [node for _, node in self._items if node in chosen]:
             is_repeated = node.identity in seen
             if node.op == pb.OP_CONSTANT or is_repeated:

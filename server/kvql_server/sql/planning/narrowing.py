@@ -133,9 +133,14 @@ def narrow(last: Operator, conditions: Sequence[Node]) -> None:
 def before_effects(last: Operator, conditions: Sequence[Node]) -> list[Node]:
     """Check conditions on the result of a query before its SELECT list has effects, as PostgreSQL does. Return those
     that need a value from there."""
-    first, later, added = None, set[Slot](), set[Slot]()
+    first = None
+    later: set[Slot] = set()
+    added: set[Slot] = set()
     while isinstance(last, Compute | Pass | Apply):
-        added.update(last.added if isinstance(last, Compute) else [last.added] if isinstance(last, Apply) else ())
+        if isinstance(last, Compute):
+            added.update(last.added)
+        elif isinstance(last, Apply):
+            added.add(last.added)
         if last.pace is not None:
             first, later = last, {*added}
         last = last.inputs[0]

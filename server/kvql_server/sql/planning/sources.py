@@ -348,7 +348,9 @@ class From:
             others = {name_key(name) for name, _ in right.columns}
             shared = list(dict.fromkeys([name for name, _ in left.columns if name_key(name) in others]))
         self._binder.count(len(shared))
-        nodes, merged, replaced = self._context.nodes, list[Named](), set[tuple[str, int]]()
+        nodes = self._context.nodes
+        merged: list[Named] = []
+        replaced: set[tuple[str, int]] = set()
         for name in shared:
             a, b = (replace(self._names(side), outer=None).find([names.part(name)]) for side in (left, right))
             conditions.append(nodes.operator(pb.OP_EQ, [a, b]))
@@ -370,7 +372,7 @@ class From:
         context = self._context
         if kind == Source.FULL:
             return context.nodes.operator(pb.OP_CALL, [left, right], "coalesce")
-        sides = [right] if kind == Source.RIGHT else [left] if kind == Source.LEFT else [left, right]
+        sides = {Source.RIGHT: [right], Source.LEFT: [left]}.get(kind, [left, right])
         if not context.dialect.unifies_columns:
             return sides[0]
         types = {node: context.builder.translate(node).type for node in (left, right)}

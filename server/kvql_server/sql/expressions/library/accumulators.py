@@ -202,8 +202,10 @@ class Joined(Accumulator):
         return self._length
 
     def result(self) -> str | bytes | None:
+        if self._empty:
+            return None
         text = "".join(self._texts)
-        return None if self._empty else text.encode("latin-1") if self._is_bytes else text
+        return text.encode("latin-1") if self._is_bytes else text
 
 
 class Items(Accumulator):

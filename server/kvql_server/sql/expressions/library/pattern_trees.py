@@ -167,7 +167,12 @@ class Parser:
         if found is None:
             return atom
         sign, least, comma, most, lazy = found.groups()
-        counts = _COUNTS.get(sign) or (int(least), int(most) if most else None if comma else int(least))
+        if sign:
+            counts = _COUNTS[sign]
+        elif comma:
+            counts = (int(least), int(most) if most else None)
+        else:
+            counts = (int(least), int(least))
         if (
             atom.kind is Kind.CONSTRAINT
             or not counts[0] <= (_COUNT_MAX if counts[1] is None else counts[1]) <= _COUNT_MAX

@@ -140,6 +140,8 @@ class Regression(Covariance):
         yy = self.spread()
         with localcontext(_UNROUNDED):
             xy = count * self._products - self._sum * self._other._sum
+            # a level line fits perfectly, unless all its points are the same
+            level_fit = (count, count if xx else xx)
             dividend, divisor = {
                 "regr_avgx": (self._other._sum, count),
                 "regr_avgy": (self._sum, count),
@@ -148,8 +150,7 @@ class Regression(Covariance):
                 "regr_sxy": (xy, count),
                 "regr_slope": (xy, xx),
                 "regr_intercept": (self._sum * xx - self._other._sum * xy, count * xx),
-                # a level line fits perfectly
-                "regr_r2": (xy * xy, self._both_spreads()) if yy else (count, count if xx else xx),
+                "regr_r2": (xy * xy, self._both_spreads()) if yy else level_fit,
             }[self._name]
         return _float(_NEAR.divide(dividend, divisor)) if divisor else None
 

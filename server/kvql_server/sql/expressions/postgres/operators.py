@@ -322,7 +322,11 @@ def moved_time(builder: Builder, sign: str, a: Item, b: Item, plain: Plain) -> I
 def _joined_arrays(builder: Builder, sql: SqlType, a: Item, b: Item) -> Item:
     """Translate ``||`` for two arrays, or for an array and an item. NULL without a type is an array."""
     is_first_item, is_last_item = [bool(item.types) and not sql_of(item).element for item in (a, b)]
-    name = "array_prepend" if is_first_item else "array_append" if is_last_item else "array_cat"
+    name = "array_cat"
+    if is_first_item:
+        name = "array_prepend"
+    elif is_last_item:
+        name = "array_append"
     return computed_with_null(builder, sql_arrays.bound(sql_arrays.FUNCTIONS[name], sql, builder.rules), sql, a, b)
 
 

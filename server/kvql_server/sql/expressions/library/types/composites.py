@@ -21,8 +21,10 @@ def sort_key(record: DataType, value: Any) -> list[Any]:
         return [_NULL]
     if record.sortable is not None:
         value = record.sortable(value)
-    if type(value) is float and not math.isfinite(value):
-        return [_NAN if math.isnan(value) else _LEAST if value < 0 else _GREATEST]
+    if type(value) is float and math.isnan(value):
+        return [_NAN]
+    if type(value) is float and math.isinf(value):
+        return [_LEAST if value < 0 else _GREATEST]
     if type(value) is float:
         value = Decimal(repr(value))
     elif isinstance(value, datetime | timedelta):
