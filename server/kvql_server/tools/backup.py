@@ -1,56 +1,31 @@
-"""Copy a store that may be in use. The copy contains all commits up to some revision, and is a store with its own id.
-
-The server may change the store during the copy. So this module first opens all files in MANIFEST, the list of the
-store's files. From then on they are complete: files only grow, and an open file can still be read after the server has
-removed it. If a file is removed before it could be opened, MANIFEST is read again.
-
-The log files are copied from the newest to the oldest. When the server begins a log file, the one before it is complete
-and on the disk. So no record between two copied log files can be missing.
-
-Each log file is first written to the disk, and then copied up to its last valid record. So the copy never contains
-commits that the store itself could still lose in a power failure.
-"""
+"""Copy a store that may be in use. The copy contains all commits up to some revision, and has its own id."""
 
 from __future__ import annotations
 
 import os
 import time
 from collections.abc import Callable
-from contextlib import closing
 from dataclasses import dataclass
-from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from kvql_server.engines.base import HISTORY_BYTES
 from kvql_server.engines.disk import manifest, record
-from kvql_server.engines.disk.files import File, Files, Reader
+from kvql_server.engines.disk.files import Files, Reader
 from kvql_server.engines.disk.folder import Folder
-from kvql_server.engines.disk.manifest import Manifest, Segment
-from kvql_server.engines.disk.published import View
-from kvql_server.engines.disk.record import SEGMENT_HEADER_BYTES
-from kvql_server.engines.hashtable import checkpoint_file
 from kvql_server.engines.hashtable.archive.reading import Archive
 from kvql_server.engines.hashtable.layers.file import Layer
 from kvql_server.engines.hashtable.layers.stack import Stack
-from kvql_server.engines.hashtable.recovery import not_a_crash
 from kvql_server.engines.hashtable.resident import Resident
 from kvql_server.engines.hashtable.saving.checkpoint_job import Job
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.store_lock import Lock
-from kvql_server.tools.copying import copy_file
+from kvql_server.tools.check_history import without_files
+from kvql_server.tools.copying import copy_checkpoint, copy_file
 from kvql_server.tools.examine import examine
-from kvql_server.tools.sequence import Sequence
-from kvql_server.tools.status import read_manifest
+from kvql_server.tools.source import LostHistory, Source, good_end, open_all, read_history
 from kvql_server.tools.stored_pairs import broken_rows
 from kvql_server.tools.targets import NoBackup, Target
-
-OPEN_AGAIN: Final = 100
-OPEN_AGAIN_S: Final = 0.02
-SETTLE_S: Final = 0.2
-"""How long to wait if the last record of the log is incomplete, in seconds. The server may still be writing it. If the
-record has not changed after this time, it is damaged."""
-SETTLE_AGAIN: Final = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,27 +41,8 @@ class Backup:
     bytes."""
     violations: int = 0
     """How often the copied rows break a CHECK or a unique index with an expression."""
-
-
-class _Source(NamedTuple):
-    """The open files of the store that is being copied, and the content of MANIFEST, which lists them."""
-
-    manifest: Manifest
-    opened: dict[str, File]
-
-    @property
-    def size(self) -> int:
-        return sum(file.size() for file in self.opened.values())
-
-    def names(self, folder: str) -> list[str]:
-        return sorted(self.opened)
-
-    def open(self, path: str) -> Any:
-        return View(self.opened[os.path.basename(path)], 1 << 62)
-
-    def close(self) -> None:
-        for file in self.opened.values():
-            file.close()
+    lacks: tuple[str, ...] = ()
+    """A sentence for each damaged file of the history that was left out."""
 
 
 def copy_store(
@@ -95,10 +51,11 @@ def copy_store(
     """Copy the store in ``folder`` to an empty place, and check the copy. Raise :class:`NoBackup` if this fails; then
     nothing is left of the copy. ``show`` is called with a few words about the progress."""
     target.check()
-    source = _open_all(reader, folder)
+    source = open_all(reader, folder)
     try:
         progress = _Progress(source.size, show)
         target.begin()
+        source, lacks = _without_damaged_history(source)
         left_out = _write(target.files, folder, source, target.folder, progress)
         show("checking the copy")
         done = examine(target.reader, target.folder)
@@ -115,7 +72,7 @@ def copy_store(
     size = sum(line.size for line in done.lines())
     if manifest.SPARE in done.names:
         size += done.manifest_size
-    return Backup(target.name, done.manifest.store, done.revision, size, left_out, violations)
+    return Backup(target.name, done.manifest.store, done.revision, size, left_out, violations, lacks)
 
 
 class _Progress:
@@ -131,44 +88,26 @@ class _Progress:
         self._show(f"copied {self._copied:,} of {self._size:,} bytes")
 
 
-def _open_all(reader: Reader, folder: str) -> _Source:
-    for _ in range(OPEN_AGAIN):
-        found = _manifest(reader, folder)
-        names = [segment.file for segment in found.segments] + [each.file for each in found.saved]
-        names += sorted(found.history_files)
-        source = _Source(found, {})
+def _without_damaged_history(source: Source) -> tuple[Source, tuple[str, ...]]:
+    lacks = {}
+    for name in sorted(source.manifest.history_files):
         try:
-            for name in names:
-                source.opened[name] = reader.open(os.path.join(folder, name))
-            return source
-        except FileNotFoundError as e:
-            source.close()
-            missing = e.filename
-        except OSError as e:
-            source.close()
-            raise NoBackup(f"cannot read {e.filename}: {e.strerror}") from None
-        time.sleep(OPEN_AGAIN_S)
-    raise NoBackup(f"{missing} is missing, though MANIFEST names it; run kvql-server verify", damaged=True)
-
-
-def _manifest(reader: Reader, folder: str) -> Manifest:
-    try:
-        return read_manifest(reader, folder)
-    except OSError as e:
-        raise NoBackup(f"cannot read {os.path.join(folder, manifest.NAME)}: {e.strerror}") from None
+            read_history(source, name)
+        except LostHistory as e:
+            lacks[name] = str(e)
+    return source._replace(manifest=without_files(source.manifest, lacks)), tuple(lacks.values())
 
 
 # ── writing the copy ──────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def _write(files: Files, folder: str, source: _Source, half: str, progress: _Progress) -> int:
+def _write(files: Files, folder: str, source: Source, half: str, progress: _Progress) -> int:
     """Write all files of the copy. Return the number of damaged bytes at the end of the log that were not copied."""
     found = msgspec.structs.replace(source.manifest, store=os.urandom(8).hex())
     found = msgspec.structs.replace(found, copied_at=found.copied_at or time.time_ns() // 1000)
     left_out = 0
     for listed in reversed(found.segments):
-        path = os.path.join(folder, listed.file)
-        end, rest = _good_end(source, listed, path)
+        end, rest = good_end(source, listed)
         left_out += rest
         header = record.SegmentHeader(listed.epoch, bytes.fromhex(found.store), listed.number)
         to = os.path.join(half, listed.file)
@@ -177,7 +116,7 @@ def _write(files: Files, folder: str, source: _Source, half: str, progress: _Pro
     if found.checkpoint is not None:
         name = found.checkpoint.file
         path, to = os.path.join(folder, name), os.path.join(half, name)
-        _copy_checkpoint(files, source.opened[name], path, to, found.store, progress)
+        copy_checkpoint(files, source.opened[name], path, to, found.store, progress.add)
     layers = [Layer(source.opened[each.file], os.path.join(folder, each.file)) for each in found.layers]
     if layers and files.compresses:
         _convert(layers, Archive(source, folder), Folder(files, half, found, Lock()))
@@ -194,70 +133,6 @@ def _write(files: Files, folder: str, source: _Source, half: str, progress: _Pro
         manifest.write_whole(files, os.path.join(half, manifest.SPARE), manifest.encode(found))
     manifest.write(files, half, found)
     return left_out
-
-
-def _good_end(source: _Source, listed: Segment, path: str) -> tuple[int, int]:
-    """Make sure that a log file of the store is safely on the disk. Return the offset at which its last valid record
-    ends, and the number of damaged bytes after it."""
-    file, store = source.opened[listed.file], source.manifest.store
-    header = record.decode_segment_header(file.read_at(SEGMENT_HEADER_BYTES, 0), path)
-    if (header.store.hex(), header.number, header.epoch) != (store, listed.number, listed.epoch):
-        raise NoBackup(f"{path} belongs to another store; run kvql-server verify", damaged=True)
-    end, left_out = _settled_end(source, listed, path)
-    file.sync()
-    return end, left_out
-
-
-def _settled_end(source: _Source, listed: Segment, path: str) -> tuple[int, int]:
-    file = source.opened[listed.file]
-    end, before = SEGMENT_HEADER_BYTES, b""
-    for look in range(SETTLE_AGAIN):
-        began = end
-        for offset, _ in record.read_records(file, end):
-            end = offset
-        rest = file.read_at(max(file.size() - end, 0), end)
-        if not rest.strip(b"\0") or (look and end > began):
-            # the log file is not damaged: it has no more records, or the server was still writing the next one
-            return end, 0
-        if look and not_a_crash(rest, end, listed.epoch, _known(source, listed)) is not None:
-            raise NoBackup(
-                f"{path} is damaged at offset {end}, with valid records after it; run kvql-server verify", damaged=True
-            )
-        if rest == before:
-            break
-        before = rest
-        time.sleep(SETTLE_S)
-    return end, len(rest.rstrip(b"\0"))
-
-
-def _known(source: _Source, listed: Segment) -> int:
-    """Return the newest revision that can have been on the disk when the last valid record of a log file was written.
-
-    If a record after the damaged part shows that a newer revision was on the disk, the damage has destroyed valid
-    records.
-    """
-    sequence = Sequence(source.manifest.revision)
-    for segment in source.manifest.segments:
-        for _, read in record.read_records(source.opened[segment.file], SEGMENT_HEADER_BYTES):
-            sequence.take(read)
-        if segment == listed:
-            break
-    return sequence.known(listed.epoch)
-
-
-def _copy_checkpoint(files: Files, file: File, path: str, to: str, store: str, progress: _Progress) -> None:
-    """Copy a checkpoint (a file with all pairs at one revision), and write the id of the new store into it. This
-    changes all its checksums. The copy is compressed if it is in etcd."""
-    header, crc = checkpoint_file.read_header(file, path)
-    with closing(files.create(to)) as copy:
-        writer = checkpoint_file.Writer(copy, header._replace(store=bytes.fromhex(store), compressed=files.compresses))
-        copied = 0
-        for block in checkpoint_file.read_blocks(file, path, header, crc):
-            writer.add_payload(block.kind, block.payload, block.members)
-            progress.add(block.offset - copied)
-            copied = block.offset
-        writer.finish()
-        progress.add(file.size() - copied)
 
 
 def _copy_layer(files: Files, layer: Layer, to: str, old_store: str, store: str) -> None:

@@ -352,10 +352,16 @@ def _copy(target: str, to: str) -> bool:
     click.echo(f"{name}: store {done.store}, up to revision {done.revision}, {done.size:,} bytes, verified")
     if done.left_out:
         click.echo(f"left out: {done.left_out:,} bytes of an unfinished commit at the end of the log", err=True)
+    _warn(done.lacks)
     if done.violations:
         violations = counted(done.violations, "violation")
         click.echo(f"warning: the rows have {violations} of constraints; kvql-server verify names them", err=True)
     return in_use
+
+
+def _warn(sentences: Iterable[str]) -> None:
+    for sentence in sentences:
+        click.echo(f"warning: {sentence}", err=True)
 
 
 @contextlib.contextmanager

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import closing
 from typing import Final
 
 from kvql_server.engines.disk.files import File, Files, write_all
+from kvql_server.engines.hashtable import checkpoint_file
 
 PIECE_BYTES: Final = 4 << 20
 
@@ -23,3 +25,18 @@ def copy_file(source: File, files: Files, to: str, end: int, header: bytes = b""
             write_all(copy, piece, at)
             at += len(piece)
         copy.sync()
+
+
+def copy_checkpoint(files: Files, file: File, path: str, to: str, store: str, count: Callable[[int], None]) -> None:
+    """Copy a checkpoint (a file with all pairs at one revision), and write the id of the new store into it. This
+    changes all its checksums. The copy is compressed if it is in etcd."""
+    header, crc = checkpoint_file.read_header(file, path)
+    with closing(files.create(to)) as copy:
+        writer = checkpoint_file.Writer(copy, header._replace(store=bytes.fromhex(store), compressed=files.compresses))
+        copied = 0
+        for block in checkpoint_file.read_blocks(file, path, header, crc):
+            writer.add_payload(block.kind, block.payload, block.members)
+            count(block.offset - copied)
+            copied = block.offset
+        writer.finish()
+        count(file.size() - copied)

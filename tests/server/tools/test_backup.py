@@ -20,11 +20,12 @@ from kvql_server.engines.disk import manifest, record
 from kvql_server.engines.disk.os_files import OsFiles, OsReader
 from kvql_server.engines.hashtable import HashTableEngine, recovery
 from kvql_server.engines.hashtable.store import Store
-from kvql_server.tools import backup as module
+from kvql_server.tools import source as module
 from kvql_server.tools.examine import NoStore, examine
 from kvql_server.tools.findings import Effect
 from kvql_server.tools.targets import NoBackup
 
+import kvql
 from tests.folders import Opener, as_server
 from tests.hash_tables import RECORDS, abandon, back_up, commit, ends, expected, log_of, saved_file, state_of, step
 from tests.openers import both_formats
@@ -455,3 +456,26 @@ def test_a_backup_is_not_inside_a_store(store: Path) -> None:
         with pytest.raises(NoBackup, match=r"it is inside the store in .*; choose a folder outside it"):
             back_up(store, to)
     assert not list(store.glob("backup*"))
+
+
+@pytest.mark.parametrize("damage", ["bit", "cut", "missing", "magic"])
+def test_damaged_history_is_left_out_and_named(tmp_path: Path, damage: str) -> None:
+    folder = tmp_path / "store"
+    with kvql.connect(folder, autocommit=True) as con:
+        con.execute("CREATE TABLE t (id int PRIMARY KEY, v text)")
+        con.execute("INSERT INTO t SELECT g, md5(g::text) FROM generate_series(1, 600) g")
+        con.execute("UPDATE t SET v = 'new'")
+        lost = con.last_revision
+        con.execute("VACUUM")
+        con.execute("DELETE FROM t WHERE id = 1")
+    file = max(folder.glob("history-*"), key=lambda one: one.stat().st_size)
+    data = bytearray(file.read_bytes())
+    data[0 if damage == "magic" else len(data) // 2] ^= damage in ("bit", "magic")
+    file.write_bytes(data[:-1] if damage == "cut" else data)
+    if damage == "missing":
+        file.unlink()
+    (lacks,) = back_up(folder, tmp_path / "copy").lacks
+    assert lacks.startswith(file.name) and f"lacks the history of 't' up to revision {lost}" in lacks
+    with kvql.connect(tmp_path / "copy", autocommit=True) as con:
+        con.execute(f"RESTORE REVISION {lost + 1}")
+        assert con.execute("SELECT count(*) FROM t WHERE v = 'new'").fetchone() == (600,)

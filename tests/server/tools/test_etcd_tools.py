@@ -39,7 +39,7 @@ def etcd(monkeypatch: pytest.MonkeyPatch) -> FakeEtcd:
     fake = FakeEtcd()
     for module in (files_module, members):
         monkeypatch.setattr(module, "EtcdMember", lambda place, address: fake.member())
-    monkeypatch.setattr(backup_module, "SETTLE_S", 0.0)
+    monkeypatch.setattr("kvql_server.tools.source.SETTLE_S", 0.0)
     return fake
 
 

@@ -139,6 +139,16 @@ class Volume:
         stamp = history.stamps.get(listed.last) if listed.is_stamped else None
         return cls(listed, stamp, os.path.join(folder, listed.file), partial(read_bytes, files, folder, listed))
 
+    @classmethod
+    def in_memory(cls, listed: manifest.Volume, path: str, content: bytes) -> Volume:
+        """Open a volume in the content of its file. It has no stamp."""
+        return cls(listed, None, path, lambda at, length: content[listed.offset + at : listed.offset + at + length])
+
+    def check(self) -> None:
+        """Raise :class:`Damaged` unless the checksums of all pieces match."""
+        for piece in range(len(self._checksums)):
+            self._piece(piece, len)
+
     def _decoded(self, offset: int, length: int, checksum: int, decode: Callable[[bytes], T]) -> T:
         pace()
         data = self._read(offset, length)
