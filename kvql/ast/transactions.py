@@ -85,14 +85,24 @@ class ShowHistory(Node):
 
 
 @node
+class Counter(Node):
+    """A column in the COUNTERS of RESTORE REVISION."""
+
+    namespace: Name
+    column: Name
+
+
+@node
 class RestoreRevision(Node):
     """The statement RESTORE REVISION, which undoes the commit ``first``, or those from ``first`` to ``last``.
-    ``on_conflict`` is ``NOTHING``, ``UPDATE`` or None."""
+    ``on_conflict`` is ``NOTHING``, ``UPDATE``, ``KEEP LATER`` or None."""
 
     first: Operand
     last: Operand | None = None
     on_conflict: str | None = None
     comment: Operand | None = None
+    where: Expression | None = None
+    counters: tuple[Counter, ...] = ()
 
 
 @node

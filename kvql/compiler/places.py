@@ -170,6 +170,8 @@ def _parts(statement: ast.Statement, dialect: Dialect) -> Iterator[ast.Expressio
         case ast.Restore():
             yield from filter(None, [statement.where])
             yield _moment(statement.as_of)
+        case ast.RestoreRevision(where=where):
+            yield from filter(None, [where])
         case ast.Assert(condition=value) | ast.Let(value=value):
             yield value
         case ast.Watch(where=where) | ast.ShowHistory(where=where) | ast.CreateIndex(where=where):

@@ -48,7 +48,7 @@ def compile_statement(statement: ast.Statement, parameters: Given | Parameters =
         raise
     if bound.dialect is not KVQL:
         request.postgres = bound.dialect.postgres
-        request.language = 3
+        request.language = max(request.language, 3)
     if not shared:
         bound.finish(statement.span)
     return request

@@ -163,8 +163,16 @@ def restore_revision(statement: ast.RestoreRevision, bound: Parameters) -> pb.Re
     command.first = _revision_of(statement.first, bound)
     if statement.last is not None:
         command.last = _revision_of(statement.last, bound)
-    if statement.on_conflict:
+    if statement.where is not None:
+        compile_expression(statement.where, bound, command.where)
+    for counter in statement.counters:
+        command.counters.add(namespace=name_of(counter.namespace), column=name_of(counter.column))
+    if statement.on_conflict == "KEEP LATER":
+        command.on_conflict = command.KEEP_LATER
+    elif statement.on_conflict:
         command.on_conflict = command.DO_NOTHING if statement.on_conflict == "NOTHING" else command.DO_UPDATE
+    if statement.where is not None or command.counters or command.on_conflict == command.KEEP_LATER:
+        request.language = 4  # an older server would undo all commits of the range
     return commented(request, statement.comment, bound)
 
 

@@ -66,6 +66,7 @@ _PLACES: Final[dict[type, str]] = {
     ast.UpdateKey: "UPDATE k v",
     ast.AsOf: "AS OF",
     ast.ShowHistory: "SHOW HISTORY",
+    ast.RestoreRevision: "RESTORE REVISION",
     ast.CreateIndex: "the condition of an index",
     ast.Option: "a setting",
     ast.FieldDef: "DEFAULT",

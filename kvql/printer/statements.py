@@ -170,6 +170,18 @@ def _scope(node: ast.Update | ast.Delete, keyword: str) -> str:
     return text + _returning(node.returning) + _comment(node.comment)
 
 
+def _undo(node: ast.RestoreRevision) -> str:
+    text = f"RESTORE{_clause('REVISION', node.first)}{_clause('TO', node.last)}{_clause('WHERE', node.where)}"
+    if node.counters:
+        columns = [f"{name(one.namespace.text)}.{name(one.column.text)}" for one in node.counters]
+        text += f" COUNTERS ({', '.join(columns)})"
+    if node.on_conflict == "KEEP LATER":
+        text += " ON CONFLICT KEEP LATER"
+    elif node.on_conflict:
+        text += f" ON CONFLICT DO {node.on_conflict}"
+    return text + _comment(node.comment)
+
+
 def _write(node: ast.Update | ast.Delete | ast.Truncate | ast.Restore | ast.RestoreRevision) -> str:
     match node:
         case ast.Update(namespace=target, assignments=assignments):
@@ -182,9 +194,8 @@ def _write(node: ast.Update | ast.Delete | ast.Truncate | ast.Restore | ast.Rest
             options = " RESTART IDENTITY" * node.restart_identity + " CASCADE" * node.cascade
             names = ", ".join(map(namespace, (target, *node.others)))
             return f"TRUNCATE NAMESPACE {names}{options}{_comment(node.comment)}"
-        case ast.RestoreRevision(first=first, last=last, on_conflict=action):
-            conflict = f" ON CONFLICT DO {action}" if action else ""
-            return f"RESTORE{_clause('REVISION', first)}{_clause('TO', last)}{conflict}{_comment(node.comment)}"
+        case ast.RestoreRevision():
+            return _undo(node)
         case ast.Restore(as_of=as_of, namespace=None):
             return f"RESTORE {_words(node.keys)} {queries.as_of(as_of)}{_comment(node.comment)}"
         case ast.Restore(as_of=as_of, namespace=target):

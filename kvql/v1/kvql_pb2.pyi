@@ -527,6 +527,7 @@ class Tokens(_message.Message):
           repeat_runs  honour Request.repeat_key also for a WriteCommand of several statements
           language_2   understand requests with Request.language = 2
           language_3   understand requests with Request.language = 3
+          language_4   understand requests with Request.language = 4
           all_active   all servers of the store work; a client with several addresses should choose one at random
         """
 
@@ -777,7 +778,7 @@ class Request(_message.Message):
     language: _builtins.int
     """2 if the request uses a field or an Op that is marked "language 2". Older servers ignore unknown fields, so send such
     a request only if Tokens.features has language_2. A server refuses a higher number than it knows with 0A000.
-    The same holds for 3.
+    The same holds for 3 and 4.
     """
     postgres: _builtins.bool
     """Language 3. Follow PostgreSQL's rules where KVQL's differ. In a text, names without quotes are read in lower case."""
@@ -2491,30 +2492,66 @@ class RestoreRevisionCommand(_message.Message):
         """Fail with 55000, and change nothing."""
         DO_NOTHING: RestoreRevisionCommand._OnConflict.ValueType  # 1
         DO_UPDATE: RestoreRevisionCommand._OnConflict.ValueType  # 2
+        KEEP_LATER: RestoreRevisionCommand._OnConflict.ValueType  # 3
+        """Language 4."""
 
     class OnConflict(_OnConflict, metaclass=_OnConflictEnumTypeWrapper): ...
     FAIL: RestoreRevisionCommand.OnConflict.ValueType  # 0
     """Fail with 55000, and change nothing."""
     DO_NOTHING: RestoreRevisionCommand.OnConflict.ValueType  # 1
     DO_UPDATE: RestoreRevisionCommand.OnConflict.ValueType  # 2
+    KEEP_LATER: RestoreRevisionCommand.OnConflict.ValueType  # 3
+    """Language 4."""
+
+    @_typing.final
+    class Counter(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        NAMESPACE_FIELD_NUMBER: _builtins.int
+        COLUMN_FIELD_NUMBER: _builtins.int
+        namespace: _builtins.str
+        column: _builtins.str
+        def __init__(
+            self,
+            *,
+            namespace: _builtins.str = ...,
+            column: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["column", b"column", "namespace", b"namespace"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     FIRST_FIELD_NUMBER: _builtins.int
     LAST_FIELD_NUMBER: _builtins.int
     ON_CONFLICT_FIELD_NUMBER: _builtins.int
+    WHERE_FIELD_NUMBER: _builtins.int
+    COUNTERS_FIELD_NUMBER: _builtins.int
     first: _builtins.int
     last: _builtins.int
     """The last commit to undo. The default is `first`."""
     on_conflict: Global___RestoreRevisionCommand.OnConflict.ValueType
+    @_builtins.property
+    def where(self) -> Global___Expression:
+        """Language 4. Undo only the commits that satisfy this condition, which is that of ShowHistoryCommand."""
+
+    @_builtins.property
+    def counters(self) -> _containers.RepeatedCompositeFieldContainer[Global___RestoreRevisionCommand.Counter]:
+        """Language 4. The columns from whose present values the undo subtracts what the commits have added."""
+
     def __init__(
         self,
         *,
         first: _builtins.int = ...,
         last: _builtins.int | None = ...,
         on_conflict: Global___RestoreRevisionCommand.OnConflict.ValueType = ...,
+        where: Global___Expression | None = ...,
+        counters: _abc.Iterable[Global___RestoreRevisionCommand.Counter] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_last", b"_last", "last", b"last"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_last", b"_last", "last", b"last", "where", b"where"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_last", b"_last", "first", b"first", "last", b"last", "on_conflict", b"on_conflict"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_last", b"_last", "counters", b"counters", "first", b"first", "last", b"last", "on_conflict", b"on_conflict", "where", b"where"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__last: _TypeAlias = _typing.Literal["last"]  # noqa: Y015
     _WhichOneofArgType__last: _TypeAlias = _typing.Literal["_last", b"_last"]  # noqa: Y015

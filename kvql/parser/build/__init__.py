@@ -84,6 +84,7 @@ ABSENT: Final[dict[str, Any]] = {
     **dict.fromkeys(("opt_sequence_options", "opt_types"), ()),
     **dict.fromkeys(("opt_resolution", "opt_overriding"), ""),
     "opt_locked": (),
+    "opt_counters": (),
     "opt_wait": "",
     "opt_lock_mode": "ACCESS EXCLUSIVE",
     "opt_nowait": False,

@@ -393,6 +393,11 @@ def drop_concurrently(if_exists: bool, names: _Names, cascade: bool, *, span: Sp
     return ast.Drop("INDEX", names, if_exists, cascade, concurrently=True, span=span)
 
 
+def counter_column(dotted: _Names, *, span: Span) -> ast.Counter:
+    table, column = _column(dotted, span)
+    return ast.Counter(table, column, span=span)
+
+
 def comment_on_column(dotted: _Names, text: ast.Operand | None, *, span: Span) -> ast.CommentOn:
     table, column = _column(dotted, span)
     return ast.CommentOn("COLUMN", table, text, column, span=span)

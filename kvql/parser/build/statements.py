@@ -287,6 +287,7 @@ BUILDERS: Final[dict[str, Any]] = {
     "upsert": maker(ast.Upsert),
     "get": maker(ast.Get),
     "usual_batches": partial(Literal, BATCH_PAIRS),
+    "keep_later": partial(fixed, "KEEP LATER"),
     "yes": partial(fixed, True),
     "no": partial(fixed, False),
     "explain_analyze": partial(ast.Explain, analyze=True),

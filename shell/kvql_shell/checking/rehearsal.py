@@ -105,6 +105,11 @@ class Rehearsal:
         match statement:
             case ast.Begin() | ast.Commit() | ast.Rollback():
                 self._follow_transaction(statement)
+            case ast.RestoreRevision(where=where) if where is not None:
+                try:
+                    self._plan(ast.ShowHistory(where=where), dialect, knows_values=not has_parameters)
+                finally:
+                    self.forget()
             case ast.RestoreNamespace() | ast.RestoreRevision():
                 self.forget()
             case _ if mentions.changes_unnamed_tables(statement):

@@ -18,6 +18,7 @@ _UPSERT = "INSERT INTO t (id, n) VALUES ({id}, {n}) ON CONFLICT"
 CLAUSES = (
     "RESTORE REVISION @0 ON CONFLICT DO NOTHING COMMENT 'c'",
     "RESTORE REVISION @1 TO @0 ON CONFLICT DO UPDATE",
+    "RESTORE REVISION @1 TO @0 WHERE updated > {n} COUNTERS (t.n) ON CONFLICT KEEP LATER",
     "PUT {new} {n}",
     "PUT {new} {n} TTL 2h",
     "PUT {new} {n} COMMENT 'c'",

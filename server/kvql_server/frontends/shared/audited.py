@@ -115,6 +115,8 @@ def _detail(name: str, command: Any, *, is_done: bool) -> str:
             parts = [f"as {command.name}"]
         case "restore_revision":
             parts = [f"revision {command.first}" + (f" to {command.last}" if command.HasField("last") else "")]
+            if command.HasField("where"):
+                parts.append("some commits")
         case "create_index" | "drop_index" if command.name:
             parts = [f"index {command.name}"]
         case "alter_namespace" if command.owner:

@@ -131,6 +131,8 @@ def _compiled(statement: ast.Statement, parameters: Parameters, call: Call) -> t
     plain = _without_operands(inner, parameters) if count else inner
     if isinstance(plain, ast.Watch | ast.Restore) and plain.namespace is not None and count:
         inner, plain = None, ast.Delete(plain.namespace, plain.where)
+    if isinstance(plain, ast.RestoreRevision) and plain.where is not None and count:
+        plain = ast.ShowHistory(where=plain.where)
     if isinstance(plain, ast.ShowHistory) and count:
         inner, plain = None, history_columns.as_select(plain)
     if not isinstance(plain, ast.Select) and not hasattr(plain, "returning"):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Hashable
 
+from kvql import errors
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Subject
@@ -30,7 +31,10 @@ async def restore_revision(transaction: Transaction, call: Call) -> Result:
     """Carry out ``RESTORE REVISION``. The row count is the number of pairs that were written or deleted."""
     started = time.perf_counter()
     user = await call.access.subject(transaction, call.principal)
-    undo = Undo(transaction, call, call.request.restore_revision, user)
+    command = call.request.restore_revision
+    if command.HasField("where") or command.counters or command.on_conflict == command.KEEP_LATER:
+        raise errors.error(errors.NOT_SUPPORTED, "WHERE, COUNTERS and KEEP LATER are not supported yet")
+    undo = Undo(transaction, call, command, user)
     try:
         needs = await undo.prepare()
         stages = [Stage("restore", f"{undo.commits.title} in {need.relation.title}") for need in needs]

@@ -49,7 +49,7 @@ def _statement(out: Printer, request: pb.Request) -> str:
         case "restore":
             return _restore(out, request.restore)
         case "restore_revision":
-            return _undo(request.restore_revision)
+            return _undo(out, request.restore_revision)
     from kvql_server.sql.history.texts import definitions
 
     return definitions.statement(out, request)
@@ -145,10 +145,14 @@ def _truncate(out: Printer, truncate: pb.TruncateCommand) -> str:
     )
 
 
-def _undo(undo: pb.RestoreRevisionCommand) -> str:
+def _undo(out: Printer, undo: pb.RestoreRevisionCommand) -> str:
+    counters = out.each(lambda one: f"{out.table(one.namespace)}.{name(one.column)}", undo.counters)
     return words(
         f"RESTORE REVISION {undo.first}",
         flag(f"TO {undo.last}", undo.HasField("last")),
+        clause("WHERE", out.expression(undo.where)),
+        flag(f"COUNTERS ({counters})", counters),
+        flag("ON CONFLICT KEEP LATER", undo.on_conflict == undo.KEEP_LATER),
         flag("ON CONFLICT DO NOTHING", undo.on_conflict == undo.DO_NOTHING),
         flag("ON CONFLICT DO UPDATE", undo.on_conflict == undo.DO_UPDATE),
     )
