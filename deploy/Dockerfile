@@ -20,4 +20,5 @@ VOLUME /var/lib/kvql
 EXPOSE 7443
 HEALTHCHECK CMD ["kvql-server", "health"]
 ENTRYPOINT ["kvql-server"]
-CMD ["start"]
+# `users add` creates the store. An empty volume must not get a new one by itself.
+CMD ["start", "--no-create"]

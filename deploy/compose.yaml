@@ -14,6 +14,7 @@ services:
     build:
       context: ..
       dockerfile: deploy/Dockerfile
+    command: [start, --no-create] # `users add` has created the store; without it, the server must not start
     ports:
       - "127.0.0.1:7443:7443"
     volumes:

@@ -144,7 +144,7 @@ COMMANDS: Final[dict[str, Command]] = {
         {"Grant": "rights {granted}", "GrantRole": "role {name} {granted}"}, writes=True, audit=True, right="ADMIN"
     ),
     "access_list": Command(
-        {"ShowUsers": "", "ShowRoles": "", "ShowGrants": "", "ShowSessions": "", "ShowStatus": ""},
+        {"ShowUsers": "", "ShowRoles": "", "ShowGrants": "", "ShowSessions": "", "ShowStatus": "", "ShowSettings": ""},
         query=True,
         long=True,
     ),

@@ -20,7 +20,9 @@ from tests.golden import harness  # noqa: E402 - as above
 SCRIPTED: frozenset[type] = frozenset({ast.Let, ast.SourceFile, ast.Import, ast.Export, ast.UseRules, ast.Skipped})
 """Statements that need a script or a file. They have tests in ``tests/shell/scripts/test_scripts.py`` and
 ``tests/kvql/files``."""
-VARYING: frozenset[type] = frozenset({ast.ShowSessions, ast.ShowStatus, ast.CancelSession, ast.ShowHistory})
+VARYING: frozenset[type] = frozenset(
+    {ast.ShowSessions, ast.ShowStatus, ast.ShowSettings, ast.CancelSession, ast.ShowHistory}
+)
 """Statements whose output is different each time. Their tests are
 ``tests/server/statements/admin/test_show_sessions.py``, ``tests/server/statements/timeline`` and
 ``tests/server/frontends/http/test_metrics.py``."""

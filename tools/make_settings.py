@@ -18,7 +18,7 @@ from typing import Final
 
 import msgspec
 from kvql_server.main import start
-from kvql_server.system.settings import Settings
+from kvql_server.system.settings import RELOADED, Settings
 
 PAGE: Final = Path(__file__).parent.parent / "docs" / "settings.md"
 HEAD: Final = """\
@@ -38,12 +38,25 @@ listen = "0.0.0.0:7443"
 max_bytes = 4_000_000_000
 ```
 
-An unknown name or an invalid value stops the start with exit code 2. A number that you set must be greater than 0.
+An unknown name or an invalid value stops the start with exit code 2. A number that you set must be greater than 0,
+except for `max_bytes`, `sessions_reserved` and `slow_statement_s`.
 The variables that Kubernetes and Docker set for a service, such as `KVQL_SERVER_PORT=tcp://…`, are ignored.
 Namespaces have [settings of their own](reference/namespaces.md#settings).
 
-| setting | option | default | meaning |
-|---|---|---|---|
+## See and change the settings of a running server
+
+`SHOW SETTINGS` lists each setting with its `value` and its `source`: `option`, `environment`, `file` or `default`. Only
+administrators may run it. Passwords in URLs are hidden.
+
+To change a setting, edit the file of `--config` and send SIGHUP. No connection ends. The settings that have *yes* under
+*reloads* apply to the next statement; `isolation` applies to new sessions. The log names the others, which need a
+restart, and `SHOW SETTINGS` has their new value under `pending`. If the file is invalid, the log says why, and nothing
+changes. Options and variables still override the file.
+
+## All settings
+
+| setting | option | default | reloads | meaning |
+|---|---|---|---|---|
 """
 
 
@@ -68,7 +81,9 @@ def page() -> str:
         if field.name not in texts:
             raise SystemExit(f"the setting {field.name} needs a docstring, for docs/settings.md")
         default = f"{field.default:_}" if type(field.default) is int else json.dumps(field.default)
-        rows.append(f"| `{field.name}` | {options.get(field.name, '')} | `{default}` | {texts[field.name]} |\n")
+        reloads = "yes" if field.name in RELOADED else ""
+        cells = f"`{field.name}`", options.get(field.name, ""), f"`{default}`", reloads, texts[field.name]
+        rows.append(f"| {' | '.join(cells)} |\n")
     return HEAD + "".join(rows)
 
 

@@ -57,6 +57,7 @@ STATEMENTS = {
     'show_grants': ('SHOW GRANTS [FOR u]', 'List the rights on your namespaces and your own ones, or those of one user or role. Administrators see all rights.', 'SHOW GRANTS;'),
     'show_sessions': ('SHOW SESSIONS', 'List the sessions and their running statements.', 'SHOW SESSIONS;'),
     'show_status': ('SHOW STATUS', 'List the figures of the server: statements, their times, commits and memory. Only for administrators.', 'SHOW STATUS;'),
+    'show_settings': ('SHOW SETTINGS', 'List the settings of the server, where each value comes from, and whether SIGHUP reloads it. Only for administrators.', 'SHOW SETTINGS;'),
     'cancel': ('CANCEL s', 'Cancel the running statements of a session, and roll its open transactions back.', 'SHOW SESSIONS;\nCANCEL 7;'),
     'rotate_key': ('ALTER SYSTEM ROTATE KEY', 'Replace the key that signs access tokens. All clients log in again by themselves.', 'ALTER SYSTEM ROTATE KEY;'),
     'vacuum': ('VACUUM', 'Rewrite the files of the store now. Deleted and replaced values whose history has ended leave the disk.', 'VACUUM;'),

@@ -62,6 +62,7 @@ Management: TypeAlias = (
     | ShowGrants
     | ShowSessions
     | ShowStatus
+    | ShowSettings
     | CancelSession
     | RotateKey
     | Vacuum

@@ -212,6 +212,11 @@ class ShowStatus(Node):
 
 
 @node
+class ShowSettings(Node):
+    pass
+
+
+@node
 class CancelSession(Node):
     """The statement CANCEL, which stops the running statements of a session."""
 

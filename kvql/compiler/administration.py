@@ -21,6 +21,7 @@ _LISTS: Final[dict[type, pb.AccessListCommand.What.ValueType]] = {
     ast.ShowRoles: pb.AccessListCommand.ROLES,
     ast.ShowSessions: pb.AccessListCommand.SESSIONS,
     ast.ShowStatus: pb.AccessListCommand.STATUS,
+    ast.ShowSettings: pb.AccessListCommand.SETTINGS,
 }
 _COMMANDS: Final = {name: command for command, known in COMMANDS.items() for name in known.statements}
 _NAMES: Final = {"namespace": name_of, **dict.fromkeys(("user", "role", "grantee", "session"), user_of)}
@@ -61,7 +62,7 @@ def request(statement: ast.Management | ast.Definition, bound: Parameters) -> pb
             return pb.Request(alter_user=change)
         case ast.Grant():
             return pb.Request(grant=_grant(statement, bound))
-        case ast.ShowUsers() | ast.ShowRoles() | ast.ShowSessions() | ast.ShowStatus():
+        case ast.ShowUsers() | ast.ShowRoles() | ast.ShowSessions() | ast.ShowStatus() | ast.ShowSettings():
             return pb.Request(access_list=pb.AccessListCommand(what=_LISTS[type(statement)]))
         case ast.ShowGrants(user=of):
             grants = pb.AccessListCommand(what=pb.AccessListCommand.GRANTS, user="" if of is None else user_of(of))

@@ -360,6 +360,8 @@ def _admin(node: ast.Management) -> str:
             return "SHOW SESSIONS"
         case ast.ShowStatus():
             return "SHOW STATUS"
+        case ast.ShowSettings():
+            return "SHOW SETTINGS"
         case ast.CancelSession(session=session):
             return f"CANCEL {namespace(session)}"
         case ast.Vacuum():

@@ -4006,6 +4006,7 @@ class AccessListCommand(_message.Message):
         GRANTS: AccessListCommand._What.ValueType  # 3
         SESSIONS: AccessListCommand._What.ValueType  # 4
         STATUS: AccessListCommand._What.ValueType  # 5
+        SETTINGS: AccessListCommand._What.ValueType  # 6
 
     class What(_What, metaclass=_WhatEnumTypeWrapper): ...
     UNSPECIFIED: AccessListCommand.What.ValueType  # 0
@@ -4014,6 +4015,7 @@ class AccessListCommand(_message.Message):
     GRANTS: AccessListCommand.What.ValueType  # 3
     SESSIONS: AccessListCommand.What.ValueType  # 4
     STATUS: AccessListCommand.What.ValueType  # 5
+    SETTINGS: AccessListCommand.What.ValueType  # 6
 
     WHAT_FIELD_NUMBER: _builtins.int
     USER_FIELD_NUMBER: _builtins.int

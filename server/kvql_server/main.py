@@ -15,7 +15,8 @@ import click
 from kvql import __version__, grpc_threads, imports
 from kvql_server.frontends.gateway.command import gateway
 from kvql_server.system import audit, config, event_loop, hangup
-from kvql_server.system.exits import StartError, fail, load_settings
+from kvql_server.system.exits import StartError, fail
+from kvql_server.system.reloading import Reloader
 from kvql_server.tools.cli.health import health
 from kvql_server.tools.cli.user_commands import keys, users
 from kvql_server.tools.commands import backup, copy, reset_time, status, verify
@@ -35,6 +36,9 @@ def main() -> None:
 
 @main.command()
 @click.option("--data", help="Folder of the store and of users.json (./data).")
+@click.option(
+    "--no-create", "create_store", flag_value=False, default=None, help="Fail if there is no store; do not create one."
+)
 @click.option("--certs", help="Folder of server.pem and server.key (./certs).")
 @click.option("--listen", help="HOST:PORT or unix:PATH (127.0.0.1:7443); port 0 takes a free one.")
 @click.option("--advertise", help="HOST:PORT at which other servers of the store reach this one (--listen).")
@@ -77,10 +81,15 @@ def main() -> None:
     help="Print the port (then those of --redis, --http and --postgres) once the server answers, or stands by.",
 )
 def start(file: str | None, print_port: bool, **flags: Any) -> None:
-    """Serve until SIGTERM or Ctrl-C. SIGHUP reloads the certificate and reopens the log."""
+    """Serve until SIGTERM or Ctrl-C. SIGHUP reloads settings and the certificate, and reopens the log."""
     hangup.listen()
-    settings = load_settings(flags, file)
-    audit.start_logging(settings.log_format, settings.log_level)
+    try:
+        reloader = Reloader(flags, os.environ, file)
+    except config.SettingsError as e:
+        fail(str(e), 2)
+    settings = reloader.settings
+    reloader.follow(lambda: audit.start_logging(settings.log_format, settings.log_level))
+    hangup.also(reloader.reload)
     os.environ.setdefault("GRPC_EXPERIMENTS", grpc_threads.experiments())
     from kvql_server.engines import opening
     from kvql_server.serving import running
@@ -95,7 +104,7 @@ def start(file: str | None, print_port: bool, **flags: Any) -> None:
     os.environ.setdefault("NUMPY_MADVISE_HUGEPAGE", "0")
     opening.import_columns_in_thread("kvql_server.sql.operators.columnar")
     try:
-        code = event_loop.runner()(running.serve(settings, print_port=print_port))
+        code = event_loop.runner()(running.serve(reloader, print_port=print_port))
     except StartError as e:
         fail(str(e), e.code)
     except config.SettingsError as e:

@@ -57,6 +57,13 @@ def test_the_service_starts_reloads_and_stops(tmp_path: Path) -> None:
             assert con.execute("INSERT INTO shop VALUES ('apples', 5)").rowcount == 1
         server.kill(signal.SIGTERM)
         assert exit_code(server) == 0
+    (mark,) = after("ExecStartPost=\\+", unit.replace("/etc/", f"{tmp_path}/"))
+    subprocess.run(shlex.split(mark), check=True)
+    assert "-/etc/kvql.started" in after("EnvironmentFile=", unit)
+    name, value = (tmp_path / "kvql.started").read_text().strip().split("=")
+    (tmp_path / "data").rename(tmp_path / "lost")
+    with spawn(start, tmp_path, {name: value}) as server:
+        assert exit_code(server) == exits.FOLDER
     with spawn(start, tmp_path, {"KVQL_SERVER_SYNC": "never"}) as server:
         assert exit_code(server) == exits.USAGE and str(exits.USAGE) in final.split()
 

@@ -78,6 +78,7 @@ EXAMPLES: Final = {
     "ShowGrants": "SHOW GRANTS",
     "ShowSessions": "SHOW SESSIONS",
     "ShowStatus": "SHOW STATUS",
+    "ShowSettings": "SHOW SETTINGS",
     "CancelSession": "CANCEL s999999",
     "CheckAccess": "CHECK ACCESS AS bob GET b1",
     "Vacuum": "VACUUM",
@@ -109,6 +110,7 @@ EVERYBODY: Final = {
     "ShowGrants": "",
     "ShowSessions": "",
     "ShowStatus": "ADMINISTRATOR",
+    "ShowSettings": "ADMINISTRATOR",
     "CancelSession": "",
     "CheckAccess": "ADMINISTRATOR",
 }

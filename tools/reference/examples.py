@@ -20,7 +20,7 @@ from tools.reference.statements import FOLDER, Statement
 
 EXAMPLES: Final = FOLDER / "examples"
 _CUT: Final = "-- ---\n"
-_VARYING: Final = ("show_status", "show_history")
+_VARYING: Final = ("show_status", "show_settings", "show_history")
 """The statements whose output is different each time, and is not shown."""
 
 

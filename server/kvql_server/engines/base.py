@@ -32,6 +32,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Literal, Protocol, TypeAlias
 import msgspec
 
 from kvql.values import Value
+from kvql_server.engines.errors import CONVERTED as CONVERTED
 from kvql_server.engines.errors import BadAddress as BadAddress
 from kvql_server.engines.errors import Busy as Busy
 from kvql_server.engines.errors import Closed as Closed

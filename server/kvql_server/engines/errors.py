@@ -2,6 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import ClassVar, Final
+
+CONVERTED: Final = "converted the store in %s from format %s to %s; releases that lack this format cannot open it"
+"""The entry in the log for a change of the format."""
+
 
 class EngineError(Exception):
     """The base class of all errors of an engine. The message is for operators: what failed, where, and what to do."""
@@ -37,6 +43,9 @@ class Corrupted(EngineError):
 
 class DamagedLayer(Corrupted):
     """A damaged part of a layer was read. The user may see the message, and the other parts can still be used."""
+
+    observers: ClassVar[list[Callable[[str, str], None]]] = []
+    """Functions that get the path and the message of each such error, even if it is caught. Any thread calls them."""
 
 
 class NewerFormat(Corrupted):

@@ -5,6 +5,8 @@ Each function imports only the engine that it opens, because imports cost start-
 
 from __future__ import annotations
 
+import os
+from collections.abc import Callable
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
@@ -54,6 +56,18 @@ def in_folder(path: str, clock: Clock, *, is_brief: bool = False, **options: Any
     return assembly.for_server(path, clock=clock, **options)
 
 
+def has_files(path: str) -> bool:
+    """Return whether a folder has a store, or the remains of one."""
+    from kvql_server.engines.hashtable import recovery
+
+    try:
+        return recovery.has_store(os.listdir(path))
+    except FileNotFoundError:
+        return False
+    except OSError:
+        return True  # the opening reports why the folder cannot be read
+
+
 def beside_others(path: str, clock: Clock, *, read_only: bool, wait_s: float) -> ManagedEngine:
     """Open the store in a folder that other programs may use, too. If its file system cannot do this, lock them out."""
     from kvql_server.engines.disk.program_lock import CannotShare
@@ -82,12 +96,14 @@ def in_etcd(url: str, clock: Clock, **options: Any) -> LockedEngine:
     return etcd.open_store(etcd.read(url), clock=clock, **options)
 
 
-async def in_mongodb(url: str, clock: Clock, *, creates: bool = True) -> MongoEngine:
+async def in_mongodb(
+    url: str, clock: Clock, *, creates: bool = True, before_creation: Callable[[], None] = lambda: None
+) -> MongoEngine:
     """Open the store at this address, or create it. Use the engine only in the event loop that has opened it."""
     from kvql_server.engines.mongodb import connected
     from kvql_server.engines.mongodb.engine import MongoEngine
 
-    return await MongoEngine.open(connected(url), clock, creates=creates)
+    return await MongoEngine.open(connected(url), clock, creates=creates, before_creation=before_creation)
 
 
 def in_foreign_store(address: str, clock: Clock) -> tuple[ManagedEngine, ForeignStore]:

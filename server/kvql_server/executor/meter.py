@@ -29,7 +29,12 @@ class Meter:
     """Counts in ``figures``. Statements that take longer than ``slow_s`` are logged, unless it is 0."""
 
     def __init__(self, figures: Figures, slow_s: float) -> None:
-        self._figures, self._timers, self._slow_s = figures, figures.statements, slow_s or math.inf
+        self._figures = figures
+        self._timers = figures.statements
+        self.log_above(slow_s)
+
+    def log_above(self, slow_s: float) -> None:
+        self._slow_s = slow_s or math.inf
 
     def succeeded(self, kind: str, begun_s: float, call: Call, result: Result) -> None:
         """Count a request. If its rows are computed while they are read, it is counted after the last one."""

@@ -46,11 +46,14 @@ class Space:
         self._engine = engine
         self._catalog = catalog
         self._quotas = Quotas(engine, catalog)
-        self._max_bytes = max_bytes
-        self._pairs_max = max_bytes * 4 // 5
+        self.limit(max_bytes)
         self._dropped_bytes = 0
         """The size, in bytes, of the pairs in dropped namespaces when it was last measured."""
         self._was_full = False
+
+    def limit(self, max_bytes: int) -> None:
+        self._pairs_max = max_bytes * 4 // 5
+        self._max_bytes = max_bytes
 
     # ── before a commit ───────────────────────────────────────────────────────────────────────────────────────
 

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from kvql import errors
 from kvql.errors import Error
 from kvql_server.engines import base, garbage
+from kvql_server.system.logs import logger
 
 
 def memory_error(error: MemoryError) -> Error:
@@ -45,6 +46,7 @@ def engine_error(error: base.EngineError) -> Error:
         return errors.error(errors.SHUTTING_DOWN, "the store is closing")
     if isinstance(error, base.DamagedLayer):
         return errors.error(errors.CORRUPTED, str(error))
+    logger("kvql.server").error("a statement has failed: %s", error)
     return errors.error(errors.CORRUPTED, "the data is damaged", hint="see the server's log")
 
 

@@ -17,6 +17,7 @@ from kvql_server.system.figures import Figures
 if TYPE_CHECKING:
     from kvql_server.request.locks import Locker, LockTable, Wait
     from kvql_server.system.gateway_reports import Gateways
+    from kvql_server.system.reloading import Reloader
 from kvql_server.system.cached import cached
 
 STOPPED: Final = "the session was cancelled, and the transaction has been rolled back"
@@ -120,6 +121,15 @@ class Sessions:
         self.figures = Figures()
         self.temporary = TemporarySchemas()
         self._lock_idle_s = lock_idle_s
+        self.reloader: Reloader | None = None
+        """The origin of a server's settings."""
+
+    def limit(self, user_bytes_max: int, lock_idle_s: float) -> None:
+        """Change the settings with which this object was made. Any thread may call this."""
+        self._user_bytes_max = user_bytes_max
+        self.locks.idle_s = lock_idle_s
+        for account in list(self._accounts.values()):
+            account.bytes_max = account.limits.get("memory", user_bytes_max)
 
     @cached
     def locks(self) -> LockTable:

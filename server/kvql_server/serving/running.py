@@ -32,7 +32,7 @@ from kvql_server.frontends.grpc.peers import Peers
 from kvql_server.frontends.grpc.server import Health, Server, grpc_server, set_health
 from kvql_server.frontends.grpc.urls import advertised_url, announce, local_url
 from kvql_server.request.idempotency import count_stored
-from kvql_server.serving import http_port
+from kvql_server.serving import damage, http_port
 from kvql_server.serving.first_users import is_public, make_users, read_users
 from kvql_server.serving.ports import Ports
 from kvql_server.serving.store import engine_failed, open_engine, open_mongodb
@@ -41,13 +41,15 @@ from kvql_server.system import audit, certs, exits, hangup, systemd
 from kvql_server.system.clock import SystemClock
 from kvql_server.system.config import address, is_loopback
 from kvql_server.system.exits import StartError
+from kvql_server.system.reloading import Reloader
 from kvql_server.system.settings import Settings
 
 _LOG: Final = logging.getLogger("kvql.server")
 
 
-async def serve(settings: Settings, *, print_port: bool) -> int:
+async def serve(reloader: Reloader, *, print_port: bool) -> int:
     """Run the server until a signal or a failure. Returns the exit code."""
+    settings = reloader.settings
     host, port = address(settings.listen)
     if settings.advertise:
         address(settings.advertise, "advertise")
@@ -62,14 +64,17 @@ async def serve(settings: Settings, *, print_port: bool) -> int:
     if not certs.are_missing(Path(settings.certs)):
         ports.load_certificates(settings)  # if the certificates are invalid, stop before any file is created
     clock = SystemClock()
+    damage.watch()
     if settings.in_etcd:
         read_users(settings, public=public)  # hash passwords now, not when this server takes over
         engine = await _open_or_forward(settings, clock, ports)
+    elif settings.in_mongodb:
+        engine = await open_mongodb(settings, clock, is_server=True)
     else:
-        engine = await open_mongodb(settings, clock) if settings.in_mongodb else open_engine(settings, clock)
+        engine = open_engine(settings, clock, is_server=True)
     try:
         try:
-            return await _serve_engine(settings, engine, clock, ports)
+            return await _serve_engine(reloader, engine, clock, ports)
         finally:
             await engine.close()
     except base.EngineError as e:
@@ -91,7 +96,7 @@ async def _open_or_forward(settings: Settings, clock: SystemClock, ports: Ports)
 
     def work() -> None:
         try:
-            report(open_engine(settings, clock, lambda *state: report(state), lambda: url, on_follow))
+            report(open_engine(settings, clock, lambda *state: report(state), lambda: url, on_follow, is_server=True))
         except Exception as e:  # noqa: BLE001 - the event loop raises it again, below
             report(e)
 
@@ -130,14 +135,24 @@ async def _open_or_forward(settings: Settings, clock: SystemClock, ports: Ports)
             await server.stop(None)
 
 
-async def _serve_engine(settings: Settings, engine: LockedEngine, clock: SystemClock, ports: Ports) -> int:
+def _pass_on(settings: Settings, executor: Executor) -> None:
+    """Give the settings that can be reloaded to the parts that keep a copy of them."""
+    executor.meter.log_above(settings.slow_statement_s)
+    executor.space.limit(settings.max_bytes if executor.peers is None else 0)
+    executor.sessions.limit(settings.user_bytes_max, settings.lock_idle_s)
+    if (archiving := management.archiving(executor.engine)) is not None:
+        archiving.limit_history_memory(settings.history_memory_bytes)
+
+
+async def _serve_engine(reloader: Reloader, engine: LockedEngine, clock: SystemClock, ports: Ports) -> int:
+    settings = reloader.settings
     host, port = ports.host, ports.port
     executor = Executor(engine, clock, settings)
     ports.followed, ports.executor = None, executor
-    executor.sessions.figures.sources.append(ports.gauges)
+    executor.sessions.figures.sources += [ports.gauges, damage.gauges]
+    executor.sessions.reloader = reloader
+    reloader.follow(lambda: _pass_on(settings, executor))
     await executor.start()
-    if (archiving := management.archiving(engine)) is not None:
-        archiving.limit_history_memory(settings.history_memory_bytes)
     if settings.history:
         await retention.choose(engine, executor.catalog, settings.history)
     await count_stored(engine, executor.sessions)

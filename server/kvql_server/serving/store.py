@@ -12,7 +12,7 @@ from kvql_server.catalog.records import Catalog
 from kvql_server.engines import base, opening
 from kvql_server.engines.opening import LockedEngine
 from kvql_server.sql.history import retention
-from kvql_server.system import exits, private_file
+from kvql_server.system import certs, exits, private_file
 from kvql_server.system.clock import SystemClock
 from kvql_server.system.exits import StartError
 from kvql_server.system.settings import Settings
@@ -26,6 +26,8 @@ def open_engine(
     on_leader: Callable[[Any, bool], None] = lambda leader, lives: None,
     own_url: Callable[[], str] = lambda: "",
     on_follow: Callable[[tuple[int, float]], None] = lambda followed: None,
+    *,
+    is_server: bool = False,
 ) -> LockedEngine:
     """Open the storage engine that the settings name. Raises StartError if the store cannot be used.
 
@@ -37,6 +39,8 @@ def open_engine(
     options: dict[str, Any] = {"sync": settings.sync, "checkpoint_interval_s": settings.checkpoint_interval_s}
     try:
         if not settings.in_etcd:
+            if not opening.has_files(settings.data):
+                _before_creation(settings, is_server)
             return _open_folder(settings, clock, options)
         keep = partial(retention.keep_in_copy, catalog=Catalog())
         return opening.in_etcd(
@@ -46,6 +50,7 @@ def open_engine(
             own_url=own_url,
             keep_history=keep,
             on_follow=on_follow,
+            before_creation=partial(_before_creation, settings, is_server),
             **options,
         )
     except base.BadAddress as e:
@@ -60,18 +65,40 @@ def open_engine(
         raise StartError(f"cannot {what}{e.strerror or e}", exits.FOLDER) from e
 
 
-async def open_mongodb(settings: Settings, clock: SystemClock) -> LockedEngine:
+async def open_mongodb(settings: Settings, clock: SystemClock, *, is_server: bool = False) -> LockedEngine:
     """Open the store in MongoDB that the settings name. Raises StartError if it cannot be used."""
     usual = Settings()
     for name in ("sync", "checkpoint_interval_s", "max_bytes"):
         if getattr(settings, name) != getattr(usual, name):
             raise StartError(f"setting {name} does not apply to a store in MongoDB; leave it out", exits.USAGE)
     try:
-        return await opening.in_mongodb(settings.engine, clock)
+        before_creation = partial(_before_creation, settings, is_server)
+        return await opening.in_mongodb(settings.engine, clock, before_creation=before_creation)
     except base.BadAddress as e:
         raise StartError(f"setting engine: {e}", exits.USAGE) from e
     except base.EngineError as e:
         raise engine_failed(e) from e
+
+
+def _before_creation(settings: Settings, is_server: bool) -> None:
+    """Refuse or log the creation of a store. The disk with the real one may not be mounted."""
+    place = "etcd" if settings.in_etcd else "MongoDB" if settings.in_mongodb else Path(settings.data).absolute()
+    if not settings.create_store:
+        raise StartError(
+            f"there is no store in {place}, and the setting create_store (--no-create) forbids a new one; check the "
+            "address or mount the disk, or restore a backup",
+            exits.FOLDER,
+        )
+    if not is_server:
+        return
+    if certs.are_missing(Path(settings.certs)):
+        _LOG.info("creating a new store in %s", place)
+    else:
+        _LOG.warning(
+            "creating a new, empty store in %s, although certificates exist already; if this is not the first start, "
+            "the store is missing: stop the server, and use --no-create",
+            place,
+        )
 
 
 def _open_folder(settings: Settings, clock: SystemClock, options: dict[str, Any]) -> LockedEngine:

@@ -9,7 +9,7 @@ import tomllib
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from kvql.errors import Error
 from kvql.files.text import settings as text_of
@@ -17,6 +17,10 @@ from kvql.values import parse_interval, to_interval_micros
 from kvql_server.system.settings import MONGODB, Settings
 
 PREFIX: Final = "KVQL_SERVER_"
+FILE: Final = "file"
+Sources: TypeAlias = dict[str, dict[str, Any]]
+"""The values that each source gives. A later source overrides the earlier ones."""
+_MAY_BE_ZERO: Final = ("sessions_reserved", "slow_statement_s", "max_bytes")
 _HISTORY_MS_MAX: Final = 36_525 * 86_400_000
 _CHOICES: Final = {
     "sync": ("always", "interval", "checkpoint"),
@@ -24,6 +28,7 @@ _CHOICES: Final = {
     "keys": ("word", "text"),
     "create_namespaces": ("everyone", "administrators"),
     "publish": ("administrators", "owners"),
+    "isolation": ("serializable", "postgres"),
     "log_format": ("text", "json"),
     "log_level": ("debug", "info", "warning", "error"),
     "engine": ("hashtable", "memory"),
@@ -43,9 +48,29 @@ class SettingsError(Exception):
 def load(flags: Mapping[str, Any], environment: Mapping[str, str] = os.environ, file: str | None = None) -> Settings:
     """Return the server's settings from flags, environment variables and a TOML file. Flags that are None are ignored.
     Raises SettingsError for unknown names and invalid values."""
+    return combined(read_sources(flags, environment, file))
+
+
+def read_sources(flags: Mapping[str, Any], environment: Mapping[str, str], file: str | None) -> Sources:
+    return {
+        FILE: {} if file is None else _from_file(Path(file)),
+        "environment": _from_environment(environment),
+        "option": {name: value for name, value in flags.items() if value is not None},
+    }
+
+
+def combined(sources: Sources) -> Settings:
+    names = Settings.__annotations__
+    given = {name: value for values in sources.values() for name, value in values.items()}
+    return Settings(**{name: _checked(name, names[name], value) for name, value in given.items()})
+
+
+def source_of_each(sources: Sources) -> dict[str, str]:
+    return {name: source for source, values in sources.items() for name in values}
+
+
+def _from_environment(environment: Mapping[str, str]) -> dict[str, Any]:
     given: dict[str, Any] = {}
-    if file is not None:
-        given |= _from_file(Path(file))
     names = Settings.__annotations__
     for variable, text in environment.items():
         if variable.startswith(PREFIX):
@@ -55,10 +80,7 @@ def load(flags: Mapping[str, Any], environment: Mapping[str, str] = os.environ, 
                     continue
                 raise SettingsError(f"the environment variable {variable} does not match any setting")
             given[name] = _parse(name, names[name], text, variable)
-    given |= {name: value for name, value in flags.items() if value is not None}
-    for name, value in given.items():
-        given[name] = _checked(name, names[name], value)
-    return Settings(**given)
+    return given
 
 
 def _from_file(path: Path) -> dict[str, Any]:
@@ -99,7 +121,9 @@ def _checked(name: str, kind: Any, value: Any) -> Any:
         return value  # the URL is checked when the store is opened
     if choices is not None and value not in choices:
         raise SettingsError(f"setting {name} must be one of {', '.join(choices)}, not {value!r}")
-    if kind in ("int", "float") and value <= 0:
+    if name in _MAY_BE_ZERO and value == 0:
+        return value
+    if kind in ("int", "float") and not value > 0:
         raise SettingsError(f"setting {name} must be more than 0")
     return value
 

@@ -1,4 +1,4 @@
-"""Handle SIGHUP: reopen the log, and reload the certificates.
+"""Handle SIGHUP: reopen the log, and reload the settings and the certificates.
 
 A thread does the work, so it neither blocks the event loop nor needs one while the server starts.
 """

@@ -8,6 +8,15 @@ from msgspec import Struct
 
 MONGODB = ("mongodb:", "mongodb+srv:")
 MEBIBYTE = 1024 * 1024
+_RELOADED = """
+    conflict_retries_max expression_steps_max history_memory_bytes import_bytes_max isolation lanes_max lock_idle_s
+    log_format log_level max_bytes metrics outcome_bytes_max query_bytes_max requests_in_flight_max rows_chunk_bytes
+    savepoints_max script_timeout_s sessions_max sessions_per_user_max sessions_reserved shutdown_grace_s
+    slow_statement_s spill_bytes statement_bytes_max statement_timeout_s transaction_bytes_max transaction_idle_s
+    transaction_writes_max user_bytes_max watch_progress_s watches_max watches_per_session_max watches_per_user_max
+"""
+RELOADED = frozenset(_RELOADED.split())
+"""The settings that SIGHUP changes in a running server. Read ``system.reloading`` before you add one."""
 
 
 class Settings(Struct, frozen=True):
@@ -16,6 +25,9 @@ class Settings(Struct, frozen=True):
 
     data: str = "data"
     """The folder that contains the store and the file ``users.json``."""
+    create_store: bool = True
+    """Whether the server creates a store if there is none. Switch it off after the first start: then a disk that is not
+    mounted stops the server, instead of giving it an empty store."""
     certs: str = "certs"
     """The folder that contains the server's certificate and private key (``server.pem`` and ``server.key``)."""
     listen: str = "127.0.0.1:7443"
@@ -72,13 +84,14 @@ class Settings(Struct, frozen=True):
     ``owners`` (each for their own namespaces)."""
     statement_timeout_s: float = 60.0
     """The time limit, in seconds, of one statement. With the default, one whose writes go to a temporary file gets
-    ten minutes."""
+    ten minutes. A user can have another limit."""
     script_timeout_s: float = 5.0
     """The time limit, in seconds, of one Lua script of a Redis client."""
     script_bytes_max: int = 64 * MEBIBYTE
     """The maximum memory, in bytes, of one Lua script of a Redis client."""
     transaction_idle_s: float = 300.0
-    """The time, in seconds, after which a transaction without new statements is rolled back."""
+    """The time, in seconds, after which a transaction without new statements is rolled back. A user can have another
+    limit."""
     isolation: Literal["serializable", "postgres"] = "serializable"
     """The isolation on the PostgreSQL port: always ``serializable``, or as in ``postgres``: READ COMMITTED unless a
     transaction asks for more."""
@@ -122,6 +135,8 @@ class Settings(Struct, frozen=True):
     """The approximate size, in bytes, of the pieces in which the server sends the rows of a result."""
     sessions_max: int = 1_000
     """The maximum number of sessions of all users together."""
+    sessions_reserved: int = 5
+    """The number of further sessions that only administrators can open, when ``sessions_max`` is reached."""
     sessions_per_user_max: int = 200
     """The maximum number of sessions of one user."""
     requests_in_flight_max: int = 4_096

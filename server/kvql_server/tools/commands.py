@@ -428,6 +428,9 @@ def _status_lines(found: dict[str, Any]) -> Iterator[tuple[str, str]]:
     yield from _cluster_lines(found)
     for gateway in found.get("gateways", ()):
         yield "gateway", _gateway(gateway)
+    if "disk_free_bytes" in found:
+        free, writable = found["disk_free_bytes"], found["disk_writable_bytes"]
+        yield "disk", f"{free:,} bytes free, of which writes may use {writable:,}"
     for name in ("folder", "format", "store", "epoch", "revision"):
         yield name, str(found[name])
     if found["ahead_s"] > _AHEAD_S:

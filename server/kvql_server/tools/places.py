@@ -66,6 +66,10 @@ class _Folder:
         return lock
 
     def state(self) -> dict[str, Any]:
+        space = OsFiles().space(self.folder)
+        return self._users() | ({} if space is None else space.figures())
+
+    def _users(self) -> dict[str, Any]:
         holder = lock_holder(self.folder)
         if not holder.held:
             return {"state": "stopped", "process": None, "url": None}

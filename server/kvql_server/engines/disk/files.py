@@ -75,6 +75,9 @@ class Space(NamedTuple):
     free: int
     spare: int
 
+    def figures(self) -> dict[str, int]:
+        return {"disk_free_bytes": self.free, "disk_writable_bytes": max(0, self.free - self.spare)}
+
 
 class MeasuredFiles(ABC):
     """Files on a disk that reports its free space."""

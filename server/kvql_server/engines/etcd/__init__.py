@@ -27,7 +27,7 @@ from kvql_server.engines.etcd.leadership import Leader
 from kvql_server.engines.etcd.members import member_state
 from kvql_server.engines.etcd.new_store import NewStore
 from kvql_server.engines.etcd.presence import Standby
-from kvql_server.engines.hashtable import HashTableEngine, assembly
+from kvql_server.engines.hashtable import HashTableEngine, assembly, recovery
 from kvql_server.engines.hashtable.follower import Follower
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.system.clock import Clock
@@ -51,6 +51,7 @@ def open_store(
     own_url: Callable[[], str] = lambda: "",
     keep_history: Callable[[Store], None] = lambda store: None,
     on_follow: Callable[[tuple[int, float]], None] = lambda followed: None,
+    before_creation: Callable[[], None] = lambda: None,
     **options: Any,
 ) -> HashTableEngine:
     """Open the store at this address, or create it. ``options`` are those of ``assembly.with_checkpoints``.
@@ -59,7 +60,7 @@ def open_store(
     Meanwhile, call ``on_leader`` each time another server leads, has announced its URL, or has first shown that it
     lives; the second argument says whether it has. ``own_url`` returns the URL of this server, as soon as it is known.
     ``keep_history`` sets how much history the copy of the store keeps. ``on_follow`` gets the last revision that was
-    read, and when it was the newest one.
+    read, and when it was the newest one. ``before_creation`` is called if there is no store, and may raise an error.
     """
     files = EtcdFiles.at(address)
     advice.watch(address)
@@ -68,6 +69,8 @@ def open_store(
         while True:
             try:
                 if not files.is_locked():
+                    if not follower.revision and not recovery.has_store(files.names(address.name)):
+                        before_creation()
                     return assembly.with_checkpoints(address.name, follower=follower, clock=clock, **options)
                 _stand_by(files, follower, clock, on_leader, own_url, keep_history, on_follow)
             except base.Locked:

@@ -110,6 +110,8 @@ class Leadership(Lock):
             [put(self._format, FORMAT), put(self._owner, self._token), *starts],
         ):
             raise base.Locked(self._taken())
+        if found is not None and found != FORMAT:
+            _log.warning(base.CONVERTED, self._store, found.decode(), FORMAT.decode())
 
     def _lead(self, conditions: Sequence[pb.Compare], writes: Sequence[pb.RequestOp]) -> bool:
         """Get a lease, and put the key ``leader`` under it if the conditions hold. Return whether this server leads."""

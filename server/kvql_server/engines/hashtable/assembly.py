@@ -30,6 +30,7 @@ from kvql_server.engines.hashtable.wal import WriteAheadLog
 from kvql_server.engines.store_lock import Lock
 from kvql_server.engines.threads import Threads
 from kvql_server.system.clock import Clock, SystemClock
+from kvql_server.system.logs import logger
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.upkeep.bulk import Host
@@ -231,6 +232,10 @@ def _recover_once(source: Follower, lock: Lock, clock: Clock, sync: SyncMode) ->
     store.start(state.revision)
     folder = Folder(source.files, source.folder, manifest.opened_again(state.manifest), lock)
     segment = folder.new_segment()
+    if state.manifest.format < folder.manifest.format:
+        # a program's user would see a warning on the terminal, even without a handler for the log
+        report = logger(__name__).warning if store.threads.is_on else logger(__name__).info
+        report(base.CONVERTED, source.folder, state.manifest.format, folder.manifest.format)
     recovery.remove_leftovers(source.files, [path for path in state.leftovers if path != segment.path])
     log = Log(segment, folder.manifest.epoch, state.crc, state.revision, sync, lock, store.watchers.durable)
     if monotonic() - begun_s > 0.05:  # a shorter recovery has not used much memory

@@ -143,12 +143,20 @@ def finish(files: Reader, folder: str, names: list[str], state: Recovered) -> Re
     return state
 
 
+def has_store(names: list[str]) -> bool:
+    """Return whether an opening finds a store among these files, whole or damaged. Otherwise it creates one."""
+    return manifest.NAME in names or _orphan(names) is not None
+
+
+def _orphan(names: list[str]) -> str | None:
+    return next((name for name in names if OURS.fullmatch(name) and not name.endswith(".tmp")), None)
+
+
 def _read_manifest(files: Files, folder: str, store: Store) -> Manifest:
     names = files.names(folder)
     path = os.path.join(folder, manifest.NAME)
     if manifest.NAME not in names:
-        orphan = next((name for name in names if OURS.fullmatch(name) and not name.endswith(".tmp")), None)
-        if orphan is not None:
+        if (orphan := _orphan(names)) is not None:
             raise base.Corrupted(f"{path} is missing, though {orphan} is there; {SEE}")
         new = Manifest(
             store=os.urandom(8).hex(), history_us=base.HISTORY_US if store.resident is None else base.FOLDER_HISTORY_US

@@ -105,7 +105,9 @@ class MongoEngine:
     together = nullcontext()  # the group is one record already
 
     @classmethod
-    async def open(cls, to: Database, clock: Clock, *, creates: bool = True) -> MongoEngine:
+    async def open(
+        cls, to: Database, clock: Clock, *, creates: bool = True, before_creation: Callable[[], None] = lambda: None
+    ) -> MongoEngine:
         """Open the store, or create it. Closes ``to`` after an error."""
         try:
             slow = asyncio.get_running_loop().call_later(3, _LOG.warning, "waiting for MongoDB")
@@ -115,6 +117,7 @@ class MongoEngine:
                 slow.cancel()
             await patiently(check_clock, to)
             if header is None and creates:
+                before_creation()
                 await patiently(to.create, new_header(0), Record(0, 0, 0, "", 0, 0, []))
                 header = await patiently(to.header)
             if header is None:
@@ -140,6 +143,7 @@ class MongoEngine:
             await log.current()
             if creates and header.format < FORMAT:
                 await patiently(to.upgrade, FORMAT)
+                _LOG.warning(base.CONVERTED, "MongoDB", header.format, FORMAT)
                 header = header._replace(format=FORMAT)
         except BaseException:
             await to.close()

@@ -113,7 +113,10 @@ class Shared:
         from kvql_server.sql.history import retention
 
         executor = Executor(self.engine, self._clock, settings({})[0], start_namespace=START_NAMESPACE)
-        step(executor.start())
+        try:
+            step(executor.start())
+        except base.EngineError as e:
+            raise engine_error(e) from e
         if self.sharing is not None:
 
             def on_catalog() -> None:

@@ -17,7 +17,7 @@ from kvql_server.catalog import schemas
 from kvql_server.catalog.auth import ADMIN, NAMES, Subject, rights_on
 from kvql_server.catalog.records import Grant, Role, User
 from kvql_server.request.context import Call
-from kvql_server.statements.admin import roles, sessions, status
+from kvql_server.statements.admin import roles, server_settings, sessions, status
 from kvql_server.statements.admin.grants import pattern_of
 from kvql_server.transaction import Transaction
 
@@ -40,6 +40,8 @@ async def show(transaction: Transaction, call: Call) -> Result:
         return await sessions.show(transaction, call)
     if command.what == pb.AccessListCommand.STATUS:
         return await status.show(transaction, call)
+    if command.what == pb.AccessListCommand.SETTINGS:
+        return await server_settings.show(transaction, call)
     subject = await call.access.subject(transaction, call.principal)
     if command.what == pb.AccessListCommand.USERS:
         return await _users(transaction, call, subject)

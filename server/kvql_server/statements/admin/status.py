@@ -70,8 +70,9 @@ def gauges(engine: ManagedEngine, sessions: Sessions, watches: Sized) -> Iterato
         last = status["last_checkpoint"]
         yield "checkpoint_age_seconds", uptime_s if last is None else max(0, round((now - last) / 1_000_000, 3))
         yield "checkpoint_failed", int(status["checkpoint_error"] is not None)
-    if "erasure_waits" in status:
-        yield "erasure_waits", int(status["erasure_waits"])
+    for name in ("erasure_waits", "disk_free_bytes", "disk_writable_bytes"):
+        if name in status:
+            yield name, int(status[name])
     for source in figures.sources:
         yield from source()
 

@@ -251,6 +251,8 @@ class Damaged(base.DamagedLayer):
         self.path = path
         self.offset: int = offset
         self.reason = reason
+        for observer in self.observers:
+            observer(path, str(self))
 
 
 class Pieces:

@@ -125,7 +125,8 @@ class LayerSaver:
                 error = f"{damaged[0]} is damaged"
             elif waits:
                 error = "erasure waits for room"
-        return {"last_checkpoint": self.attempts.saved_at, "checkpoint_error": error, "erasure_waits": waits}
+        figures = {"last_checkpoint": self.attempts.saved_at, "checkpoint_error": error, "erasure_waits": waits}
+        return figures | self.room.figures()
 
     def check_whole(self) -> None:
         """Raise ``Damaged`` if a table lacks a commit, which must then stay in the log."""

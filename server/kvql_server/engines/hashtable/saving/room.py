@@ -76,6 +76,9 @@ class Room:
             return UNLIMITED
         return max(0, space.free + written - self._reserved(space) // 2)
 
+    def figures(self) -> dict[str, int]:
+        return {} if (space := self._space()) is None else space.figures()
+
     def _reserved(self, space: Space) -> int:
         """Return the number of bytes that the caller must leave free."""
         files = self._folder.files

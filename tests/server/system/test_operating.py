@@ -1,0 +1,165 @@
+"""What an operator sees of a server and can change in it: settings, a missing store, damage and free space."""
+
+import json
+import logging
+import shutil
+import signal
+import subprocess
+from pathlib import Path
+
+import pytest
+from kvql_server.statements.admin.server_settings import _text
+from kvql_server.system import exits
+from kvql_server.system.reloading import Reloader
+from kvql_server.system.settings import RELOADED, Settings
+
+import kvql
+from tests.servers import BIN, Server, wait_until
+
+
+def figures(connection):
+    return {row[0]: row[3] for row in connection.execute("SHOW STATUS")}
+
+
+def settings(connection):
+    return {name: tuple(rest) for name, *rest in connection.execute("SHOW SETTINGS")}
+
+
+def run(folder, *arguments):
+    return subprocess.run([BIN / "kvql-server", *arguments], cwd=folder, capture_output=True, text=True, check=False)
+
+
+def flip(file, offset):
+    data = bytearray(file.read_bytes())
+    data[offset] ^= 1
+    file.write_bytes(data)
+
+
+@pytest.fixture
+def started(tmp_path):
+    servers = []
+
+    def start(*arguments):
+        servers.append(Server(tmp_path, arguments=arguments).start())
+        return servers[-1]
+
+    yield start
+    for server in servers:
+        server.stop()
+
+
+def test_a_reload_takes_what_can_change_and_names_the_rest(tmp_path, caplog):
+    assert set(Settings.__struct_fields__) >= RELOADED
+    file = tmp_path / "kvql.toml"
+    file.write_text("sessions_max = 7\nlanes_max = 9")
+    reloader = Reloader({"slow_statement_s": 2.0}, {}, str(file))
+    seen = []
+    reloader.follow(lambda: seen.append(reloader.settings.sessions_max))
+    file.write_text("sessions_max = 8\ncalls_max = 10\nslow_statement_s = 3")
+    with caplog.at_level(logging.INFO):
+        reloader.reload()
+    assert seen == [7, 8]
+    assert reloader.settings == Settings(sessions_max=8, slow_statement_s=2.0)
+    assert reloader.pending == {"calls_max": 10}
+    assert reloader.sources == {"sessions_max": "file", "slow_statement_s": "option"}
+    assert caplog.messages == [
+        "reloaded the settings: sessions_max = 8, lanes_max = 4096",
+        "these settings need a restart: calls_max",
+        "an option or a variable overrides these settings of the file: slow_statement_s",
+    ]
+
+
+@pytest.mark.parametrize("wrong", ["lanes_max = 0", "lanes = 1", "[", "lock_idle_s = nan", "isolation = 'weak'"])
+def test_an_invalid_file_changes_nothing(tmp_path, caplog, wrong):
+    file = tmp_path / "kvql.toml"
+    file.write_text("")
+    reloader = Reloader({}, {}, str(file))
+    file.write_text(f"sessions_max = 8\n{wrong}")
+    reloader.reload()
+    assert reloader.settings == Settings()
+    assert "the old ones stay in use" in caplog.text
+
+
+def test_passwords_in_urls_are_hidden():
+    assert _text("mongodb://ann:p@ss@db/shop?tlsCertificateKeyFilePassword=x&w=1") == (
+        "mongodb://ann:***@db/shop?tlsCertificateKeyFilePassword=***&w=1"
+    )
+    assert _text("etcd://a:2379,b:2379/shop") == "etcd://a:2379,b:2379/shop"
+
+
+@pytest.mark.long
+def test_sighup_changes_a_running_server(tmp_path, started):
+    file = tmp_path / "kvql.toml"
+    file.write_text("statement_timeout_s = 30")
+    server = started("--config", str(file))
+    with server.connect("shop") as connection:
+        assert settings(connection)["statement_timeout_s"] == ("30", "file", True, None)
+        assert settings(connection)["listen"] == ("localhost:0", "option", False, None)
+        file.write_text("statement_timeout_s = 0.5\nslow_statement_s = 0.1\nlog_format = 'json'\nsync = 'interval'")
+        server.process.send_signal(signal.SIGHUP)
+        wait_until(lambda: settings(connection)["log_format"][0] == "json")
+        assert settings(connection)["sync"] == ("always", "default", False, "interval")
+        with pytest.raises(kvql.Error) as raised:
+            connection.execute("SELECT pg_sleep(20)").fetchall()
+        assert raised.value.sqlstate == "57014"
+    log = server.logs[-1].read_text()
+    assert "these settings need a restart: sync" in log
+    assert '"message": "slow statement"' in log
+
+
+@pytest.mark.long
+def test_a_missing_store_is_refused_or_reported(tmp_path, started):
+    refused = run(tmp_path, "start", "--no-create", "--listen", "localhost:0")
+    assert (refused.returncode, list(tmp_path.iterdir())) == (exits.FOLDER, [])
+    assert "there is no store in" in refused.stderr
+    server = started()
+    assert "WARNING kvql.server creating a new, empty store" in server.logs[-1].read_text()
+    server.stop()
+    assert "creating" not in started("--no-create").logs[-1].read_text()
+
+
+@pytest.mark.long
+def test_a_conversion_is_logged(tmp_path, started):
+    old = next((Path(__file__).parents[2] / "stores").glob("format-9/**/MANIFEST")).parent
+    shutil.copytree(old, tmp_path / "data")
+    assert f"converted the store in {tmp_path / 'data'} from format 9 to" in started().logs[-1].read_text()
+
+
+@pytest.mark.long
+def test_damage_and_free_space_are_shown(tmp_path, started):
+    with kvql.connect(tmp_path / "data", autocommit=True) as connection:
+        connection.execute("CREATE TABLE t AS SELECT n, md5(n::text) AS v FROM generate_series(1, 500) AS g (n)")
+        connection.execute("UPDATE t SET v = ''")
+        connection.execute("VACUUM")
+    file = max((tmp_path / "data").glob("history-*"), key=lambda one: one.stat().st_size)
+    flip(file, file.stat().st_size // 2)
+    server = started()
+    with server.connect() as connection:
+        assert figures(connection)["damaged_files"] == 0
+        for _ in range(2):
+            with pytest.raises(kvql.Error) as raised:
+                connection.execute("SELECT count(DISTINCT v) FROM HISTORY OF t").fetchall()
+            assert raised.value.sqlstate == "XX001"
+        shown = figures(connection)
+    assert shown["damaged_files"] == 1
+    assert server.logs[-1].read_text().count(f"ERROR kvql.server {file} is damaged") == 1
+    status = json.loads(run(tmp_path, "status", "--format", "json").stdout)
+    for found in (shown, status):
+        assert 0 < found["disk_writable_bytes"] < found["disk_free_bytes"] <= shutil.disk_usage(tmp_path).total
+
+
+@pytest.mark.long
+def test_a_program_gets_xx001_for_any_damage_in_a_layer(tmp_path):
+    with kvql.connect(tmp_path / "sound", autocommit=True) as connection:
+        connection.executescript("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1); VACUUM")
+    codes = set()
+    for layer in (tmp_path / "sound").glob("layer-*"):
+        for offset in range(0, layer.stat().st_size, 47):
+            folder = shutil.copytree(tmp_path / "sound", tmp_path / f"{layer.name}-{offset}")
+            flip(folder / layer.name, offset)
+            try:
+                with kvql.connect(folder) as connection:
+                    assert connection.execute("SELECT id FROM t").fetchall() == [(1,)]
+            except kvql.Error as e:
+                codes.add(e.sqlstate)
+    assert codes == {"XX001"}
