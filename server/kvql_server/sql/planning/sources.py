@@ -372,7 +372,11 @@ class From:
         context = self._context
         if kind == Source.FULL:
             return context.nodes.operator(pb.OP_CALL, [left, right], "coalesce")
-        sides = {Source.RIGHT: [right], Source.LEFT: [left]}.get(kind, [left, right])
+        sides = [left, right]
+        if kind == Source.RIGHT:
+            sides = [right]
+        elif kind == Source.LEFT:
+            sides = [left]
         if not context.dialect.unifies_columns:
             return sides[0]
         types = {node: context.builder.translate(node).type for node in (left, right)}
