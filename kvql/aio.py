@@ -32,6 +32,7 @@ from kvql.client.opening import access_of, check_folder_options, folder_of, is_r
 from kvql.client.tasks import AsyncClient, Shared
 from kvql.compiler import Given
 from kvql.errors import Error
+from kvql.origin import first_claims
 from kvql.result import Result as _Raw
 from kvql.transport import Transport
 from kvql.transport.fetching import Position
@@ -61,6 +62,7 @@ class Connection(AsyncConnection):
         """Return a second connection object that uses another namespace. Both objects share one network connection."""
         other = Connection(self._shared, namespace, autocommit=self._autocommit)
         other.row_factory = self.row_factory
+        other._client.claims = self._client.claims
         return other
 
     def watch(
@@ -91,14 +93,15 @@ class Connection(AsyncConnection):
         single = None if submit is None else self._client.single_key(statement, parameters)
         if submit is not None and single is not None:
             try:
-                result = await submit(single, self.namespace, 0 if timeout is None else deadline_ms(timeout))
+                limit_ms = 0 if timeout is None else deadline_ms(timeout)
+                result = await submit(single, self.namespace, limit_ms, self._client.claims)
                 return self._shared.last_commit.note(result)
             except Error as e:
                 raise located(e, statement if isinstance(statement, str) else None) from None
         parsed, source = self._client.read(statement)
         if isinstance(parsed, SESSION):
             raise _refused(parsed, source)
-        client = AsyncClient(self._shared, self.namespace)
+        client = AsyncClient(self._shared, self.namespace, self._client.claims)
         try:
             return await client.run(parsed, parameters, timeout, source, key)
         finally:
@@ -110,7 +113,7 @@ class Connection(AsyncConnection):
         if not self._autocommit:
             yield self
             return
-        client = AsyncClient(self._shared, self.namespace)
+        client = AsyncClient(self._shared, self.namespace, self._client.claims)
         try:
             yield AsyncConnection(client, autocommit=True)
             if client.transaction_state != "none":
@@ -124,7 +127,7 @@ class Connection(AsyncConnection):
     async def _run_rows(self, statement: str | ast.Statement, rows: Iterable[Given], timeout: float | None) -> Tally:
         if not self._autocommit:
             return await super()._run_rows(statement, rows, timeout)
-        client = AsyncClient(self._shared, self.namespace)
+        client = AsyncClient(self._shared, self.namespace, self._client.claims)
         try:
             return await AsyncConnection(client, autocommit=True)._run_rows(statement, rows, timeout)
         finally:
@@ -141,7 +144,7 @@ class Connection(AsyncConnection):
         return Attempts(self._begin_in_lane, retries=retries, read_only=read_only)
 
     async def _begin_in_lane(self, statement: ast.Begin) -> tuple[Transaction, None]:
-        client = AsyncClient(self._shared, self.namespace)
+        client = AsyncClient(self._shared, self.namespace, self._client.claims)
         try:
             await client.run(statement)
         except BaseException:
@@ -284,6 +287,8 @@ def connect(
     limits: Mapping[str, Any] | None = None,
     declared_types: bool = False,
     isolation: str = "serializable",
+    application_name: str | None = None,
+    comment: str | None = None,
 ) -> _Opening:
     """Connect with ``async with kvql.aio.connect(url) as con`` or ``con = await kvql.aio.connect(url)``.
 
@@ -295,6 +300,7 @@ def connect(
         parsed, folder = parse_target(target), folder_of(files)
         check_folder_options(parsed, read_only, sync, limits)
         reads_committed = is_read_committed(isolation)
+        claims = first_claims(application_name, comment)
         transport: Transport
         if parsed.remote:
             from kvql.transport.wire import WireTransport
@@ -314,7 +320,13 @@ def connect(
             )
         shared = Shared(transport, folder, declared_types=declared_types)
         shared.reads_committed = reads_committed
-        return Connection(shared, transport.namespace, autocommit=autocommit)
+        connection = Connection(shared, transport.namespace, autocommit=autocommit)
+        try:
+            connection._client.claims = claims
+        except Error:
+            await connection.close()
+            raise
+        return connection
 
     return _Opening(opening)
 

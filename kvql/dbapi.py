@@ -69,6 +69,8 @@ def connect(
     declared_types: bool = False,
     isolation: str = "serializable",
     isolation_level: str | None = "",
+    application_name: str | None = None,
+    comment: str | None = None,
 ) -> Connection:
     """Connect to a server (``kvql://ann@localhost:7443/shop``), or open a folder or ``:memory:`` in this process.
 
@@ -90,6 +92,8 @@ def connect(
         limits=limits,
         declared_types=declared_types,
         isolation=isolation,
+        application_name=application_name,
+        comment=comment,
     )
     connection = Connection(client, autocommit=autocommit or parse_target(target).kind == "redis")
     if isolation_level != "":

@@ -21,6 +21,7 @@ COMMANDS: Final = (
     ("\\di [TABLE]", "list the indexes"),
     ("\\schema [TABLE]", "print the statements that create the tables and views"),
     ("\\diff [NAMESPACE] TIME", "show what has changed since an earlier time: \\diff orders 30m"),
+    ("\\comment [TEXT]", "give the next commits a comment, or none"),
     ("\\e", "edit the last entry in your own editor; Ctrl-X Ctrl-E edits the current one"),
     ("\\i FILE", "run the statements of a file"),
     ("\\o [FILE]", "write the following results to a file; without FILE, show them again"),

@@ -70,6 +70,7 @@ class AsyncConnection:
     def __init__(self, client: AsyncClient, *, autocommit: bool = False) -> None:
         self._client = client
         self._autocommit = autocommit
+        self._first_claims = client.claims
         self._savepoints = 0
         """Number of savepoints that the method ``transaction`` has set. It makes the name of each savepoint unique."""
 
@@ -119,6 +120,7 @@ class AsyncConnection:
     def _reset(self, *, autocommit: bool, isolation_level: str | None) -> None:
         """Undo the settings of the last user of a pooled connection. No transaction may be open."""
         vars(self).update(_autocommit=autocommit, _isolation_level="", _is_in_block=False, row_factory=None)
+        self._client.claims = self._first_claims
         if isolation_level != "":
             self.isolation_level = isolation_level
 
@@ -160,6 +162,14 @@ class AsyncConnection:
         """The revision of the last commit that this connection has made, for ``RESTORE REVISION``. It is None before
         the first one. A statement or transaction that writes nothing leaves it unchanged."""
         return self._client.last_revision or None
+
+    def set_origin(self, *, application_name: str | None = None, comment: str | None = None) -> None:
+        """Change what the history shows for the next commits, also for that of the open transaction.
+
+        None leaves a text as it is, and ``""`` removes it. The COMMENT of a statement wins over ``comment``.
+        """
+        self._check_open()
+        self._client.claims = self._client.claims.changed(application_name, comment)
 
     # ── statements ────────────────────────────────────────────────────────────────────────────────────────────────
 

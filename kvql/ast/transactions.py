@@ -82,6 +82,7 @@ class ShowHistory(Node):
     namespace: Name | None = None
     where: Expression | None = None
     limit: Operand | None = None
+    verbose: bool = False
 
 
 @node

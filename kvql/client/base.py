@@ -16,6 +16,7 @@ from kvql.compiler.parameters import encodable
 from kvql.compiler.statements import Prepared, uses_file
 from kvql.dialects import KVQL, Dialect
 from kvql.errors import Error
+from kvql.origin import NO_CLAIMS, Claims
 from kvql.result import Result
 from kvql.transport import OnCommit, Transport, Watched, forks
 from kvql.transport.fetching import resume
@@ -56,6 +57,21 @@ class BaseClient:
     @reads_committed.setter
     def reads_committed(self, value: bool) -> None:
         self._lane.reads_committed = value
+
+    @property
+    def claims(self) -> Claims:
+        """The application and the comment that the history shows for this client's commits."""
+        return self._lane.claims
+
+    @claims.setter
+    def claims(self, claims: Claims) -> None:
+        if claims.comment:
+            try:
+                self._transport.check_known(pb.Request(language=4))
+            except Error as e:  # it would drop the comment in silence
+                message = "the server is too old for the comment of a session"
+                raise errors.error(e.sqlstate, message, hint="upgrade it, or write COMMENT after each write") from None
+        self._lane.claims = claims if any(claims) else NO_CLAIMS
 
     @property
     def namespace(self) -> str:
@@ -213,7 +229,7 @@ class BaseClient:
         if (values := template.values(parameters)) is None:
             return None
         try:
-            result = self._repeat(lane.number, lane.namespace, template, values, self._shield)
+            result = self._repeat(lane.number, lane.namespace, template, values, self._shield, lane.claims)
             if result is not None and result.committed:
                 lane.last_commit.revision = result.committed
             return result

@@ -8,6 +8,7 @@ from typing import Final, Literal
 from kvql import ast, errors
 from kvql.dialects import KVQL
 from kvql.errors import Error
+from kvql.origin import NO_CLAIMS
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 
@@ -40,6 +41,7 @@ class Lane:
     """
 
     __slots__ = (
+        "claims",
         "dialect",
         "exports",
         "last_commit",
@@ -65,6 +67,7 @@ class Lane:
         self.exports = False
         self.reads_committed = False
         self.dialect = KVQL
+        self.claims = NO_CLAIMS
 
     def prepare(self, request: pb.Request, timeout: float | None = None) -> None:
         """Set the lane, namespace and timeout of ``request``.
@@ -81,6 +84,8 @@ class Lane:
             raise transaction_aborted("run ROLLBACK; an earlier statement failed before it was sent")
         request.lane = self.number
         request.namespace = self.namespace
+        if self.claims is not NO_CLAIMS:
+            self.claims.put_into(request)
         if self.tells_expiry:
             request.tell_expiry = True
         if self.dialect is not KVQL:

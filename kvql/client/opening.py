@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from kvql import errors
+from kvql.origin import first_claims
 from kvql.transport.target import Target, parse_target, with_login
 
 if TYPE_CHECKING:
@@ -30,6 +31,8 @@ def connect(
     limits: Mapping[str, Any] | None = None,
     declared_types: bool = False,
     isolation: str = "serializable",
+    application_name: str | None = None,
+    comment: str | None = None,
 ) -> Client:
     """Connect to a server, or open a folder or ``:memory:``. See ``kvql.transport.target`` for the forms of ``target``.
 
@@ -48,6 +51,8 @@ def connect(
       value is its midnight in UTC. COPY of a table with a primary key leaves out the column ``key``.
     - ``isolation``: with ``read committed``, each statement of a transaction sees the newest commits, and writers wait
       for each other instead of failing with 40001. A store in MongoDB stays ``serializable``.
+    - ``application_name``: shown by SHOW HISTORY VERBOSE for each commit. Default: the variable KVQL_APPLICATION_NAME.
+    - ``comment``: the comment of those commits whose statements have none.
 
     Raises 08001 if it cannot connect or does not trust the certificate, 28P01 if the login fails, and 0A000 if the
     package for stores in this process is not installed. Opening a folder may raise further errors.
@@ -57,6 +62,7 @@ def connect(
     parsed, folder = parse_target(target), folder_of(files)
     check_folder_options(parsed, read_only, sync, limits)
     reads_committed = is_read_committed(isolation)
+    claims = first_claims(application_name, comment)
     if parsed.remote:
         access = access_of(parsed, user=user, password=password, ca=ca, insecure=insecure, timeout=timeout)
         client = Client.over_network(access, namespace or parsed.namespace or "")
@@ -72,6 +78,11 @@ def connect(
     client.files = folder
     client.declared_types = declared_types
     client.reads_committed = reads_committed
+    try:
+        client.claims = claims
+    except errors.Error:
+        client.close()
+        raise
     return client
 
 

@@ -91,6 +91,7 @@ class Client(BaseClient):
         made.namespace, made.files = self.namespace, self.files
         made.declared_types = self.declared_types
         made.reads_committed = self.reads_committed
+        made.claims = self.claims
         return made
 
     # ── statements ────────────────────────────────────────────────────────────────────────────────────────────────

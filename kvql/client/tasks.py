@@ -18,6 +18,7 @@ from kvql.client.texts import Texts
 from kvql.compiler import Given
 from kvql.compiler.statements import uses_file
 from kvql.errors import Error
+from kvql.origin import NO_CLAIMS, Claims
 from kvql.result import Result
 from kvql.transport import Exchange, Transport
 
@@ -71,12 +72,13 @@ class Shared:
 class AsyncClient(BaseClient):
     """A client that uses one lane (requests that run in order) of a connection that several tasks share."""
 
-    def __init__(self, shared: Shared, namespace: str) -> None:
+    def __init__(self, shared: Shared, namespace: str, claims: Claims = NO_CLAIMS) -> None:
         super().__init__(shared.transport, Lane(shared.take_lane(), namespace, shared.last_commit), shared.texts)
         self._shared = shared
         self._has_lane, self.files = True, shared.files
         self.declared_types = shared.declared_types
         self.reads_committed = shared.reads_committed
+        self._lane.claims = claims
 
     @property
     def is_ready(self) -> bool:

@@ -177,14 +177,14 @@ def _is_clock(step: pb.Step, expression: pb.Expression) -> bool:
 
 
 def history(statement: ast.ShowHistory, bound: Parameters) -> pb.Request:
-    out = pb.ShowHistoryCommand()
+    out = pb.ShowHistoryCommand(verbose=statement.verbose)
     if statement.namespace is not None:
         out.namespace = name_of(statement.namespace)
     if statement.where is not None:
         compile_expression(statement.where, bound, out.where)
     if statement.limit is not None:
         out.limit = number_of(statement.limit, bound, "LIMIT")
-    return pb.Request(show_history=out, language=3)
+    return pb.Request(show_history=out, language=4 if statement.verbose else 3)
 
 
 def watch(statement: ast.Watch, bound: Parameters) -> pb.Request:

@@ -18,6 +18,7 @@ from kvql.errors import Error
 from kvql.migrations import records, scripts
 from kvql.migrations.migrator import Migrator
 from kvql.migrations.scripts import Migration
+from kvql.origin import first_claims
 from kvql.result import Result
 from kvql.scripts import programs
 
@@ -60,7 +61,7 @@ def migrate(
 def _own_connection(target: str | os.PathLike[str] | Connection) -> Connection:
     """Return a new session, so that the scripts and the program do not see each other's temporary tables."""
     if isinstance(target, str | os.PathLike):
-        return connect(target, autocommit=True)
+        return connect(target, autocommit=True, application_name=first_claims(None, None, "kvql migrate").application)
     if not isinstance(target, Connection):
         raise TypeError(f"target must be a folder, an address or a kvql.Connection, not {type(target).__name__}")
     if target.transaction_state != "none":

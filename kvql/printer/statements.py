@@ -238,7 +238,7 @@ def _session(node: ast.Session | ast.Import) -> str:
             return f"SOURCE {operand(path)}"
         case ast.ShowHistory():
             return (
-                "SHOW HISTORY"
+                ("SHOW HISTORY VERBOSE" if node.verbose else "SHOW HISTORY")
                 + _clause("OF", node.namespace)
                 + _clause("WHERE", node.where)
                 + _clause("LIMIT", node.limit)

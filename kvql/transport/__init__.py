@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from asyncio import Future
 
     from kvql.compiler.single_keys import SingleKeyStatement
+    from kvql.origin import Claims
 
 # keep gRPC from writing to standard error; gRPC reads the variable when it is first imported
 os.environ.setdefault("GRPC_VERBOSITY", "NONE")
@@ -120,8 +121,8 @@ class Transport(Protocol):
     """The namespace that a new client uses first, or an empty string."""
     direct: Callable[[pb.Request], Result] | None
     """Executes a request in the calling thread, without a coroutine. None if the transport needs an event loop."""
-    submit_single_key: Callable[[SingleKeyStatement, str, int], Future[Result]] | None
-    """Sends a statement on one key. Takes the statement, the namespace and the timeout in ms (0: none).
+    submit_single_key: Callable[[SingleKeyStatement, str, int, Claims], Future[Result]] | None
+    """Sends a statement on one key. Takes the statement, the namespace, the timeout in ms (0: none) and the claims.
 
     The statement may share a request with others, and the server executes them in any order. If the returned future is
     cancelled before the statement was sent, the statement is dropped. The attribute is None if the transport cannot

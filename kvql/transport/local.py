@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, cast
 from kvql import __version__, errors
 from kvql.errors import Error
 from kvql.imports import fit_address_space
+from kvql.origin import Claims
 from kvql.result import Result
 from kvql.transport import Exchange, OnCommit, cancelled, forks, warn_unclosed
 from kvql.transport.fetching import Fetching, Rows, position_after
@@ -45,7 +46,9 @@ class LocalSession(Protocol):
     @property
     def in_transaction(self) -> bool: ...
     def execute(self, request: pb.Request) -> list[Result]: ...
-    def repeat(self, namespace: str, template: Template, values: list[Any], shield: Any) -> Result | None: ...
+    def repeat(
+        self, namespace: str, template: Template, values: list[Any], shield: Any, claims: Claims
+    ) -> Result | None: ...
     def work(self, request: pb.Request) -> Any: ...
     def attempt(self, request: pb.Request, work: Any) -> list[Result] | float: ...
     def execute_group(self, requests: Sequence[pb.Request], *, waits: bool) -> list[Result | Error]: ...
@@ -190,11 +193,13 @@ class LocalTransport:
             self._session = self._of_lane(1)
         return self._session.execute(request)[-1]
 
-    def repeat(self, lane: int, namespace: str, template: Template, values: list[Any], shield: Any) -> Result | None:
+    def repeat(
+        self, lane: int, namespace: str, template: Template, values: list[Any], shield: Any, claims: Claims
+    ) -> Result | None:
         """Execute a statement by the function that the store has prepared for it, or return None."""
         if self._closed or self._stopped or (self._deferred and self._deferred.get(lane)):
             return None
-        return (self._lanes.get(lane) or self._of_lane(lane)).repeat(namespace, template, values, shield)
+        return (self._lanes.get(lane) or self._of_lane(lane)).repeat(namespace, template, values, shield, claims)
 
     def check_known(self, request: pb.Request) -> None:
         pass

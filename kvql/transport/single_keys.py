@@ -16,6 +16,7 @@ from kvql.changes import Changes, of_table
 from kvql.codec import decode_changes, decode_error, decode_rows, encode_values
 from kvql.compiler.single_keys import GET, SingleKeyStatement
 from kvql.errors import Error
+from kvql.origin import NO_CLAIMS, Claims
 from kvql.result import Result, ResultColumn
 from kvql.transport.exchange import Outgoing
 from kvql.v1 import kvql_pb2 as pb
@@ -40,11 +41,16 @@ class Waiting:
     __slots__ = ("future", "statement", "together")
 
     def __init__(
-        self, statement: SingleKeyStatement, namespace: str, deadline_ms: int, future: asyncio.Future[Result]
+        self,
+        statement: SingleKeyStatement,
+        namespace: str,
+        deadline_ms: int,
+        future: asyncio.Future[Result],
+        claims: Claims = NO_CLAIMS,
     ) -> None:
         self.statement = statement
-        self.together = (statement.mode, namespace, deadline_ms)
-        """The statement's kind, namespace and timeout. Statements that agree in all three may share a request."""
+        self.together = (statement.mode, namespace, deadline_ms, claims)
+        """The statement's kind, namespace, timeout and origin. Statements that agree in all may share a request."""
         self.future = future
 
     def fail(self, error: Error) -> None:
@@ -117,7 +123,7 @@ def _share(changes: Changes, statements: int) -> Changes:
 
 
 def _request(statements: Sequence[Waiting]) -> pb.Request:
-    mode, namespace, deadline_ms = statements[0].together
+    mode, namespace, deadline_ms, claims = statements[0].together
     request = pb.Request(namespace=namespace)
     if deadline_ms:
         request.deadline_ms = deadline_ms
@@ -128,6 +134,7 @@ def _request(statements: Sequence[Waiting]) -> pb.Request:
         request.get.each = True
         return request
     request.lane = WRITE_LANE
+    claims.put_into(request)
     write = request.write
     write.mode = mode  # type: ignore[assignment]  # the number is a valid member of the enumeration
     write.keys.extend(keys)
@@ -150,7 +157,7 @@ class SingleKeyQueue:
         Return the requests that execute them.
         """
         groups: list[list[Waiting]] = []
-        open_groups: dict[tuple[int, str, int], list[Waiting]] = {}
+        open_groups: dict[tuple[int, str, int, Claims], list[Waiting]] = {}
         size = taken = begun = 0
         for waiting in self.waiting:
             if size > bytes_max:

@@ -19,6 +19,7 @@ from kvql import errors
 from kvql.compiler.single_keys import GET, SingleKeyStatement
 from kvql.errors import Error
 from kvql.full_names import TEMPORARY, schema_of
+from kvql.origin import Claims
 from kvql.result import Result
 from kvql.transport import FRESH_S, OnCommit, core, forks, repeats, warn_unclosed
 from kvql.transport.channel import Channel
@@ -118,11 +119,10 @@ class WireTransport:
 
     def check_known(self, request: pb.Request) -> None:
         if request.language and not self._login.knows_language(request.language):
-            raise errors.error(
-                errors.NOT_SUPPORTED,
-                "the server is too old for this statement",
-                hint="upgrade it to use subqueries, WITH, UNION, windows, more kinds of joins, and JSON operators",
-            )
+            hint = "upgrade it to use subqueries, WITH, UNION, windows, more kinds of joins, and JSON operators"
+            if request.language >= 4:
+                hint = "upgrade it to release 0.5.0 or later"
+            raise errors.error(errors.NOT_SUPPORTED, "the server is too old for this statement", hint=hint)
 
     def submit(
         self, request: pb.Request, *, own_stream: bool = False
@@ -150,11 +150,11 @@ class WireTransport:
             )
 
     def _submit_single_key(
-        self, statement: SingleKeyStatement, namespace: str, deadline_ms: int
+        self, statement: SingleKeyStatement, namespace: str, deadline_ms: int, claims: Claims
     ) -> asyncio.Future[Result]:
         self._check_usable()
         future: asyncio.Future[Result] = self._loop.create_future()
-        waiting = Waiting(statement, namespace, deadline_ms, future)
+        waiting = Waiting(statement, namespace, deadline_ms, future, claims)
         if deadline_ms:
             error = no_answer(pb.Request(), certain=statement.mode == GET)
             timer = self._loop.call_later(deadline_ms / 1000 + GRACE_S, waiting.fail, error)

@@ -117,6 +117,8 @@ class Arguments:
     user: str | None = None
     password_file: str | None = None
     password: str | None = None
+    application_name: str | None = None
+    comment: str | None = None
     create: bool = False
     start: str | None = None
     write: bool = False
@@ -220,6 +222,12 @@ def _connection(parser: _Parser) -> None:
     add("--password", help=argparse.SUPPRESS)
 
 
+def _origin(parser: _Parser) -> None:
+    add = parser.add_argument
+    add("--application-name", metavar="NAME", help="the name that SHOW HISTORY VERBOSE shows for the commits")
+    add("--comment", metavar="TEXT", help="the comment of commits whose statements have none")
+
+
 def _scripts(parser: _Parser) -> None:
     add = parser.add_argument
     add("--set", action="append", metavar="NAME=VALUE", help="set the parameter :NAME; may be repeated")
@@ -278,6 +286,7 @@ def _shell() -> _Parser:
     )
     _own_store(parser)
     _statements(parser)
+    _origin(parser)
     _connection(parser)
     parser.add_argument("--completion", action=_Completion, nargs=0, help="print the command for completion in bash")
     parser.add_argument("--version", action="version", version=f"kvql {kvql.__version__}", help="show the version")
@@ -296,6 +305,7 @@ def _run() -> _Parser:
     )
     _own_store(parser)
     _statements(parser)
+    _origin(parser)
     _connection(parser)
     return parser
 
@@ -352,6 +362,7 @@ def _migrate() -> _Parser:
     )
     _scripts(parser)
     _own_store(parser)
+    _origin(parser)
     _connection(parser)
     return parser
 
@@ -375,6 +386,7 @@ def _copy() -> _Parser:
     add("--source-password-file", metavar="FILE", help="a file with the password for SOURCE, mode 0600")
     add("--rejected", metavar="FILE", help="the file for pairs that were not copied (copy.rejected.jsonl)")
     _own_store(parser)
+    _origin(parser)
     _connection(parser)
     return parser
 

@@ -16,6 +16,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from kvql.errors import Error
+from kvql.origin import first_claims
 from kvql_shell import arguments, config, exits
 from kvql_shell.arguments import Arguments
 from kvql_shell.config import Config
@@ -207,6 +208,7 @@ def _access(options: Arguments, settings: Config, output: Output) -> Access:
         read_only=options.read_only,
         limits={name: value for name, _, value in (one.partition("=") for one in options.limit)},
         tell=None if options.create else lambda text: output.info(f"NOTICE: {text}"),
+        claims=first_claims(options.application_name, options.comment, f"kvql {options.command}".strip()),
     )
 
 

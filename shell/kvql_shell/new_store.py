@@ -110,8 +110,8 @@ class _Session:
         self._session.on_commit = self.on_commit
         return self._session.execute(request)
 
-    def repeat(self, namespace: str, template: Any, values: list[Any], shield: Any) -> Result | None:
-        return self._session.repeat(namespace, template, values, shield) if self._is_real else None
+    def repeat(self, *arguments: Any) -> Result | None:
+        return self._session.repeat(*arguments) if self._is_real else None
 
     def execute_group(self, requests: Sequence[pb.Request], *, waits: bool) -> list[Result | errors.Error]:
         return self._session.execute_group(requests, waits=True) if self._is_real else []

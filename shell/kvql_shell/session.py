@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from kvql import ast
 from kvql.errors import Error
+from kvql.origin import NO_CLAIMS, Claims
 from kvql_shell import config
 from kvql_shell.config import Target
 
@@ -40,6 +41,7 @@ class Access:
     """Prints a notice. With it, a store that does not exist is created only by the first write."""
     may_mix: bool = True
     """Whether that write may create the store among other files."""
+    claims: Claims = NO_CLAIMS
 
     def connect(self) -> Client:
         """Open a connection. Ask for the password if a server needs one and none was given."""
@@ -49,7 +51,9 @@ class Access:
         if self.tell is not None and not self.read_only and self.target.is_new:
             from kvql_shell import new_store
 
-            return new_store.connect(target, self.tell, may_mix=self.may_mix, limits=self.limits)
+            client = new_store.connect(target, self.tell, may_mix=self.may_mix, limits=self.limits)
+            client.claims = self.claims
+            return client
         if target.remote and self.password is None and target.password is None:
             self.password = config.ask_password(self.user or target.user, self.side)
         return connect(
@@ -60,6 +64,8 @@ class Access:
             insecure=self.plain_text,
             read_only=self.read_only,
             limits=self.limits,
+            application_name=self.claims.application,
+            comment=self.claims.comment,
         )
 
 

@@ -88,6 +88,7 @@ ABSENT: Final[dict[str, Any]] = {
     "opt_wait": "",
     "opt_lock_mode": "ACCESS EXCLUSIVE",
     "opt_nowait": False,
+    "opt_verbose": False,
     **dict.fromkeys(("opt_if_absent", "opt_if_known", "opt_if_new"), False),
     "opt_into": (None, None),
     "opt_filling": (None, False),

@@ -210,6 +210,8 @@ class Transaction(msgspec.Struct, frozen=True, gc=False, array_like=True):
     statements: str = ""
     """A description of the statements that made the commit. The engine does not interpret it. It belongs to the
     history: when that ends, the description must leave the disk, even if the pairs of the commit stay."""
+    origin: str = ""
+    """A description of the session that made the commit. The engine treats it as it treats ``statements``."""
 
 
 class PutRun(msgspec.Struct, frozen=True, gc=False):
@@ -221,6 +223,7 @@ class PutRun(msgspec.Struct, frozen=True, gc=False):
     user: str = ""
     comment: str = ""
     statements: str = ""
+    origin: str = ""
 
 
 Pause: TypeAlias = Callable[[], Awaitable[None]]

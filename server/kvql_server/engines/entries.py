@@ -21,6 +21,8 @@ class Meta(msgspec.Struct, array_like=True, frozen=True, gc=False):
     comment: str
     statements: str = ""
     """See ``base.Transaction.statements``. Files keep it only with the history of the commit, never with a pair."""
+    origin: str = ""
+    """See ``base.Transaction.origin``. Files keep it as they keep the statements."""
 
 
 class Entry(msgspec.Struct, gc=False):

@@ -23,6 +23,7 @@ from kvql_server.engines.journal_records import (
     Pending,
     Puts,
     Record,
+    RunMeta,
     Step,
     Sweep,
     bytes_of,
@@ -55,8 +56,8 @@ class Journal:
     """The recent changes of one namespace. Call all methods from the engine's thread."""
 
     __slots__ = (
-        "_records", "_start", "archived", "bytes", "floor", "floor_time", "implied", "implied_until", "keep_us",
-        "limit", "namespace", "newest", "on_change", "pending", "sweeps", "trimmed",
+        "_records", "_start", "archived", "bytes", "floor", "floor_time", "implied", "implied_runs", "implied_until",
+        "keep_us", "limit", "namespace", "newest", "on_change", "pending", "sweeps", "trimmed",
     )  # fmt: skip
 
     def __init__(self, namespace: str, floor: int = 0, floor_time: int | None = None) -> None:
@@ -72,6 +73,8 @@ class Journal:
         self.implied: Callable[[int, int], Iterable[tuple[str, Any]]] | None = None
         self.implied_until = 0
         """Pairs created up to this revision may be missing here. ``implied(after, until)`` finds them in the tables."""
+        self.implied_runs: Sequence[RunMeta] = ()
+        """The bulk loads among these creations, oldest first."""
         self.archived = 0
         """The changes up to this revision are not in memory."""
         self.on_change: Callable[[Sequence[Record]], None] | None = None
@@ -191,6 +194,7 @@ class Journal:
         # do not call ``Sweep.forget``, because a watcher may still read the removed pairs
         self.replace(old[end:])
         self.archived, self.implied, self.implied_until = revision, None, 0
+        self.implied_runs = ()
         self.raise_floor(floor, floor_time)
         return old
 
@@ -255,6 +259,7 @@ class Journal:
         self.trimmed += 1
         if self.floor >= self.implied_until:
             self.implied = None
+            self.implied_runs = ()
         return True
 
     def _free(self, limit: int) -> int:
@@ -435,13 +440,15 @@ class Journal:
     def recall(self, after: int) -> None:
         """Find the creations of pairs in the tables, if some after this revision have no record."""
         if self.implied is not None and after < self.implied_until:
-            self._recall(_created(self.implied(self.floor, self.implied_until), self._implied_records()))
+            pairs = self.implied(self.floor, self.implied_until)
+            self._recall(_created(pairs, self._implied_records(), self.implied_runs))
 
     async def recalled(self, after: int, read: Read) -> None:
         """Do the same while other requests run."""
         while self.implied is not None and self.floor <= after < self.implied_until:
             state = self.implied, self.floor, self._start
-            found = await read(partial(_created, self.implied(self.floor, self.implied_until), self._implied_records()))
+            pairs = self.implied(self.floor, self.implied_until)
+            found = await read(partial(_created, pairs, self._implied_records(), self.implied_runs))
             if state == (self.implied, self.floor, self._start):
                 self._recall(found)
 
@@ -457,15 +464,22 @@ class Journal:
         self._records, self._start = records + self._records[end:], 0
         self.newest = max(self.newest, records[-1].revision if records else 0)
         self.implied, self.implied_until = None, 0
+        self.implied_runs = ()
 
 
-def _created(pairs: Iterable[tuple[str, Any]], records: list[Record]) -> list[Record]:
+def _created(pairs: Iterable[tuple[str, Any]], records: list[Record], runs: Sequence[RunMeta]) -> list[Record]:
     """Return the records, with a step for the creation of each pair that they lack."""
     found = {(state.revision, key): state for key, state in pairs}
     for record in records:
         if type(record) is Step:
             found.pop((record.revision, record.key), None)
-    steps = [Step(revision, state.meta, key, state, None) for (revision, key), state in found.items()]
+    lasts = [run.last for run in runs]
+
+    def meta_of(state: Any) -> Any:
+        at = bisect_left(lasts, state.revision)
+        return runs[at].meta if at < len(runs) and runs[at].first <= state.revision else state.meta
+
+    steps = [Step(revision, meta_of(state), key, state, None) for (revision, key), state in found.items()]
     return sorted([*records, *steps], key=_revision)
 
 

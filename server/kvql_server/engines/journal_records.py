@@ -9,6 +9,7 @@ from typing import Any, Final, TypeAlias
 import msgspec
 
 from kvql_server.engines.base import Page
+from kvql_server.engines.entries import Meta
 from kvql_server.engines.sizes import value_bytes
 
 STEP_BYTES: Final = 160
@@ -52,6 +53,14 @@ class Puts(msgspec.Struct, frozen=True, gc=False):
         chosen = slice(max(0, after + 1 - self.first), max(0, until + 1 - self.first))
         revisions = range(self.first, self.revision + 1)[chosen]
         return list(map(Step, revisions, repeat(self.meta), self.keys[chosen], self.entries[chosen], repeat(None)))
+
+
+class RunMeta(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """A :class:`Puts` without its pairs, as a checkpoint contains it."""
+
+    first: int
+    last: int
+    meta: Meta
 
 
 class Sweep(msgspec.Struct, frozen=True):

@@ -88,7 +88,11 @@ class Chain:
         if writes := self._writes:
             self._writes = []
             line = texts.plain(self._name, name)
-            self._commits.append(base.Transaction((), writes, self._transaction.user, statements=line))
+            origin = self._call.lane.origin
+            commit = base.Transaction(
+                (), writes, self._transaction.user, origin.comment, statements=line, origin=origin.text
+            )
+            self._commits.append(commit)
             for write in writes:
                 self._entries[write.key] = write if type(write) is Put else None
 

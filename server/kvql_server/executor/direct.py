@@ -21,6 +21,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.executor.executor import Executor
 from kvql_server.request.context import Lane, Work
 from kvql_server.request.errors import engine_error
+from kvql_server.request.origin import Origin
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.statement_writes import StatementWrites
 
@@ -76,10 +77,12 @@ class Newest:
             io.epoch = object()
 
 
-def commit(engine: base.Engine, io: Reader, statement: Statement, result: Result) -> bool:
+def commit(engine: base.Engine, io: Reader, statement: Statement, result: Result, origin: Origin) -> bool:
     """Commit the writes that a function has just made, and put the revision into its result. Return False, and commit
     nothing, if a unique index forbids a write."""
-    transaction = base.Transaction((), io.writes, io.user, "", b"", io.direct.time, statement.line)
+    transaction = base.Transaction(
+        (), io.writes, io.user, origin.comment, b"", io.direct.time, statement.line, origin.text
+    )
     io.writes = ()
     (outcome,) = step(engine.commit_many((transaction,)))
     if type(outcome) is not int:
@@ -201,6 +204,7 @@ class InProcess(Newest):
         io = self.reader(work.begun_s, shield or NO_SHIELD)
         if io is None:
             return None
+        io.comment = self._lane.origin.comment
         result = statement.run(io, values)
         if result is None or not template.writes:
             return result
@@ -211,7 +215,7 @@ class InProcess(Newest):
         work.check()
         if io.writes:
             try:
-                if not commit(self._executor.engine, io, statement, result):
+                if not commit(self._executor.engine, io, statement, result, self._lane.origin):
                     return None
             except base.StoreFull:
                 return None
@@ -230,8 +234,11 @@ class InProcess(Newest):
         values: list[Any],
         shield: Any,
     ) -> Result | None:
-        io.comment = transaction.writes.comment
-        reads = transaction.guards.mark() if template.writes else None
+        reads = None
+        if template.writes:
+            transaction.writes.session_comment = self._lane.origin.comment
+            reads = transaction.guards.mark()
+        io.comment = transaction.writes.comment or transaction.writes.session_comment
         if SYSTEM_NAMESPACE not in transaction.writes.writes:
             result = statement.run(io, values)
         else:  # any statement may have changed the catalog again

@@ -362,6 +362,7 @@ class Executor:
         transaction = call.lane.transaction
         if call.request.language > LANGUAGE:
             raise errors.error(errors.NOT_SUPPORTED, "the server is too old for this statement", hint="upgrade it")
+        call.lane.origin.follow(call.request)
         if transaction is not None:
             transaction.last_used_s = time.monotonic()
         if command == "transaction":
@@ -447,6 +448,7 @@ class Executor:
         transaction = Transaction(self.engine, call.principal.name, tracked=tracked)
         transaction.writes.bytes_max = self.settings.statement_bytes_max
         transaction.writes.held = call.work.held
+        transaction.writes.origin = call.lane.origin.text
         call.allow_bulk(transaction)
         call.work.saw(transaction.revision)
         return transaction
@@ -478,6 +480,7 @@ class Executor:
             rules.check_comment(call.request.comment)
             if writes and call.request.mode in (pb.MODE_RUN, pb.MODE_EXPLAIN_ANALYZE):
                 transaction.writes.comment = call.request.comment or transaction.writes.comment
+                transaction.writes.session_comment = call.lane.origin.comment
             STATEMENT_TIME.set((transaction.time, call.clock.now()))
             if block.reads_committed or block.should_move:
                 await block.refresh(call.work)
@@ -596,7 +599,7 @@ class Executor:
                 await time_slices.expiry(call)
             call.work.free()  # stop counting the memory of the previous attempt to run this statement
             transaction = self._transaction(call)
-            transaction.writes.comment = call.request.comment
+            transaction.writes.comment = call.comment
             if call.request.HasField("command"):  # the replies to Redis commands have no counts
                 transaction.statement_writes = StatementWrites()
             try:

@@ -34,6 +34,8 @@ _REQUEST: Final = {
     "language",
     "inputs",
     "exact_values",
+    "application",
+    "session_comment",
 }
 _SELECT: Final = {
     "namespace", "from_session", "projections", "where", "distinct", "group_by", "group_all", "having", "order_by",

@@ -80,7 +80,7 @@ async def _call(
     prepares: bool,
 ) -> Result | None:
     is_shared, command = not call.principal.local, call.request.WhichOneof("command") or ""
-    io.comment, took_s, notes = transaction.writes.comment, 0.0, list[Notice]()
+    io.comment, took_s, notes = transaction.writes.kept_comment, 0.0, list[Notice]()
     reads = transaction.guards.mark()
 
     def run() -> Result | None:

@@ -67,6 +67,7 @@ class Repeated:
         self._newest = newest
         self._template = template
         self._account = lane.account
+        self._origin = lane.origin
         self._shape, self._holes = shape_of(request, lane.namespace)
         self._is_plain_update = request.update_rows.HasField("where") and _WITHOUT_EXECUTOR.covers(request)
 
@@ -88,6 +89,8 @@ class Repeated:
         begun_s = monotonic()
         if (io := self._reader(principal, begun_s)) is None:
             return None
+        self._origin.follow(self._template.request)
+        io.comment = self._origin.comment
         result, statement = self._run(principal, io, values, begun_s)
         if result is None or statement.last is None or len(io.writes) != 1:
             return None
@@ -96,7 +99,7 @@ class Repeated:
         if reads_files or statement.last.table or any(reach is not None for _, _, reach, _ in statement.last.opened):
             self._is_plain_update = False
             return None
-        if not commit(executor.engine, io, statement, result):
+        if not commit(executor.engine, io, statement, result, self._origin):
             return None
         executor.meter.repeated("update_rows", begun_s)
         return result

@@ -146,6 +146,9 @@ async def _commit(call: Call) -> Result:
     if transaction.guards.has_ranges:
         await time_slices.expiry(call)
     has_writes = bool(transaction.writes)
+    if has_writes:
+        transaction.writes.origin = call.lane.origin.text
+        transaction.writes.session_comment = call.lane.origin.comment or transaction.writes.session_comment
     catalog = list(transaction.writes.of(SYSTEM_NAMESPACE).values())
     is_writing = False
     try:

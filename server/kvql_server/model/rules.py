@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple
 from kvql import errors
 from kvql.errors import Error
 from kvql.names import TABLE_NAME, is_data_file
+from kvql.origin import COMMENT_BYTES_MAX
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import DECIMAL_DIGITS_MAX, KEY_BYTES_MAX, NAMESPACE_LENGTH_MAX, VALUE_BYTES_MAX, Json, encoded_size
 from kvql.values.json_text import JSON_NULL
@@ -23,7 +24,6 @@ from kvql.values.texts import shorten
 from kvql.values.times import is_infinite
 
 SAVEPOINT_LENGTH_MAX: Final = 64
-COMMENT_BYTES_MAX: Final = 1024
 ASSERTION_BYTES_MAX: Final = 1024
 TTL_MS_MAX: Final = 36_525 * 86_400_000
 """The longest time to live of a pair, in milliseconds: a hundred years."""

@@ -24,6 +24,7 @@ from kvql_server.catalog.auth import Access, Principal
 from kvql_server.engines.base import EngineError, PutRun, Write
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.request.errors import engine_error, memory_error
+from kvql_server.request.origin import Origin
 from kvql_server.request.search_path import NO_SESSION, SearchPath
 from kvql_server.system.accounts import Account, Held
 from kvql_server.system.clock import Clock
@@ -291,6 +292,7 @@ class Lane:
         "mark_effects",
         "namespace",
         "numbers",
+        "origin",
         "path",
         "taken",
         "temporary",
@@ -298,8 +300,11 @@ class Lane:
         "unprepared",
     )
 
-    def __init__(self, namespace: str = "", group: object = None, account: Account | None = None) -> None:
+    def __init__(
+        self, namespace: str = "", group: object = None, account: Account | None = None, origin: Origin | None = None
+    ) -> None:
         self.namespace = namespace
+        self.origin = origin or Origin()
         self.account = account
         """Counts the memory of the user's transactions. None in a store without a server."""
         self.group = self if group is None else group
@@ -388,6 +393,11 @@ class Call(Struct, eq=False):
     @property
     def dialect(self) -> Dialect:
         return dialect_of(self.statement)
+
+    @property
+    def comment(self) -> str:
+        """The comment of the commit, if the request is one by itself."""
+        return self.request.comment or self.lane.origin.comment
 
     def admitted(
         self, writes: Sequence[Write] | PutRun | WriteSet, *, has_locks: bool = True

@@ -76,6 +76,8 @@ _UNSENT: Final[tuple[Any, ...]] = (
     "repeat_sequence",
     "standalone",
     "tell_changed",
+    "application",
+    "session_comment",
 )
 """The fields of a request that may differ when the client sends it again. They are left out of the hash by which the
 server notices that a different request has the same idempotency key."""

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from kvql import errors
 from kvql.dialects import POSTGRES
+from kvql.origin import APPLICATION_MAX
 from kvql.values.texts import shorten
 from kvql.values.zones import zone_named
 from kvql_server.request.context import Call
@@ -21,6 +22,8 @@ from kvql_server.sql.expressions.library.environment import Rules
 
 DATABASE: Final = "kvql"
 VERSION: Final = "15.0"
+COMMENT: Final = "kvql.comment"
+"""The setting with the comment of the session's commits."""
 _LENGTH_MAX, _COUNT_MAX = 4_096, 200
 _PATH_MAX: Final = 100
 _UNITS: Final = {"d": 86_400_000, "h": 3_600_000, "min": 60_000, "s": 1_000, "ms": 1, "": 1}
@@ -123,7 +126,7 @@ _ON, _OFF = _only("on", read=_truth), _only("off", read=_truth)
 _PLANS: Final = ("seqscan", "indexscan", "indexonlyscan", "bitmapscan", "hashjoin", "mergejoin", "nestloop", "sort")
 _LEVELS: Final = ("debug5", "debug4", "debug3", "debug2", "debug1", "debug", "log", "notice", "warning", "error")
 _TABLE: Final = (
-    Setting("application_name", "", lambda text: text[:63], True),
+    Setting("application_name", "", lambda text: text[:APPLICATION_MAX], True),
     Setting("client_encoding", "UTF8", _encoding, True),
     Setting("client_min_messages", "notice", _among(*_LEVELS)),
     Setting("deadlock_timeout", "1s", _duration),  # it has no effect: a deadlock is found at once
@@ -211,6 +214,8 @@ class SessionSettings:
         key = name.lower()
         if "." not in key:
             self.get(name)
+        if text and key in ("application_name", COMMENT):  # commits cut them anyway
+            text = text[: _LENGTH_MAX - len(key)]
         if len(key) + len(text or "") > _LENGTH_MAX or (key not in self.values and len(self.values) >= _COUNT_MAX):
             message = f"a session has at most {_COUNT_MAX} settings, each of {_LENGTH_MAX:,} characters"
             raise errors.error(errors.LIMIT, message)

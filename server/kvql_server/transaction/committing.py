@@ -108,8 +108,10 @@ class Commit(Struct):
                 self.guards.add_storage(guard.namespace)
 
     def _message(self, guards: list[Guard], writes: list[base.Write], time: int) -> base.Transaction:
-        comment = self.writes.comment
-        return base.Transaction(guards, writes, self.user, comment, self.idempotency_key, time, self.writes.recorded)
+        own = self.writes
+        return base.Transaction(
+            guards, writes, self.user, own.kept_comment, self.idempotency_key, time, own.recorded, own.origin
+        )
 
 
 def remove_file(snapshots: Snapshots, writes: WriteSet) -> None:

@@ -171,7 +171,7 @@ class Reading:
             self.snapshots.time if before is None else before.created_at,
             self.snapshots.time,
             self.user,
-            self.writes.comment,
+            self.writes.kept_comment,
             put.expires_at,
         )
 

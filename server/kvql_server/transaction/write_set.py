@@ -80,6 +80,7 @@ class Mark(NamedTuple):
     write_count: int
     write_bytes: int
     comment: str
+    session_comment: str
     statements: str
     modes: dict[str, bool]
 
@@ -168,8 +169,10 @@ class WriteSet:
         "modes",
         "new_file",
         "on_spill",
+        "origin",
         "savepoints_max",
         "seen",
+        "session_comment",
         "statements",
         "writes",
         "writes_max",
@@ -179,6 +182,9 @@ class WriteSet:
         self.writes: dict[str, Own] = {}
         self.cleared: set[str] = set()
         self.comment = ""
+        self.session_comment = ""
+        """The comment of the session at the last write. It counts if no statement has one."""
+        self.origin = ""
         self.statements = ""
         self.modes: dict[str, bool] = {}
         """Whether SET CONSTRAINTS has deferred a constraint; the empty name stands for all. Marks share the dict."""
@@ -222,6 +228,11 @@ class WriteSet:
     def record(self, line: str) -> None:
         """Add a statement to those that the history shows for the commit."""
         self.statements = statement_lines.added(self.statements, line)
+
+    @property
+    def kept_comment(self) -> str:
+        """The comment as the commit keeps it."""
+        return self.comment or self.session_comment
 
     @property
     def recorded(self) -> str:
@@ -436,7 +447,8 @@ class WriteSet:
     def mark(self) -> Mark:
         """Return a mark of this moment in the transaction. Later writes can be undone back to it. Call ``forget`` when
         the mark is no longer needed."""
-        self._marks.append(Mark(len(self._log), self._count, self.bytes, self.comment, self.statements, self.modes))
+        texts = self.comment, self.session_comment, self.statements
+        self._marks.append(Mark(len(self._log), self._count, self.bytes, *texts, self.modes))
         return self._marks[-1]
 
     def back_to(self, mark: Mark) -> Iterator[None]:
@@ -449,7 +461,7 @@ class WriteSet:
                 self._undo(last)
                 undone += len(last.keys) if isinstance(last, _Added) else 1
             yield
-        _, self._count, self.bytes, self.comment, self.statements, self.modes = mark
+        _, self._count, self.bytes, self.comment, self.session_comment, self.statements, self.modes = mark
 
     def _undo(self, last: _Replaced | _Added | _Swept | _Spilled) -> None:
         if isinstance(last, _Spilled):

@@ -90,6 +90,7 @@ class Shell:
             **dict.fromkeys(("\\di", ".indexes"), self._indexes),
             **dict.fromkeys(("\\schema", ".schema"), self._schema),
             "\\c": self._use,
+            "\\comment": self._comment,
             "\\diff": self._diff,
             "\\e": self._edit,
             "\\i": self._include,
@@ -371,6 +372,14 @@ class Shell:
         if not namespace:
             raise Misuse("write the name of a namespace: \\c orders")
         self.execute(f"USE {namespace}")
+
+    def _comment(self, text: str) -> None:
+        if len(text) > 1 and text[0] == text[-1] == "'":
+            text = text[1:-1].replace("''", "'")
+        client = self.session.client
+        client.claims = client.claims.changed(None, text)
+        self.session.access.claims = client.claims  # for the next connection
+        self.say(f"comment of commits: {screen.safe(client.claims.comment)}" if text else "commits get no comment")
 
     def _diff(self, argument: str) -> None:
         from kvql_shell.commands.diff import show

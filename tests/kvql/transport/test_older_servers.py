@@ -59,3 +59,12 @@ async def test_tasks_get_the_same_error(faulty: FaultyServer) -> None:
         with pytest.raises(kvql.NotSupportedError, match=TOO_OLD):
             await con.execute(NEW[0])
         await con.execute("PUT a 1")
+
+
+def test_the_comment_of_a_session_is_not_dropped_in_silence(faulty: FaultyServer) -> None:
+    with kvql.connect(faulty.url, password="secret", insecure=True, autocommit=True, application_name="shop") as con:
+        assert con.execute("PUT a 1").rowcount == 1
+        with pytest.raises(kvql.NotSupportedError, match="too old for the comment of a session"):
+            con.set_origin(comment="why")
+        with pytest.raises(kvql.NotSupportedError, match=TOO_OLD):
+            con.execute("SHOW HISTORY VERBOSE")

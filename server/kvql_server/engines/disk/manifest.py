@@ -16,7 +16,7 @@ from kvql_server.engines import base
 from kvql_server.engines.disk.files import SEE, File, Files, Reader, write_all
 from kvql_server.engines.entries import Meta
 
-FORMAT: Final = 11
+FORMAT: Final = 12
 """The format of a store's files. It is increased when older releases would misread a new store. Since format 2, dropped
 namespaces keep their pairs under another name. Since format 3, data in the log may be escaped (``record.escape``).
 Since format 4, namespaces can have indexes: an older release would let pairs violate the unique ones. Since format 6,
@@ -26,6 +26,8 @@ which an older release would take for namespaces. Since format 9, the catalog ca
 which an older release would ignore. Since format 10, rows can have values that JSON lacks (``docs/format/rows.md``)."""
 STATEMENTS: Final = 11
 """The first format whose log has the statements of commits. An older release takes such a record for damage."""
+ORIGINS: Final = 12
+"""The same for the origins of commits."""
 COMPRESSED: Final = 5
 """The lowest format in etcd, where the log is compressed. It is otherwise the same as format 4."""
 NAME: Final = "MANIFEST"

@@ -119,6 +119,7 @@ class _Run(NamedTuple):
     keys: list[str]
     values: list[Any]
     statements: str = ""
+    origin: str = ""
 
 
 _decode_run: Final = msgspec.msgpack.Decoder(_Run, ext_hook=_decode_other).decode
@@ -143,6 +144,13 @@ def _plain_decimal(write: Write) -> Write:
     return write
 
 
+def _described(commit: base.Transaction | base.PutRun) -> list[str]:
+    """Return the optional fields of a commit. Empty ones at the end are left out, as in older formats."""
+    if commit.origin:
+        return [commit.statements, commit.origin]
+    return [commit.statements] if commit.statements else []
+
+
 def encode_transactions(transactions: Iterable[base.Transaction]) -> list[bytes]:
     """Encode the user, comment and writes of each transaction for the log."""
     out: list[bytes] = []
@@ -152,7 +160,9 @@ def encode_transactions(transactions: Iterable[base.Transaction]) -> list[bytes]
             if type(write) is Put and type(write.value) is Decimal:
                 writes = [_plain_decimal(each) for each in writes]
                 break
-        if t.statements:
+        if t.origin:
+            out.append(_encode((t.user, t.comment, t.idempotency_key, t.statements, t.origin, writes)))
+        elif t.statements:
             out.append(_encode((t.user, t.comment, t.idempotency_key, t.statements, writes)))
         else:
             out.append(_encode((t.user, t.comment, t.idempotency_key, writes)))
@@ -161,9 +171,7 @@ def encode_transactions(transactions: Iterable[base.Transaction]) -> list[bytes]
 
 def encode_head(transaction: base.Transaction, writes: int) -> bytes:
     """Encode the user and comment of a large commit, and the number of its writes. In the log, the writes follow."""
-    fields = [transaction.user, transaction.comment, transaction.idempotency_key]
-    if transaction.statements:
-        fields.append(transaction.statements)
+    fields = [transaction.user, transaction.comment, transaction.idempotency_key, *_described(transaction)]
     array = bytes([0x90 + len(fields) + 1])  # MessagePack's header of a short array
     return ESCAPED + escape(b"".join((array, *map(_encode, fields), b"\xdd", writes.to_bytes(4, "big"))))
 
@@ -189,7 +197,7 @@ def encode_puts(run: base.PutRun) -> list[tuple[bytes, int]]:
     if Decimal in set(map(type, values)):
         values = [_decimal_ext(v) if type(v) is Decimal else v for v in values]
     pages = [(run.keys[at : at + RUN_MAX], values[at : at + RUN_MAX]) for at in range(0, len(run.keys), RUN_MAX)]
-    optional = [run.statements] if run.statements else []
+    optional = _described(run)
     payloads = _escape_some([_encode((run.user, run.comment, run.namespace, *page, *optional)) for page in pages])
     return [(payload, len(keys)) for payload, (keys, _) in zip(payloads, pages, strict=True)]
 
@@ -199,12 +207,12 @@ def decode_puts(read: Record) -> base.PutRun:
 
     A key that occurs twice is not noticed here; :func:`check_distinct` finds it.
     """
-    user, comment, namespace, keys, values, statements = _decoded(_decode_run, _plain(read.payload))
+    user, comment, namespace, keys, values, statements, origin = _decoded(_decode_run, _plain(read.payload))
     if not 0 < len(keys) == len(values):
         raise ValueError("a run of puts needs as many values as keys")
     if len(keys) != read.size:
         raise ValueError(f"a run of {read.size} puts contains {len(keys)}")
-    return base.PutRun(namespace, keys, values, user, comment, statements)
+    return base.PutRun(namespace, keys, values, user, comment, statements, origin)
 
 
 def check_distinct(run: base.PutRun) -> None:
@@ -217,10 +225,10 @@ def decode_payload(data: bytes | memoryview) -> base.Transaction:
     """Decode the commit in a record of the log. Raises ``ValueError`` if it cannot be read."""
     try:
         user, comment, key, *optional, writes = _decode(_plain(data))
-        (statements,) = optional or [""]
-        if type(statements) is not str:
-            raise ValueError("the statements are not a text")
-        return base.Transaction((), [_write(fields) for fields in writes], user, comment, key, 0, statements)
+        statements, origin = optional + [""] * (2 - len(optional))
+        if type(statements) is not str or type(origin) is not str:
+            raise ValueError("the statements or the origin are not a text")
+        return base.Transaction((), [_write(fields) for fields in writes], user, comment, key, 0, statements, origin)
     except _UNREADABLE as e:
         raise ValueError(f"the payload cannot be read: {e}") from None
 

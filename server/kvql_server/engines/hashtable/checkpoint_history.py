@@ -8,7 +8,7 @@ written, because the pair itself shows the revision at which it was created.
 from __future__ import annotations
 
 from array import array
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -25,7 +25,7 @@ from kvql_server.engines.hashtable.checkpoint_columns import (
     numbers_of,
 )
 from kvql_server.engines.journal import Journal
-from kvql_server.engines.journal_records import LATER, Record, Step, Sweep, state_bytes, steps_in
+from kvql_server.engines.journal_records import LATER, Puts, Record, RunMeta, Step, Sweep, state_bytes, steps_in
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.store import Store
@@ -47,6 +47,8 @@ class Kept(NamedTuple):
     floor: int
     floor_time: int | None
     records: list[Record]
+    runs: Sequence[RunMeta] = ()
+    """The bulk loads of earlier checkpoints that have no records."""
 
 
 class StateColumns(msgspec.Struct, array_like=True):
@@ -77,6 +79,7 @@ class JournalRow(msgspec.Struct, array_like=True, frozen=True):
     namespace: str
     floor: int
     floor_time: int | None
+    runs: list[RunMeta] = []
 
 
 class _Head(msgspec.Struct, array_like=True, frozen=True):
@@ -100,7 +103,8 @@ def keep(journals: list[Journal], now: int, revision: int) -> list[Kept]:
         journal.trim(now)
         if journal.keep_us:
             records = journal.records(journal.floor, revision)
-            out.append(Kept(journal.namespace, journal.floor, journal.floor_time, records))
+            runs = [run for run in journal.implied_runs if run.last > journal.floor]
+            out.append(Kept(journal.namespace, journal.floor, journal.floor_time, records, runs))
         else:
             out.append(Kept(journal.namespace, revision, now, []))
     return out
@@ -130,7 +134,8 @@ def steps_of(records: list[Record], *, is_complete: bool = False) -> Iterator[St
     """Return the changes one by one. Unless ``is_complete``, leave out a creation if the pair shows all about it."""
     for record in records:
         if type(record) is Step:
-            if record.previous is not None or type(record.entry) is not Entry or record.meta.statements or is_complete:
+            is_described = record.meta.statements or record.meta.origin
+            if record.previous is not None or type(record.entry) is not Entry or is_described or is_complete:
                 yield record
         elif type(record) is Sweep:
             yield from steps_in(record)
@@ -151,7 +156,13 @@ def encode_steps(namespace: str, steps: list[Step]) -> bytes:
 
 def journals_payload(kept: list[Kept]) -> bytes:
     """Encode the last block of a checkpoint: how far the history of each namespace reaches back."""
-    return _encode([(one.namespace, one.floor, one.floor_time) for one in kept])
+    return _encode([JournalRow(one.namespace, one.floor, one.floor_time, _runs_of(one)) for one in kept])
+
+
+def _runs_of(kept: Kept) -> list[RunMeta]:
+    """Return the bulk loads. They get no steps, and their pairs have neither the statements nor the origin."""
+    later = [RunMeta(record.first, record.revision, record.meta) for record in kept.records if type(record) is Puts]
+    return [*kept.runs, *later]
 
 
 def namespace_of(payload: bytes) -> str:
@@ -188,6 +199,7 @@ class Past:
             journal.newest = max(journal.newest, row.floor)
             if row.floor < revision and row.namespace != DEFINITIONS:
                 journal.implied, journal.implied_until = partial(store.first_puts, row.namespace), revision
+                journal.implied_runs = row.runs
         # The last block of a checkpoint lists every namespace that ever changed. So other namespaces have no earlier
         # changes.
         store.unknown = (0, None)

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from time import monotonic
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from msgspec.structs import replace
 
@@ -24,6 +24,8 @@ if TYPE_CHECKING:
     from kvql_server.engines.hashtable.wal import WriteAheadLog
     from kvql_server.engines.interests import Interest
     from kvql_server.engines.row_layouts import Scrub
+
+_Commit = TypeVar("_Commit", base.Transaction, base.PutRun)
 
 
 class HashTableEngine:
@@ -164,29 +166,30 @@ class HashTableEngine:
         if sharing is not None:
             if not sharing.holds:
                 sharing.hold_late()
-            if self._folder.manifest.format < manifest.STATEMENTS:
-                transactions = [replace(one, statements="") for one in transactions]
+            if self._folder.manifest.format < manifest.ORIGINS:
+                transactions = list(map(self._for_older_programs, transactions))
         transactions = self.runner.before_commit(transactions)
         return self._wal.commit_many(transactions, relied)
 
     async def commit_large(
         self, transaction: base.Transaction, pages: AsyncIterator[Sequence[base.Write]], pause: base.Pause
     ) -> CommitOutcome:
-        if self._omits_statements:
-            transaction = replace(transaction, statements="")
+        transaction = self._for_older_programs(transaction)
         if self.fetcher is not None:
             pages = self.fetcher.fetched(pages)
         return await self._wal.commit_large(transaction, pages, pause, self.expire_due)
 
     async def commit_puts(self, run: base.PutRun, relied: Sequence[base.Guard] = ()) -> int | None:
-        if self._omits_statements:
-            run = replace(run, statements="")
-        return self._wal.commit_puts(run, relied)
+        return self._wal.commit_puts(self._for_older_programs(run), relied)
 
-    @property
-    def _omits_statements(self) -> bool:
-        """Whether programs may follow the log that cannot read the texts of statements."""
-        return self.sharing is not None and self._folder.manifest.format < manifest.STATEMENTS
+    def _for_older_programs(self, commit: _Commit) -> _Commit:
+        """Return a commit without the parts that a program of an older release could not read in the log."""
+        found = self._folder.manifest.format
+        if self.sharing is not None and found < manifest.STATEMENTS:
+            return replace(commit, statements="", origin="")
+        if self.sharing is not None and found < manifest.ORIGINS:
+            return replace(commit, origin="")
+        return commit
 
     async def commit_bulk(self, bulk: Bulk) -> CommitOutcome | None:
         from kvql_server.engines.hashtable.upkeep.bulk import commit

@@ -293,7 +293,7 @@ def carry_out(read: record.Record, state: Recovered, store: Store, path: str, of
         payload = record.decode_payload(read.payload)
     except ValueError as e:
         raise base.Corrupted(f"{path} is damaged at offset {offset}: {e}; {SEE}") from None
-    meta = Meta(read.time, payload.user, payload.comment, _shared(payload.statements))
+    meta = Meta(read.time, payload.user, payload.comment, _shared(payload.statements), _shared(payload.origin))
     store.apply(payload.writes, meta, read.revision, expired=read.kind == record.EXPIRY)
     state.revision = read.revision
     return 1
@@ -301,13 +301,13 @@ def carry_out(read: record.Record, state: Recovered, store: Store, path: str, of
 
 @lru_cache(maxsize=256)
 def _shared(text: str) -> str:
-    """Return one object for equal texts, so that a repeated statement is in memory once."""
+    """Return one object for equal texts, so that a repeated statement or origin is in memory once."""
     return text
 
 
 def _carry_out_run(read: record.Record, state: Recovered, store: Store) -> int:
     run = record.decode_puts(read)
-    meta = Meta(read.time, run.user, run.comment, run.statements)
+    meta = Meta(read.time, run.user, run.comment, run.statements, run.origin)
     if not store.keeps_removed(run):
         if not store.apply_puts(run, meta, read.revision):
             raise ValueError("a run of puts contains a key twice, or one that exists")

@@ -164,9 +164,13 @@ class WriteAheadLog:
             if indexes.enforced and (duplicate := indexes.duplicate(transaction.writes, now)) is not None:
                 outcomes.append(duplicate)
                 continue
-            statements = transaction.statements
-            if transaction.user != meta.user or transaction.comment != meta.comment or statements != meta.statements:
-                meta = Meta(now, transaction.user, transaction.comment, statements)
+            if (
+                transaction.user != meta.user
+                or transaction.comment != meta.comment
+                or transaction.statements != meta.statements
+                or transaction.origin != meta.origin
+            ):
+                meta = Meta(now, transaction.user, transaction.comment, transaction.statements, transaction.origin)
             revision += 1
             rest = pack_rest(crc, revision, durable, now, len(payload))
             header_crc = crc32(rest, prefix_crc)
@@ -197,7 +201,7 @@ class WriteAheadLog:
             first = store.revision + 1
             with self.fail_stop:
                 data, crc = self._frame_puts(payloads, first, now)
-                store.apply_puts(run, Meta(now, run.user, run.comment, run.statements), first)
+                store.apply_puts(run, Meta(now, run.user, run.comment, run.statements, run.origin), first)
                 self.log.crc = crc
                 self.log.append(data, store.revision)
                 self._after_append()
@@ -268,7 +272,8 @@ class WriteAheadLog:
                 log.epoch, log.crc, revision, log.synced_revision, now, commit.payload, commit.crc
             )
             log.append(pieces[0], revision, *pieces[1:])
-            self.store.begin(commit.backlog, Meta(now, about.user, about.comment, about.statements), revision)
+            meta = Meta(now, about.user, about.comment, about.statements, about.origin)
+            self.store.begin(commit.backlog, meta, revision)
             self._after_append()
         return revision
 

@@ -7,7 +7,6 @@ from typing import Final
 
 from kvql_server.engines import definitions
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Change, Removed, Summary, WholeEntry
-from kvql_server.engines.entries import Meta
 from kvql_server.engines.mongodb.database import Choice, patiently
 from kvql_server.engines.mongodb.reading import Reader, States
 from kvql_server.engines.mongodb.records import State, span_of
@@ -48,10 +47,10 @@ async def commits(reader: Reader, storage: str, after: int, until: int) -> Async
     async for one in _groups(reader, storage, after, until):
         cleared = {clear.revision for name, clear in one.clears if name == storage}
         found = []
-        for revision, user, comment, statements, changed in reversed(one.decoded.commits):
+        for revision, meta, changed in reversed(one.decoded.commits):
             if not after < revision <= until:
                 continue
-            commit = Summary(revision, Meta(one.time, user, comment, statements))
+            commit = Summary(revision, meta)
             if revision in cleared:
                 async for page in changes(reader, storage, revision - 1, revision):
                     for change in page:

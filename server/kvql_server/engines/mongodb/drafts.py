@@ -56,11 +56,14 @@ _Puts = dict[str, Any]
 
 
 class _Commit:
-    __slots__ = ("changes", "comment", "revision", "statements", "user")
+    __slots__ = ("changes", "comment", "origin", "revision", "statements", "user")
 
-    def __init__(self, revision: int, user: str = "", comment: str = "", statements: str = "") -> None:
+    def __init__(
+        self, revision: int, user: str = "", comment: str = "", statements: str = "", origin: str = ""
+    ) -> None:
         self.revision, self.user, self.comment = revision, user, comment
         self.statements = statements
+        self.origin = origin
         self.changes: list[tuple[Any, ...]] = []
 
 
@@ -304,7 +307,7 @@ class Draft:
                 moves = [(key, self.present(f"{storage}\0{key}"), put) for key, put in some.items()]
                 if (duplicate := self._move(index, moves, puts, is_cleared=storage in cleared)) is not None:
                     return duplicate
-        commit = self._begin(transaction.user, transaction.comment, transaction.statements)
+        commit = self._begin(transaction.user, transaction.comment, transaction.statements, transaction.origin)
         for storage in dict.fromkeys(cleared):
             self._clear(storage, commit)
         items = list(puts.items())
@@ -348,8 +351,8 @@ class Draft:
             puts[place] = Put(index.storage, "", key, new.expires_at)
         return None
 
-    def _begin(self, user: str = "", comment: str = "", statements: str = "") -> _Commit:
-        self.commits.append(commit := _Commit(PROVISIONAL + len(self.commits) + 1, user, comment, statements))
+    def _begin(self, user: str = "", comment: str = "", statements: str = "", origin: str = "") -> _Commit:
+        self.commits.append(commit := _Commit(PROVISIONAL + len(self.commits) + 1, user, comment, statements, origin))
         return commit
 
     def _clear(self, storage: str, commit: _Commit) -> None:
@@ -392,7 +395,8 @@ class Draft:
         """Return the group, and the places and markers that it has only read. Raises 53400 if it is too large."""
         first = [self._expiry] if self._expiry.changes else []
         commits = [
-            (one.user, one.comment, one is self._expiry, one.changes, one.statements) for one in (*first, *self.commits)
+            (one.user, one.comment, one is self._expiry, one.changes, one.statements, one.origin)
+            for one in (*first, *self.commits)
         ]
         places = {place for some in self._written.values() for place in some}
         clears = [(name, one.revision - PROVISIONAL + len(first), one.user, one.comment) for name, one in self._clears]

@@ -12,6 +12,8 @@ from contextlib import nullcontext, suppress
 from contextvars import ContextVar
 from typing import Any, Final, TypeVar
 
+from msgspec.structs import replace
+
 from kvql import errors
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, CommitOutcome, Delete, Duplicate, Entry, Guard, Put, Write
@@ -330,9 +332,7 @@ class MongoEngine:
             size += sum([2 * len(put.key) + value_bytes(put.value) // 4 for put in page if isinstance(put, Put)])
             if size > records.RECORD_BYTES:  # do not read the old values of a commit that cannot fit
                 raise too_large(records.RECORD_BYTES)
-        whole = base.Transaction(
-            transaction.guards, writes, transaction.user, transaction.comment, statements=transaction.statements
-        )
+        whole = replace(transaction, writes=writes, idempotency_key=b"", time=0)
         return (await self.commit_many([whole]))[0]
 
     async def commit_puts(self, run: base.PutRun, relied: Sequence[Guard] = ()) -> int | None:

@@ -14,8 +14,9 @@ import msgspec
 
 from kvql.values import Json
 from kvql_server.engines.base import Removed, WholeEntry
+from kvql_server.engines.entries import Meta
 
-FORMAT: Final = 4
+FORMAT: Final = 5
 """Since format 2, the catalog can have constraints, sequences and views. Since format 3, rows can have values that
 JSON lacks (``docs/format/rows.md``). Since format 4, the log has the statements of commits."""
 NEVER: Final = 2**63 - 1
@@ -102,8 +103,8 @@ class Changed(NamedTuple):
 class Decoded(NamedTuple):
     """The commits of a group, and for each place its state before the group followed by its new states."""
 
-    commits: list[tuple[int, str, str, str, list[Changed]]]
-    """The revision, user, comment, statements and changes of each."""
+    commits: list[tuple[int, Meta, list[Changed]]]
+    """The revision, the description and the changes of each."""
     chains: dict[str, list[State | None]]
 
 
@@ -142,7 +143,7 @@ def state_of(data: bytes) -> State:
 def decoded(group: Group, revision: int, now: int) -> Decoded:
     """Decode a group whose first commit follows ``revision``, and whose record has the time ``now``."""
     out = Decoded([], {})
-    for user, comment, expired, changes, *statements in _decode(group.body) if group.body else ():
+    for user, comment, expired, changes, *described in _decode(group.body) if group.body else ():
         revision += 1
         own: list[Changed] = []
         for place, value, version, created_at, expires_at, before, was_there in changes:
@@ -154,5 +155,5 @@ def decoded(group: Group, revision: int, now: int) -> Decoded:
                 state = Removed(revision, now, user, comment, expired)
             own.append(Changed(place, state, chain[-1], was_there))
             chain.append(state)
-        out.commits.append((revision, user, comment, statements[0] if statements else "", own))
+        out.commits.append((revision, Meta(now, user, comment, *described), own))
     return out

@@ -87,7 +87,7 @@ class Watches:
 
     async def _commits(self, one: Logged, storage: str, seen: int) -> AsyncIterator[Commit]:
         prefix, cleared = f"{storage}\0", {clear.revision for name, clear in one.clears if name == storage}
-        for revision, user, comment, _, changed in one.decoded.commits:
+        for revision, meta, changed in one.decoded.commits:
             if revision <= seen:
                 continue
             before = await _loaded(self._before(storage, revision)) if revision in cleared else {}
@@ -99,7 +99,7 @@ class Watches:
                     changes.append(Change(place[len(prefix) :], None if is_gone else state, old, expired))
             changes += [Change(place[len(prefix) :], None, old) for place, old in before.items()]
             if changes:
-                yield Commit(revision, one.time, user, comment, changes)
+                yield Commit(revision, one.time, meta.user, meta.comment, changes)
 
     async def _before(self, storage: str, revision: int) -> dict[str, WholeEntry]:
         """Return the pairs that the commit ``revision`` has removed when it emptied the storage."""

@@ -14,6 +14,7 @@ from kvql.commands import COMMANDS
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.executor import Lane, Work
+from kvql_server.request.origin import Origin
 from kvql_server.request.sessions import OpenSession
 from kvql_server.statements.keys import AT_ONCE_MAX, PUTS_AT_ONCE_MAX
 from kvql_server.statements.write.runs import PUT
@@ -81,9 +82,9 @@ class LaneState:
 
     __slots__ = ("_alone", "_session", "lane", "stopped", "task", "waiting")
 
-    def __init__(self, session: OpenSession) -> None:
+    def __init__(self, session: OpenSession, origin: Origin) -> None:
         self._session = session
-        self.lane = Lane(group=session, account=session.account)
+        self.lane = Lane(group=session, account=session.account, origin=origin)
         self.waiting: deque[tuple[pb.Request, Work] | None] = deque()
         """The requests that wait, in order. None stands for a request that was refused; an open transaction then counts
         as failed."""

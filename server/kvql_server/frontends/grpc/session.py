@@ -54,6 +54,7 @@ from kvql_server.frontends.shared.answers import (
 )
 from kvql_server.frontends.shared.backend import unforeseen
 from kvql_server.request.context import Changed, pages_of
+from kvql_server.request.origin import Origin, new_session
 from kvql_server.request.scheduler import TURN_S
 from kvql_server.request.sessions import STOPPED, OpenSession
 from kvql_server.statements.watching.positions import Progress
@@ -87,6 +88,7 @@ class Session(OpenSession):
         self._scheduler = service.scheduler
         self.claims = claims
         self.peer = peer
+        self._id = new_session()
         self.principal = claims.principal
         self._lanes: dict[int, LaneState] = {}
         self._works: dict[int, Work] = {}
@@ -259,7 +261,7 @@ class Session(OpenSession):
             if len(self._lanes) >= most and not forget_one(self._lanes):
                 self._refuse(request, errors.error(errors.LIMIT, f"a session has at most {most:,} lanes"))
                 return
-            state = self._lanes[request.lane] = LaneState(self)
+            state = self._lanes[request.lane] = LaneState(self, Origin(session=self._id))
         if state.stopped:
             self._refuse(request, errors.skipped())
             return

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 from kvql import ast, errors
 from kvql.compiler.statements import Prepared
 from kvql.errors import Error
+from kvql.origin import Claims
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.executor import Pages, Work
@@ -84,7 +85,7 @@ class Connected(StoreAccess):
     async def call(self, credentials: Credentials, connection: Connection) -> AsyncIterator[Caller]:
         if _digest(credentials.secret) not in self._tokens:
             raise _needs_link()
-        call = _Call(self._client.user, self.namespace, self._borrow, self.settings)
+        call = _Call(self._client.user, self.namespace, self._borrow, self.settings, self._client.claims)
         self._calls.add(call)
         try:
             yield call
@@ -142,7 +143,10 @@ def _needs_link() -> Error:
 class _Call(Caller):
     """A running request. It borrows a worker for its first statement."""
 
-    def __init__(self, user: str, namespace: str, borrow: Callable[[], Any], settings: Settings) -> None:
+    def __init__(
+        self, user: str, namespace: str, borrow: Callable[[], Any], settings: Settings, claims: Claims
+    ) -> None:
+        self._claims = claims
         self.user, self._borrow, self._settings = user, borrow, settings
         self.work = Work(settings.statement_timeout_s)
         self._worker: _Worker | None = None
@@ -167,6 +171,8 @@ class _Call(Caller):
 
     async def run(self, one: text.TextStatement) -> Result:
         worker, request = await self._working(one), one.request
+        application = request.application or self._claims.application
+        worker.client.claims = Claims(application, request.session_comment or self._claims.comment)
         statement: Any = Prepared(lambda: request)
         if request.HasField("transaction") and not request.mode:
             # the client needs the syntax tree to follow the state of the transaction

@@ -24,6 +24,7 @@ import msgspec
 from kvql import errors
 from kvql.codec import decode_error, decode_notices, decode_rows, encode_rows
 from kvql.errors import Error
+from kvql.origin import Claims
 from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
@@ -53,6 +54,8 @@ class Upload(msgspec.Struct, forbid_unknown_fields=True):
     name: str = ""
     clauses: str = ""
     dry_run: bool = False
+    application_name: str = ""
+    comment: str = ""
 
 
 class Imports:
@@ -74,7 +77,8 @@ class Imports:
                 await _store(pieces, folder / name)
                 async with self._readers:
                     task = Task(name, upload.namespace, upload.clauses, upload.dry_run, settings.import_bytes_max)
-                    report, message = await _read(task, folder, caller, settings)
+                    claims = Claims(upload.application_name, upload.comment).cut()
+                    report, message = await _read(task, folder, caller, settings, claims)
                 await caller.begin()
                 await answer.add(report, message=message)
                 if (rejected := folder / f"{name}.rejected.jsonl").exists():
@@ -98,7 +102,7 @@ async def _rejected(path: Path) -> AsyncIterator[list[Row]]:
             yield [(one["line"], one["reason"], one["text"]) for one in map(msgspec.json.decode, lines)]
 
 
-async def _read(task: Task, folder: Path, caller: Caller, settings: Settings) -> tuple[Result, str]:
+async def _read(task: Task, folder: Path, caller: Caller, settings: Settings, claims: Claims) -> tuple[Result, str]:
     """Run the process that reads the file, and carry out its statements. Returns its result and its message."""
     pipe = asyncio.subprocess.PIPE
     # -P: otherwise Python would import an upload that has the name of a module
@@ -117,7 +121,9 @@ async def _read(task: Task, folder: Path, caller: Caller, settings: Settings) ->
             message = await process.stdout.readexactly(size)
             if kind == DONE:
                 return _report(pb.Response.FromString(message), revision)
-            response = await _carry_out(pb.Request.FromString(message), caller)
+            request = pb.Request.FromString(message)
+            claims.put_into(request)
+            response = await _carry_out(request, caller)
             out, revision = response.SerializeToString(), max(revision, response.done.revision)
     except asyncio.IncompleteReadError:
         hint = "rows that were written stay in the namespace; for a large file, use IMPORT in the shell"

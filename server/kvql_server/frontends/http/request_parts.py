@@ -15,6 +15,7 @@ from starlette.requests import Request
 from kvql import errors
 from kvql.codec import encode_values
 from kvql.errors import Error
+from kvql.origin import Claims
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values.texts import shorten
 from kvql_server.frontends.http import values
@@ -52,9 +53,12 @@ class Query(msgspec.Struct, forbid_unknown_fields=True):
     timeout_ms: Annotated[int, msgspec.Meta(ge=0, lt=2**32)] = 0
     changes: bool = False
     declared_types: bool = False
+    application_name: str = ""
+    comment: str = ""
 
     def request(self) -> pb.Request:
         request = pb.Request(namespace=self.namespace or "", text=pb.TextCommand(text=self.query))
+        Claims(self.application_name, self.comment).cut().put_into(request)
         given = self.params or []
         if isinstance(given, dict):
             request.text.parameter_names.extend(given)

@@ -25,6 +25,7 @@ from kvql_server.engines import base, opening
 from kvql_server.engines.management import ManagedEngine, Sharing
 from kvql_server.frontends.local.shared import Shared, settings
 from kvql_server.request.errors import engine_error
+from kvql_server.request.origin import new_session
 from kvql_server.system import budget
 from kvql_server.system.clock import SystemClock
 from kvql_server.system.settings import Settings
@@ -202,6 +203,8 @@ class LocalStore:
         self._shared, self._settings = shared, settings
         self.foreign = shared.foreign
         self._place = place
+        self._id = new_session()
+        """All its sessions belong to one connection, and have this id in the history."""
         self._closed = False
 
     @property
@@ -218,7 +221,7 @@ class LocalStore:
         """Return a new session. Each session has its own current namespace and transaction."""
         from kvql_server.frontends.local.session import LocalSession
 
-        return LocalSession(self._shared, self._settings)
+        return LocalSession(self._shared, self._settings, self._id)
 
     def close(self) -> None:
         """Close this store. The engine is closed with the last store that uses it. Further calls do nothing."""

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql import errors
 from kvql.commands import COMMANDS
 from kvql.imports import load_all
+from kvql.origin import Claims
 from kvql.repeating import IS_REPEAT
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
@@ -31,6 +32,7 @@ from kvql_server.executor.direct import NO_SHIELD, InProcess
 from kvql_server.frontends.local.shared import START_NAMESPACE, Shared
 from kvql_server.request.context import Changed
 from kvql_server.request.errors import memory_error
+from kvql_server.request.origin import Origin
 from kvql_server.request.search_path import SearchPath
 from kvql_server.system.settings import Settings
 
@@ -106,7 +108,7 @@ def _waits_for_locks(request: pb.Request) -> bool:
 class LocalSession:
     """A session of a store in this process. It carries out requests with the rights of an administrator."""
 
-    def __init__(self, shared: Shared, settings: Settings | None = None) -> None:
+    def __init__(self, shared: Shared, settings: Settings | None = None, session: str = "") -> None:
         self._shared = shared
         if "executor" in vars(shared):
             self._executor = shared.executor
@@ -116,7 +118,7 @@ class LocalSession:
         if settings is not None:  # other connections to the same folder keep their limits
             self._executor = copy(self._executor)
             self._executor.settings = settings
-        self._lane = Lane(START_NAMESPACE)
+        self._lane = Lane(START_NAMESPACE, origin=Origin(session=session, is_local=True))
         self._lane.path = SearchPath()
         self._prepared = InProcess(self._executor, self._lane, shared.sharing, lambda: shared.counters)
         self._tick_at_s = 0.0
@@ -178,7 +180,9 @@ class LocalSession:
         finally:
             shared.unlock()
 
-    def repeat(self, namespace: str, template: Template, values: list[Any], shield: Any) -> Result | None:
+    def repeat(
+        self, namespace: str, template: Template, values: list[Any], shield: Any, claims: Claims
+    ) -> Result | None:
         """Carry out a statement by its prepared function, or do nothing and return None. ``shield`` delays exceptions
         of signal handlers. It is None in an event loop, where the statement must not wait either."""
         shared = self._shared
@@ -186,6 +190,8 @@ class LocalSession:
         begun_s = time.monotonic()
         if shared.is_inherited or self._lane.path.temporary:
             return None
+        if template.writes:
+            self._lane.origin.claim(claims)
         if transaction is None:
             is_quick = begun_s < self._tick_at_s and not template.writes
         elif (

@@ -30,7 +30,6 @@ from kvql_server.statements.watching import events
 _COLUMNS: Final[dict[type, tuple[ResultColumn, ...]]] = {
     ast.Get: keys.KEY_VALUE, ast.Has: keys.KEY_EXISTS, ast.Count: lists.COUNT, ast.ShowKeys: lists.KEY,
     ast.ShowData: keys.KEY_VALUE, ast.DryRun: modes.CHANGES, ast.Watch: events.COLUMNS, ast.DeleteKeys: keys.KEY_VALUE,
-    ast.ShowHistory: history_columns.COLUMNS,
 }  # fmt: skip
 
 
@@ -84,6 +83,8 @@ async def columns_before(session: Session, statement: Prepared) -> Columns:
             return (inner := session.statement(node.name)).columns or await columns_before(session, inner)
         case ast.ShowSetting():
             return columns_of(_shown(session, node.name))
+        case ast.ShowHistory():
+            return columns_of(Result(history_columns.columns(verbose=node.verbose)))
         case ast.Explain():
             return columns_of(Result(explain.ANALYZE if node.analyze else explain.EXPLAIN))
         case ast.DryRun(statement=ast.RestoreRevision()):

@@ -29,10 +29,11 @@ from kvql_server.frontends.redis.session import START_NAMESPACE
 from kvql_server.frontends.shared import text
 from kvql_server.frontends.shared.session import LaneSession
 from kvql_server.request.context import Call
+from kvql_server.request.origin import Origin
 from kvql_server.request.scheduler import TURN_S
 from kvql_server.request.sessions import Activity
 from kvql_server.sql.expressions.library.environment import Rules
-from kvql_server.sql.session_settings import SETTINGS, WEAK_LEVELS, SessionSettings, milliseconds, rules_for
+from kvql_server.sql.session_settings import COMMENT, SETTINGS, WEAK_LEVELS, SessionSettings, milliseconds, rules_for
 
 if TYPE_CHECKING:
     from kvql_server.frontends.postgres.connection import Connection
@@ -93,6 +94,7 @@ class Session(LaneSession):
         for name, value in given.items():
             self.settings.set(name, value)
         self.settings.first = self.settings.values = self.settings.lasting
+        self._origin = Origin(self._claims)
         self.renew_lane()
         self.last: Prepared | None = None
         """The running or last statement."""
@@ -193,7 +195,11 @@ class Session(LaneSession):
         return most if own == "0" else min(most, milliseconds(own) / 1000)
 
     def new_lane(self, namespace: str = START_NAMESPACE) -> Lane:
-        return Lane(namespace, self, self.account)
+        return Lane(namespace, self, self.account, self._origin)
+
+    def _claims(self, _: pb.Request) -> tuple[str, str]:
+        values = self.settings.values
+        return values["application_name"], values.get(COMMENT, "")
 
     def renew_lane(self) -> None:
         self.path.settings = self.settings

@@ -59,6 +59,8 @@ class Connection(Stream):
         """The version of the protocol in which replies are encoded."""
         self.server = server
         self.name = b""
+        self.comment = b""
+        """The comment of the client's commits."""
         self.library: dict[str, bytes] = {}
         """The name and version of the client's library, if it has sent them."""
         self.command = b""
@@ -152,7 +154,12 @@ class Connection(Stream):
         self._log_out()
         self._requests.bytes_max, self._requests.skips = STRANGER_BYTES, False
         self.version, self.name = 2, b""
+        self.comment = b""
         self.server.forget(self)
+
+    def claims(self, _: object) -> tuple[str, str]:
+        """Return the application and the comment for the client's commits."""
+        return self.name.decode(errors="replace"), self.comment.decode(errors="replace")
 
     # ── requests ──────────────────────────────────────────────────────────────────────────────────────────────
 

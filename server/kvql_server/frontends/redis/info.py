@@ -15,6 +15,7 @@ from dataclasses import astuple, dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import __version__
+from kvql.origin import COMMENT_BYTES_MAX
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.frontends.redis import unsupported
 from kvql_server.frontends.redis.client import VERSION, checked_name, database_of
@@ -201,6 +202,9 @@ async def client(connection: Connection, subcommand: bytes, *arguments: bytes) -
             return connection.number
         case b"SETINFO" if len(arguments) == 2 and arguments[0].lower() in (b"lib-name", b"lib-ver"):
             connection.library[arguments[0].lower().decode()] = checked_name(arguments[1])
+            return OK
+        case b"SETINFO" if len(arguments) == 2 and arguments[0].lower() == b"kvql.comment":
+            connection.comment = arguments[1][: COMMENT_BYTES_MAX + 3]  # the commit cuts it between two characters
             return OK
         case b"SETINFO" | b"NO-EVICT" | b"NO-TOUCH":
             return OK

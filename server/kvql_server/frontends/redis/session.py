@@ -37,6 +37,7 @@ from kvql_server.frontends.redis.values import key_of, value_of
 from kvql_server.frontends.shared import audited, text
 from kvql_server.frontends.shared.session import LaneSession
 from kvql_server.request.context import Call, Statement
+from kvql_server.request.origin import Origin
 from kvql_server.request.scheduler import TURN_S
 from kvql_server.statements.keys import AT_ONCE_MAX
 from kvql_server.statements.watching.watcher import Watching
@@ -139,6 +140,7 @@ class Session(LaneSession):
         principal = Principal(user, generation=record.generation, id=record.id, text_keys=True)
         super().__init__(backend, principal, connection.peer)
         self.connection, self.lane.group = connection, self
+        self.lane.origin = Origin(connection.claims)
         self.namespace = START_NAMESPACE
         self.revision = 0
         """The newest revision that the replies show. It must be durable before they are sent."""

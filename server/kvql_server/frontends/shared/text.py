@@ -95,6 +95,8 @@ def requests(request: pb.Request, work: Work | None = None, *, alone: bool = Fal
             single = compile_statement(statement, parameters)
             single.namespace = "" if used else request.namespace
             single.comment = single.comment or request.comment
+            single.application = request.application
+            single.session_comment = request.session_comment
             single.tell_expiry = request.tell_expiry
             if request.HasField("resume"):
                 single.resume = request.resume

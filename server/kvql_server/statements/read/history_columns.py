@@ -13,12 +13,18 @@ COLUMNS: Final = (
     ResultColumn("revision", Type.INTEGER), ResultColumn("time", Type.TIMESTAMP), ResultColumn("user", Type.TEXT),
     ResultColumn("changes", Type.JSON), ResultColumn("comment", Type.TEXT), ResultColumn("statements", Type.TEXT),
 )  # fmt: skip
+ORIGIN: Final = ("application", "session", "system_user")
 TOTALS: Final = ("inserted", "updated", "deleted", "expired")
 FIELDS: Final = (
     Field("revision", "bigint"), Field("time", "timestamptz"), Field("user", "text"), Field("changes", "jsonb"),
-    Field("comment", "text"), Field("statements", "text"), *[Field(name, "bigint") for name in TOTALS],
+    Field("comment", "text"), Field("statements", "text"), *[Field(name, "text") for name in ORIGIN],
+    *[Field(name, "bigint") for name in TOTALS],
 )  # fmt: skip
 """The names that WHERE can use: the columns, and the sums of the counts of all tables."""
+
+
+def columns(*, verbose: bool) -> tuple[ResultColumn, ...]:
+    return (*COLUMNS, *[ResultColumn(name, Type.TEXT) for name in ORIGIN]) if verbose else COLUMNS
 
 
 def as_select(statement: ast.ShowHistory) -> ast.Select:

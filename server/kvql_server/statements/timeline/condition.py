@@ -16,6 +16,7 @@ from kvql_server.engines.base import Page, Summary
 from kvql_server.engines.entries import Entry
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
+from kvql_server.request.origin import parts_of
 from kvql_server.sql import expressions
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions.decoding import tree_of
@@ -64,6 +65,7 @@ def _entry(commit: Commit) -> Entry:
         "changes": commit.changes,
         "comment": commit.meta.comment or None,
         "statements": commit.statements or None,
+        **parts_of(commit.meta.origin)._asdict(),
     }
     totals = {kind: sum([counts.get(kind, 0) for counts in commit.changes.values()]) for kind in TOTALS}
     return Entry(Json.dump(row | totals), commit.revision, commit.meta)

@@ -1,21 +1,22 @@
-"""Carry out ``SHOW HISTORY [OF ns] [WHERE e] [LIMIT n]``."""
+"""Carry out ``SHOW HISTORY [VERBOSE] [OF ns] [WHERE e] [LIMIT n]``."""
 
 from __future__ import annotations
 
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import ExitStack, suppress
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from kvql.result import Result
 from kvql.values import Json, from_micros
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call, Pages
+from kvql_server.request.origin import parts_of
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions.execution import placed
-from kvql_server.statements.read.history_columns import COLUMNS
+from kvql_server.statements.read.history_columns import columns
 from kvql_server.statements.timeline.commits import Commit, described
 from kvql_server.statements.timeline.condition import EVER, Condition
 from kvql_server.statements.timeline.merging import Merged
@@ -23,6 +24,7 @@ from kvql_server.statements.timeline.sight import Sight
 from kvql_server.transaction import Transaction
 
 _PAGE: Final = 32
+_Row: TypeAlias = tuple[Any, ...]
 
 
 async def show(transaction: Transaction, call: Call) -> Result:
@@ -42,20 +44,25 @@ async def show(transaction: Transaction, call: Call) -> Result:
             make = partial(Condition, call, command.where, transaction.time)
             condition = await time_slices.aside(call.work, count_steps(command.where), make)
         limit = command.limit if command.HasField("limit") else sys.maxsize
-        rows = Pages(_rows(_Reader(sight, of or command.namespace, condition), limit), closing.pop_all().close)
+        reader = _Reader(sight, of or command.namespace, condition)
+        rows = Pages(_rows(reader, limit, _verbose_row if command.verbose else _row), closing.pop_all().close)
     rows.check = call.access.check_while_reading(newest, call.principal, sight.existing)
     rows.on_error = lambda error: placed(error, call.places)
-    return Result(COLUMNS, rows)
+    return Result(columns(verbose=command.verbose), rows)
 
 
-async def _rows(reader: _Reader, limit: int) -> AsyncIterator[list[tuple[Any, ...]]]:
+async def _rows(reader: _Reader, limit: int, row_of: Callable[[Commit], _Row]) -> AsyncIterator[list[_Row]]:
     while limit and not reader.has_ended:
         if commits := await reader.read(min(limit, _PAGE)):
             limit -= len(commits)
-            yield list(map(_row, commits))
+            yield list(map(row_of, commits))
 
 
-def _row(commit: Commit) -> tuple[Any, ...]:
+def _verbose_row(commit: Commit) -> _Row:
+    return *_row(commit), *parts_of(commit.meta.origin)
+
+
+def _row(commit: Commit) -> _Row:
     meta = commit.meta
     changes = Json.dump(dict(sorted(commit.changes.items())))
     time = from_micros(meta.time)

@@ -37,7 +37,8 @@ def relied(call: Call, revision: int, key: Key | None = None) -> list[base.Guard
 
 def built(call: Call, run: Run, storage: str, indexes: Sequence[int]) -> list[base.Transaction]:
     """Return a transaction for each of the PUT or UPSERT statements with these indexes."""
-    user, comment, expires_at = call.principal.name, call.request.comment, call.expires_at(run.ttl_ms)
+    user, comment, expires_at = call.principal.name, call.comment, call.expires_at(run.ttl_ms)
+    origin = call.lane.origin.text
     keys, values, is_put = run.keys, run.values, run.mode == PUT
     lines = {pairs: texts.recorded(call, pairs) for pairs in set(run.sizes or [1])}
     bounds = list(run.bounds())
@@ -48,6 +49,7 @@ def built(call: Call, run: Run, storage: str, indexes: Sequence[int]) -> list[ba
             user,
             comment,
             statements=lines[last - first],
+            origin=origin,
         )
         for first, last in map(bounds.__getitem__, indexes)
     ]

@@ -84,6 +84,7 @@ class Batch:
         self.completed = 0
         self.pairs = 0
         self.line = texts.recorded(call)
+        self.origin = call.lane.origin.text
         self.committed = 0
         self.revisions: dict[int, int] | None = {} if call.request.write.tell_revisions else None
         """The revision of each committed statement, by the index of the statement. It is None if the client does not
@@ -238,7 +239,7 @@ async def _plain_puts(batch: Batch) -> bool:
         return False
     call = batch.call
     call.work.check()
-    puts = base.PutRun(batch.storage, run.keys, run.values, call.principal.name, call.request.comment, batch.line)
+    puts = base.PutRun(batch.storage, run.keys, run.values, call.principal.name, call.comment, batch.line, batch.origin)
     first = await call.engine.commit_puts(puts, batch.relied)
     if first is None:
         return False
@@ -301,7 +302,9 @@ async def _update(batch: Batch) -> None:
 
 async def _next_wave(batch: Batch, waiting: list[tuple[int, tuple[int, int]]]) -> list[tuple[int, base.Transaction]]:
     """Take the next UPDATE statements that can be committed together from the list ``waiting``."""
-    run, storage, request = batch.run, batch.storage, batch.call.request
+    run, storage = batch.run, batch.storage
+    user = batch.call.principal.name
+    comment = batch.call.comment
     wave: list[tuple[int, base.Transaction]] = []
     taken: set[str] = set()
     with closing(batch.call.engine.snapshot()) as snapshot:
@@ -328,7 +331,7 @@ async def _next_wave(batch: Batch, waiting: list[tuple[int, tuple[int, int]]]) -
             pairs = list(zip(keys, run.values[first:last], entries, strict=True))
             guards = tuple([Unchanged(storage, key, entry.revision) for key, _, entry in pairs if entry is not None])
             writes = tuple([Put(storage, k, value, entry.expires_at) for k, value, entry in pairs if entry is not None])
-            commit = base.Transaction(guards, writes, batch.call.principal.name, request.comment, statements=batch.line)
+            commit = base.Transaction(guards, writes, user, comment, statements=batch.line, origin=batch.origin)
             wave.append((index, commit))
             if expires:
                 break

@@ -125,7 +125,10 @@ def _page(steps: list[Step], revisions: array[int], kinds: bytes, blocks: array[
     metas, which = encode_metas([step.meta for step in steps])
     texts: dict[str, int] = {}
     rows = [(meta.time, meta.user, meta.comment, texts.setdefault(meta.statements, len(texts))) for meta in metas]
-    return _encode(Page(numbers_bytes(revisions), kinds, numbers_bytes(blocks), which, rows, list(texts)))
+    origins: dict[str, int] = {}
+    numbers = [origins.setdefault(meta.origin, len(origins)) for meta in metas]
+    optional = (list(origins), numbers) if any(origins) else ([], [])
+    return _encode(Page(numbers_bytes(revisions), kinds, numbers_bytes(blocks), which, rows, list(texts), *optional))
 
 
 class BulkVolume:

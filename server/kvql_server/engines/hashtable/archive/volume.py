@@ -88,6 +88,9 @@ class Page(msgspec.Struct, array_like=True, frozen=True):
     which: bytes
     metas: list[tuple[int, str, str, int]]
     statements: list[str]
+    origins: list[str] = []
+    origin_numbers: list[int] = []
+    """For each item of ``metas``, the index of its origin. Both lists are empty if no commit has one."""
 
 
 _decode_directory: Final = msgspec.msgpack.Decoder(Directory).decode
@@ -241,7 +244,8 @@ class Volume:
 
     def _meta(self, page: Page, number: int) -> Meta:
         time, user, comment, statements = page.metas[number]
-        return self._stamp or Meta(time, user, comment, page.statements[statements])
+        origin = page.origins[page.origin_numbers[number]] if page.origins else ""
+        return self._stamp or Meta(time, user, comment, page.statements[statements], origin)
 
     def commits(self, after: int, until: int, *, reverse: bool = False) -> Iterator[base.Summary]:
         """Yield the commits between two revisions. A commit may come in several parts."""

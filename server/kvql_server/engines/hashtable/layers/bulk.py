@@ -126,7 +126,7 @@ class BulkLayer:
         self.revision = stack.revision + 1
         self.meta = replace(self.meta, time=now)
         self.expired = min(self.expired, self.store.expired(now))
-        self.writer.move_onto(stack, Stamp(self.revision, replace(self.meta, statements="")))
+        self.writer.move_onto(stack, Stamp(self.revision, replace(self.meta, statements="", origin="")))
 
     @property
     def names(self) -> set[str]:

@@ -226,7 +226,7 @@ class LayerSaver:
         from kvql_server.engines.hashtable.layers.bulk import BulkLayer
 
         about = bulk.transaction
-        meta = Meta(self.wal.clock.now(), about.user, about.comment, about.statements)
+        meta = Meta(self.wal.clock.now(), about.user, about.comment, about.statements, about.origin)
         layer = BulkLayer(self.folder, self.store, self.stack, bulk, meta, self.keeper.bulk(meta.time))
         layer.writer.reserve = self._reserve_layer
         return layer

@@ -131,6 +131,9 @@ async function* linesOf(response) {
   }
 }
 
+/** The name that the history shows for the commits of this page. */
+export const APPLICATION = "kvql console";
+
 /**
  * Carries out statements, and returns their results. Each keeps its first `most` rows, and counts all. `onRows` gets
  * the results while they grow. A Failure has those that arrived before it in `results`.
@@ -144,6 +147,7 @@ export async function query(text, { params, namespace, signal, onRows, most = RO
     format: "ndjson",
     changes: true,
     declared_types: true,
+    application_name: APPLICATION,
   });
   const results = [];
   let open = null;

@@ -1,6 +1,6 @@
 // Previews a file that is dropped on the page or chosen, and imports it.
 
-import { upload } from "../base/api.js";
+import { APPLICATION, upload } from "../base/api.js";
 import { byId, dialog, el, fill, latest, list, message, sleep, toast } from "../base/dom.js";
 import { store } from "../base/store.js";
 import { members, shown } from "../base/values.js";
@@ -65,6 +65,7 @@ function showFile(file, onImported) {
   let [columns, isImporting] = [[], false];
   const options = () => ({
     namespace: namespace.value.trim(),
+    application_name: APPLICATION,
     clauses: `${key.selectedIndex ? `KEY ${quoted(columns[key.selectedIndex - 1])} ` : ""}${clauses.value}`,
   });
 
