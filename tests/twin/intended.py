@@ -16,7 +16,6 @@ from tests.twin import tree
 from tests.twin.compare import Difference, Verdict, have_same_rows
 from tests.twin.model import Case
 from tests.twin.sides import Answer
-from tests.twin.vocabulary import FAMILIES
 
 _ITEM: Final = re.compile(r'"((?:[^"\\]|\\.)*)"|[^{},"]+')
 """An item in the text of an array."""
@@ -112,18 +111,6 @@ def _one_dimension(case: Case, difference: Difference) -> bool:
     return is_read and has_dimensions and _same_after(case, difference, change)
 
 
-def _padding(case: Case, difference: Difference) -> bool:
-    """A computed ``char`` lacks spaces at its end. A column that is only read must have them."""
-    is_computed = any(node.label and node.type.startswith(FAMILIES[1]) for node in tree.walk(case.sql))
-
-    def change(cell: str, type: str) -> str:
-        if type == "bpchar[]":
-            return re.sub(r' *"', "", cell)
-        return cell.rstrip(" ") if type == "bpchar" else cell
-
-    return is_computed and not difference.aspect.startswith("tables") and _same_after(case, difference, change)
-
-
 def _first_year(case: Case, difference: Difference) -> bool:
     """A text without a year is read as the year 1, and not as 1 BC."""
     is_parsed = any(label.startswith(("to_date(", "to_timestamp(text")) for label in tree.labels(case.sql))
@@ -135,11 +122,6 @@ def _any_case(case: Case, difference: Difference) -> bool:
     return is_unknown and "name in another case" in tree.labels(case.sql)
 
 
-def _increment_after_restart(case: Case, difference: Difference) -> bool:
-    order = r"(RESTART( \d+)?|, false\)); ALTER SEQUENCE[^;]* INCREMENT"
-    return difference.aspect == "rows" and re.search(order, str(case.sql)) is not None
-
-
 ENTRIES: Final = (
     Entry("12.7", "`json` without its spaces and repeated names", _json_text),
     Entry("12.7", "Integers are computed in 64 bits", _wide_integers),
@@ -147,10 +129,8 @@ ENTRIES: Final = (
     Entry("12.7", "`pg_typeof` returns `text`", _name_of_type),
     Entry("12.7", "`-0` is 0 inside an array", _zero_in_array),
     Entry("12.7", "an array of JSON has one dimension", _one_dimension),
-    Entry("12.7", "`char(n)` loses its padding where its length is unknown", _padding),
     Entry("12.7", "No time is before the year 1", _first_year),
     Entry("4.73", "Names of declared fields can be written in any case", _any_case),
-    Entry("10.11", "a later INCREMENT counts from there", _increment_after_restart),
 )
 
 

@@ -144,7 +144,6 @@ def test_an_intended_difference_hides_no_other_value():
         ("pg_typeof(any)", answer("regtype", "date"), answer("text", "date"), answer("text", "text")),
         ("", answer("float8[]", "{-0,-0.5}"), answer("float8[]", "{0,-0.5}"), answer("float8[]", "{0,0.5}")),
         ("json_to_record", answer("jsonb[]", "{{1,2}}"), answer("jsonb[]", '{"[1, 2]"}'), answer("jsonb[]", '{"[1]"}')),
-        ("coalesce(bpchar)", answer("bpchar", " a "), answer("bpchar", " a"), answer("bpchar", "a")),
         ("to_date(text)", answer("date", "0001-02-01 BC"), answer("date", "0001-02-01"), answer("date", "0001-01-01")),
     ],
 )

@@ -243,7 +243,8 @@ class Sequence(msgspec.Struct, frozen=True, omit_defaults=True):
 
     owner: str
     counter: str
-    """The system key of the last number that was taken. If it is missing, the next number is ``start``."""
+    """The system key of the last number that was taken. If it is missing, the next number is ``start``. After RESTART
+    or ``setval(…, false)``, it has the next number as a text."""
     owner_id: int = 0
     type: str = "bigint"
     start: int = 1
@@ -254,6 +255,10 @@ class Sequence(msgspec.Struct, frozen=True, omit_defaults=True):
     table: str = ""
     column: str = ""
     comment: str = ""
+
+    def last(self, counter: int | str) -> int:
+        """Return the number before the next one, for a value of the counter."""
+        return int(counter) - self.increment if isinstance(counter, str) else counter
 
 
 class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
@@ -362,7 +367,7 @@ class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
     def enforced_by_keys(self) -> Constraint | None:
         """The primary key, if equal values of it give equal keys. Equal intervals can have different texts."""
         key = self.primary_key if self.keyed else None
-        if key is None or any(field.type == "interval" and field.name in key.columns for field in self.fields):
+        if key is None or any(one.type.startswith("interval") and one.name in key.columns for one in self.fields):
             return None
         return key
 

@@ -14,6 +14,7 @@ from kvql.values import Json, Type
 from kvql.values.intervals import is_folded, spelt_interval
 from kvql.values.sql_types import named
 from kvql.values.times import INFINITIES
+from kvql_server.catalog import records
 from kvql_server.catalog.records import Field
 from kvql_server.engines import management
 from kvql_server.engines.base import Engine
@@ -28,6 +29,8 @@ SCHEMAS: Final = 11
 """The first format of a folder with schemas, enums and temporary tables."""
 INDEX_CLAUSES: Final = 11
 """The first format of a folder whose indexes can have NULLS NOT DISTINCT, or a condition that computes."""
+NEXT_NUMBERS: Final = 12
+"""The first format of a folder in which the counter of a sequence can have the next number."""
 
 
 def has(engine: Engine, needed: int) -> bool:
@@ -41,6 +44,16 @@ def require(engine: Engine, needed: int) -> None:
     if not has(engine, needed):
         hint = "close all programs that use the folder, and open it again"
         raise errors.error("55006", "the store still has the format of an older release", hint=hint)
+
+
+def counter_before(engine: Engine, sequence: records.Sequence, number: int) -> int | str:
+    """Return the value of a counter with which a sequence gives this number next."""
+    if has(engine, NEXT_NUMBERS):
+        return str(number)
+    last = number - sequence.increment
+    if not -(2**63) <= last < 2**63:
+        require(engine, NEXT_NUMBERS)
+    return last
 
 
 def check_row(engine: Engine, fields: Sequence[Field], row: Json) -> Json:

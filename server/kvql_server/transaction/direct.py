@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final
 from weakref import proxy
 
 from kvql.errors import Error
@@ -169,9 +169,9 @@ class Reader:
 
     def advance(self, counter: str, following: Callable[[int], int], writes: list[Put]) -> int:
         """Change a counter in the system namespace, and return its new number."""
-        if (entry := self.get(SYSTEM_NAMESPACE, counter)) is None:
+        if (entry := self.get(SYSTEM_NAMESPACE, counter)) is None or type(entry.value) is not int:
             raise Unusual
-        writes.append(Put(SYSTEM_NAMESPACE, counter, number := following(cast(int, entry.value))))
+        writes.append(Put(SYSTEM_NAMESPACE, counter, number := following(entry.value)))
         return number
 
     def count(self, storage: str) -> int:
@@ -276,7 +276,9 @@ class TransactionReader(Reader):
             return super().advance(counter, following, writes)
         if self.counters or (entry := self.direct.newest().get(SYSTEM_NAMESPACE, counter)) is None:
             raise Unusual
-        number = following(cast(int, entry.value) if self.postponed is None else self.postponed.last(counter, entry))
+        if type(entry.value) is not int:  # the sequence was restarted
+            raise Unusual
+        number = following(entry.value if self.postponed is None else self.postponed.last(counter, entry))
         self.counters.append(
             (Unchanged(SYSTEM_NAMESPACE, counter, entry.revision), Put(SYSTEM_NAMESPACE, counter, number))
         )

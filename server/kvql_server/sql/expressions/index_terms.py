@@ -79,6 +79,8 @@ def definition(index: Index, fields: tuple[Field, ...], conversion: Conversion |
     conversions += [(at, sortable[path]) for at, path in enumerate(index.paths) if path in sortable]
     jsons = {(field.name,) for field in fields if named(field.type).name in ("json", "jsonb")}
     conversions += [(at, json_scalars.from_item) for at, path in enumerate(index.paths) if path in jsons]
+    equal = {(field.name,): convert for field in fields if (convert := _equal_arrays(field))}
+    conversions += [(at, equal[path]) for at, path in enumerate(index.paths) if path in equal]
     # an expression is a conversion of the whole value
     paths = tuple([() if at in formulas else path for at, path in enumerate(index.paths)])
     term = _term_function(paths, [*conversions, *functions.items()])
@@ -88,7 +90,8 @@ def definition(index: Index, fields: tuple[Field, ...], conversion: Conversion |
         term = _partial(term, test(index.condition, fields, dialect))
     names = _names_in(index)
     used = [(one.name, one.type) for one in fields if one.name.casefold() in names or (one.name,) in index.paths]
-    version = f"{VERSION} {RELEASE}" if index.condition or formulas else VERSION
+    computes = index.condition or formulas or not equal.keys().isdisjoint(index.paths)
+    version = f"{VERSION} {RELEASE}" if computes else VERSION
     steps = [] if conversion is None else _steps_for(index, fields, conversion)
     rules = [] if dialect is KVQL else [dialect.name]
     rules += ["nulls not distinct"] if index.nulls_equal else []
@@ -144,6 +147,22 @@ def sortable_terms(field: Field) -> Callable[[Any], Any] | None:
     """Return the function that gives the values of a column the form that an index contains, if they need one."""
     record = types.of(named(field.type))
     return record.sortable if record.has_sortable_terms else None
+
+
+def _equal_arrays(field: Field) -> Callable[[Any], Any] | None:
+    """Return the function that gives equal arrays of intervals one form, if a column needs it."""
+    sql = named(field.type)
+    convert = types.of(sql).equal_item if sql.element else None
+    if convert is None:
+        return None
+
+    def converted(member: Any) -> Any:
+        try:
+            return convert(kvql(member)) if type(member) is list else member
+        except Error:  # as in ``_conversion``
+            return member
+
+    return converted
 
 
 def _with_equal_nulls(term: TermOf) -> TermOf:

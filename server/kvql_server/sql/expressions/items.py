@@ -78,6 +78,8 @@ class Item:
     """Whether the result can be a ``Glued`` text."""
     subscripts: Subscripts | None = None
     """For an item or a slice of an array of SQL: what it is part of. A further subscript reads the next dimension."""
+    padded: Item | None = None
+    """For a ``char`` whose padding was removed: the operand that carries it."""
     label: str = ""
     """For an argument that is written ``name => value``: the name."""
     rows: Sequence[Item] = ()

@@ -26,7 +26,7 @@ from kvql_server.sql.costing import count_steps, uses
 from kvql_server.sql.expressions.builder import Builder
 from kvql_server.sql.expressions.decoding import nodes_of, tree_of
 from kvql_server.sql.expressions.items import AS_WRITTEN, NEGATED
-from kvql_server.sql.expressions.library import types
+from kvql_server.sql.expressions.library import implicit, types
 from kvql_server.sql.expressions.library.arrays import texts_in
 from kvql_server.sql.expressions.library.casts import TRUTHS
 from kvql_server.sql.expressions.library.environment import OWN, Rules
@@ -158,15 +158,19 @@ def computed(formula: str, fields: Sequence[Field], dialect: Dialect) -> Callabl
     """Return the function that computes an expression of an index from a row. After an error, it returns None."""
     builder = Builder(Scope("", fields), 0, STEPS_MAX, rules=Rules(dialect))
     try:
-        function = builder.compiled(builder.program(decoded(formula)).code)
+        item = builder.program(decoded(formula))
+        function = builder.compiled(item.code)
     except Error:  # under a corrected meaning, it fails for every row, and the store must still open
         return lambda value: None
+    convert = implicit.equal_form(item.type, builder.rules)
 
     def of_row(value: Any) -> Any:
         try:
             result = function("", _Pair(value))
         except Error:
             return None
+        if convert is not None:
+            return convert(result)
         return to_interval_micros(result) if isinstance(result, timedelta) else result
 
     return of_row

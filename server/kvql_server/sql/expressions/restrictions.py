@@ -194,7 +194,7 @@ class _Reader:
     def _operand(self, node: Node, field: _Field | None) -> tuple[Node, SqlType | None]:
         """Return the constant that a field is compared with, or without a field the array after ANY, and its cast."""
         item = None if node.op == pb.OP_CONSTANT else self._items.get(node)
-        if item is None or item.known is None:
+        if item is None or item.known is None or implicit.equal_form(item.type, self._rules):
             return _uncast(node)
         if not (_needs_no_conversion(item, field.type, self._rules) if field else node.op == pb.OP_JSON_ARRAY):
             return _uncast(node)
@@ -246,7 +246,9 @@ def _typed(
 ) -> Written | None:
     """Return a comparison with the conversions that its constants need, or None if an index cannot follow them."""
     own = field.type.sql
-    if implicit.equal_form(field.type, rules):
+    if own is not None and own.element is not None and own.element.stored is Type.INTERVAL:
+        return None  # an index has another form of the items
+    if implicit.equal_form(field.type, rules) and Type.JSON in field.type.stored:
         return None
     if own is not None and own.category == "S":
         given = [of_type(sql.element or sql) for sql in cast if sql]

@@ -129,7 +129,7 @@ def _as_field(builder: Builder, item: Item) -> Item:
     if contains_json(sql_of(item)):
         return as_item(builder, item)
     # a char(n) is padded only when the row is written
-    return item if sql_of(item).name in ("bpchar", "record") else for_json(builder, item)
+    return (item.padded or item) if sql_of(item).name in ("bpchar", "record") else for_json(builder, item)
 
 
 def _row(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:

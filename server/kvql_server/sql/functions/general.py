@@ -11,6 +11,7 @@ from kvql.values import Type, type_of
 from kvql.values.sql_types import OF_STORED, SQL_TYPES
 from kvql_server.sql.expressions import branches, calls, comparands, conditions, own_order
 from kvql_server.sql.expressions.items import PIECE, WIDE, Item, deepest
+from kvql_server.sql.expressions.library import implicit
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
 from kvql_server.sql.expressions.library.operand_types import united
 from kvql_server.sql.expressions.library.operators import equal
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
 
 _help: Final = partial(Help, "any type")
 _ANYTHING: Final = or_null(VALUE)
+_COMPARED_AS: Final = {"cidr": "inet", "varchar": "text"}
+"""The types without an operator ``=`` of their own, and those whose operator they use."""
 
 
 def coalesce(*values: Any) -> Any:
@@ -63,17 +66,35 @@ def _unless_equal(builder: Builder, name: str, operands: list[Item], plain: Plai
     items, sql = conversions.alike(builder, operands, name.upper())
     own, other = map(sql_of, operands)
     if own.category != other.category or own.category not in "NSD":
-        own = SQL_TYPES["inet"] if own.name == "cidr" else own
-        return marked(plain(items), own if sql.stored is own.stored else sql)
+        own = sql if own is conversions.UNKNOWN else own
+        own = SQL_TYPES[_COMPARED_AS[own.name]] if own.name in _COMPARED_AS else own
+        # a char(n) stays one, while its alternative carries its padding
+        value = (
+            (operands[0].padded or operands[0]) if sql_of(operands[0]).arguments and own.name == sql.name else items[0]
+        )
+        return marked(_unless_same(builder, value, items[1], plain), own if sql.stored is own.stored else sql)
     value, other_value = [conversions.compared_with(builder, *both) for both in (operands, operands[::-1])]
     if own.category == "S":
-        is_text = sql_of(value).name == "varchar" or (own.name == "bpchar" and other.name in ("text", "name"))
-        return marked(plain([value, other_value]), conversions.TEXT if is_text else sql_of(value))
+        if sql_of(value).name == "varchar" or (own.name == "bpchar" and other.name in ("text", "name")):
+            return marked(plain([value, other_value]), conversions.TEXT)
+        return marked(_unless_same(builder, value.padded or value, other_value, plain), sql_of(value))
     if own.stored is not sql.stored:  # there is no operator for an exact number and a wider kind
         sql = conversions.FLOAT8 if sql.stored is Type.FLOAT else sql
         return marked(plain([conversions.cast(builder, value, sql), other_value]), sql)
     result = marked(plain([value, other_value]), sql_of(value))
     return result if value is operands[0] else conversions.cast(builder, result, own)
+
+
+def _unless_same(builder: Builder, value: Item, other: Item, plain: Plain) -> Item:
+    """Translate ``nullif`` for operands whose equal values may have different forms."""
+    own, others = [implicit.equal_form(item.type, builder.rules) for item in (value, other)]
+    if own is None:
+        return plain([value, conversions.in_equal_form(builder, other)])
+
+    def compute(first: Any, second: Any) -> Any:
+        return None if equal(own(first), (others or own)(second)) else first
+
+    return conversions.computed_with_null(builder, compute, sql_of(value), value, other)
 
 
 define(

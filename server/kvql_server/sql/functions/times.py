@@ -166,7 +166,7 @@ def _date_in_zone(builder: Builder, name: str, operands: list[Item], plain: Plai
 
 define(
     "date",
-    [Signature([TIME._replace(sql="date")], DATE_RESULT, _to_day)],
+    [Signature([TIME], DATE_RESULT, _to_day)],
     _help(
         "date(time)", "The midnight before the time in UTC; the same as `time::date`.", ["date('2026-01-02T03:04:05Z')"]
     ),
@@ -377,9 +377,55 @@ def field_of(number: type[Decimal | float], unit: str, value: datetime | timedel
     return math.inf if value == INFINITY else -math.inf
 
 
+def _rounded_field(unit: str, value: datetime | timedelta) -> float | None:
+    """Compute ``date_part`` as PostgreSQL does. It adds up floats, so the last digit can differ from the exact one."""
+    exact: Any = field_of(float, unit, value)
+    name = _unit({one: one for one in _OF_TIME}, unit)
+    if name not in _SUMMED or exact is None or math.isinf(exact):
+        return exact
+    if isinstance(value, datetime):
+        micros = (value.hour * 3600 + value.minute * 60 + value.second) * SECOND + value.microsecond
+    else:
+        months, days, micros = parts_of(value)
+    seconds, fraction = divided(micros, SECOND)
+    if name == "second":
+        return divided(seconds, 60)[1] + fraction / 1e6
+    if name == "millisecond":
+        return divided(seconds, 60)[1] * 1e3 + fraction / 1e3
+    if not isinstance(value, datetime):
+        years, months = divided(months, 12)
+        return micros / 1e6 + 365.25 * 86_400 * years + 30.0 * 86_400 * months + 86_400.0 * days
+    if name == "epoch":
+        return to_micros(value) / 1e6
+    return value.toordinal() + JULIAN_START + (seconds + fraction / 1e6) / 86_400
+
+
+_SUMMED: Final = ("second", "millisecond", "epoch", "julian")
+
+
+def _is_rounded(builder: Builder, unit: Item, time: Item) -> bool:
+    """Return whether ``date_part`` may need ``_rounded_field``. The other cases keep their kernel."""
+
+    def is_summed(name: Any) -> bool:
+        word = str(name).lower()
+        return (_SPELLINGS.get(word) or word.removesuffix("s")) in _SUMMED
+
+    if not builder.rules.dialect.has_exact_types or sql_of(time).stored not in (Type.INTERVAL, Type.TIMESTAMP):
+        return False
+    return unit.known is None or builder.constants.derive(is_summed, unit.known).value
+
+
 def _extracted(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     unit, time = operands
     time = time if sql_of(time) is DATE else as_time(builder, time)
+    if is_zoned(builder, time):
+        time = computed(builder, partial(zones.in_zone, builder.rules.zone), MOMENT, time)
+    if name == "date_part" and _is_rounded(builder, unit, time):
+        plain([unit, time])
+        has_kernel = not (builder.is_special or is_interval(time)) and unit.is_constant and unit.value == "epoch"
+        item = computed(builder, _rounded_field, FLOAT8, cast(builder, unit, conversions.TEXT), time)
+        builder.is_special = not has_kernel
+        return item
     if is_interval(time):
         number, sql = (Decimal, SQL_TYPES["numeric"]) if name == "extract" else (float, FLOAT8)
         plain([unit, time])
@@ -387,8 +433,6 @@ def _extracted(builder: Builder, name: str, operands: list[Item], plain: Plain) 
         item = computed(builder, partial(field_of, number), sql, cast(builder, unit, conversions.TEXT), time)
         builder.is_special = is_special  # the kernel fits, because a vector has only folded intervals
         return item
-    if is_zoned(builder, time):
-        time = computed(builder, partial(zones.in_zone, builder.rules.zone), MOMENT, time)
     if (
         name == "extract"
         and sql_of(time) is DATE

@@ -17,7 +17,7 @@ from kvql_server.request.time_slices import single
 from kvql_server.sql.expressions import Item, access_path
 from kvql_server.sql.expressions.constants import EVERYWHERE
 from kvql_server.sql.expressions.fields import shown
-from kvql_server.sql.expressions.library import twins
+from kvql_server.sql.expressions.library import implicit, twins
 from kvql_server.sql.expressions.restrictions import Condition
 from kvql_server.sql.expressions.scope import Found
 from kvql_server.sql.expressions.trees import Node, Slot
@@ -440,6 +440,10 @@ class Recursion(Combine):
         self.size *= 10
         self.context.is_small = False
 
+    def _in_equal_form(self, batch: Batch) -> Batch:
+        forms = {slot: implicit.equal_form(slot.type, self.context.builder.rules) for slot in self.added}
+        return batch.beside({slot: [*map(convert, batch[slot])] for slot, convert in forms.items() if convert})
+
     async def run(self) -> Batches:
         self.memory.free()
         seen = Seen(self.added, self.memory) if self.is_distinct else None
@@ -448,7 +452,7 @@ class Recursion(Combine):
             found: list[Batch] = []
             async for whole in source.batches():
                 async for batch in whole.renamed(slots, self.added).pieces(self.added, self.work):
-                    new = batch if seen is None else batch.take(seen.new(batch), self.added)
+                    new = batch if seen is None else batch.take(seen.new(self._in_equal_form(batch)), self.added)
                     if new.size:
                         # all rounds count, so that a recursion that grows without end soon fails
                         self.memory.take(new.weight(self.added))

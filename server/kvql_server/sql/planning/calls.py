@@ -27,7 +27,7 @@ from kvql_server.sql.expressions.items import (
     WITHIN_GROUP,
     malformed,
 )
-from kvql_server.sql.expressions.library import casts, functions, sql_arrays
+from kvql_server.sql.expressions.library import casts, functions, implicit, sql_arrays
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, of_type
 from kvql_server.sql.expressions.library.types import of as record_of
 from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, VOLATILE, WINDOW, Node, Slot, blamed, walk
@@ -133,11 +133,13 @@ def _add_grouping_sets(flow: Flow, groups: _Groups, marks: Sequence[Node], sets:
 
     each = _keys_of_sets(flow, groups.keys, marks, sets)
     slots = [*each[0]]
+    repeated = Flow(Repeat(flow.last, each))
+    hashed = repeated.hashable(slots)
     aggregate = Aggregate(
-        Repeat(flow.last, each),
-        [*groups.number, *slots],
+        repeated.last,
+        [*groups.number, *hashed],
         groups.calls,
-        groups.carried,
+        [*groups.carried, *slots],
         is_whole=False,
         outer=groups.outer,
     )
@@ -286,6 +288,8 @@ def _sorted(flow: Flow, node: Node, arguments: list[Node], order: list[Node]) ->
             return arguments, order
         if aggregate.is_sorted or (aggregate.sorts_distinct and node.step.flags & DISTINCT):
             return arguments, [flow.context.nodes.operator(pb.OP_SORT, arguments)]
+    if node.name == "string_agg" and node.step.flags & DISTINCT and flow.context.dialect.resolves_overloads:
+        order = order or [flow.context.nodes.operator(pb.OP_SORT, arguments[:1])]  # PostgreSQL sorts to find duplicates
     is_within = bool(node.step.flags & WITHIN_GROUP)
     is_sorted = aggregate is not None and aggregate.is_sorted
     if is_within is not is_sorted or (is_within and len(order) != 1):
@@ -331,10 +335,10 @@ def _of_one_type(flow: Flow, value: Node, default: Node) -> tuple[Node, Node]:
         branch = [context.nodes.constant(not is_value), default, value]  # ELSE counts first for the type
         return context.nodes.operator(pb.OP_CASE, branch, flags=HAS_ELSE, arity=1)
 
-    if type(default.value) is str:
-        return value, either(is_value=False)
     if context.dialect.unifies_columns:
         return either(is_value=True), either(is_value=False)
+    if type(default.value) is str:
+        return value, either(is_value=False)
     return value, default
 
 
@@ -390,6 +394,8 @@ def _call(flow: Flow, node: Node) -> Call:
         slots = flow.cast(
             slots, [SQL_TYPES["float8"] if slot.type.sql is SQL_TYPES["float4"] else None for slot in slots]
         )
+    if not _takes_any_type(node):
+        slots = [flow.as_text(slot) for slot in slots]
     result = _result(flow, node, slots)
     result.name, passes = "", None if condition is None else flow.slots([condition])[0]
     context.results[node.identity] = result
@@ -402,7 +408,34 @@ def _call(flow: Flow, node: Node) -> Call:
     if _chooses_by_order(node):
         slots[0] = flow.sortable(slots[0])
     is_distinct, keys = bool(node.step.flags & DISTINCT), _sort_keys(flow, order)
-    return Call(node.name, is_distinct, slots, passes, keys, result, node, _for_intervals(flow, node, slots))
+    variant = _for_intervals(flow, node, slots)
+    if is_distinct and node.name != "count" and len(slots) == 1:
+        variant = _with_equal_form(flow, node, slots[0]) or variant
+    return Call(node.name, is_distinct, slots, passes, keys, result, node, variant)
+
+
+def _takes_any_type(node: Node) -> bool:
+    """Return whether a call takes a ``char`` as it is, and not as a text."""
+    return any(Type.INTEGER in one.accepts for signature in _function(node).signatures for one in signature.parameters)
+
+
+def _with_equal_form(flow: Flow, node: Node, argument: Slot) -> functions.Aggregate | None:
+    """Return an aggregate whose DISTINCT finds equal values of different forms, if the call needs one."""
+    function = _function(node)
+    builder = flow.context.builder
+    if (
+        not isinstance(function, functions.Aggregate)
+        or function.chooses_by_order
+        or builder.rules.dialect.folds_intervals
+    ):
+        return None
+    convert = implicit.equal_form(argument.type, builder.rules)
+    if function.makes_json:  # the argument is JSON already, and has the value as an array would
+        sql = builder.translate(flow.lowered(node.children[0])).type.sql
+        convert = None if sql is None else record_of(sql, builder.rules).equal_item
+    if convert is None:
+        return None
+    return replace(function, equal_form=convert, kernel="")
 
 
 def _for_intervals(flow: Flow, node: Node, arguments: Sequence[Slot]) -> functions.Aggregate | None:

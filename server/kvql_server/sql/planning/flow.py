@@ -151,6 +151,11 @@ class Flow:
         convert = own_order.sortable(slot.type, self.context.builder.rules)
         return slot if convert is None else self.slots([self.context.nodes.converted(slot, convert, "sortable")])[0]
 
+    def as_text(self, slot: Slot) -> Slot:
+        """Return a slot without the padding that a ``char`` carries."""
+        is_padded = implicit.carries_padding(slot.type.sql, self.context.builder.rules)
+        return self.cast([slot], [named("text")])[0] if is_padded else slot
+
     def without_json_null(self, slot: Slot) -> Slot:
         """Return a slot that has NULL where this one has JSON's null."""
         if not (slot.type.is_json and self.context.dialect.has_json_scalars):
@@ -178,7 +183,7 @@ class Flow:
         if call.step.flags & (DISTINCT | FILTER) or call.step.clauses or not function.takes(count):
             message = f"{takes(call.name, function.least, function.most)}, and no clauses"
             raise blamed(errors.error(errors.UNKNOWN_FUNCTION, message), call)
-        arguments = self.slots(call.children)
+        arguments = [self.as_text(slot) for slot in self.slots(call.children)]
         is_typed = self.context.dialect.resolves_overloads
         if is_typed and any(slot in self.context.quoted for slot in arguments):
             from kvql_server.sql.expressions.postgres.calls import literal_types

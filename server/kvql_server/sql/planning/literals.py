@@ -22,8 +22,12 @@ def _wanted(context: Context, column: Sequence[Slot]) -> list[SqlType | None]:
     rules = context.builder.rules
     typed = [slot for slot in column if slot not in context.quoted]
     sql = implicit.common_type(dict.fromkeys([slot.type for slot in typed]))
-    if sql is None or sql.name == "text" or not (sql.has_labels or context.dialect.unifies_columns):
+    if sql is None or not (sql.has_labels or context.dialect.unifies_columns):
         return [None] * len(column)
+    if sql.name == "text":
+        return [sql if implicit.carries_padding(slot.type.sql, rules) else None for slot in column]
+    if (sql.element or sql).name == "bpchar" and len(typed) < len(column):
+        sql = sql.sized(())  # a literal has no length
 
     def needs_cast(slot: Slot) -> bool:
         own = slot.type.sql
@@ -47,6 +51,9 @@ def casts_in_sides(context: Context, sides: Sequence[Side], *, is_recursive: boo
     columns = []
     for at, (first, second) in enumerate(zip(sides[0][1], sides[1][1], strict=True), 1):
         columns.append(_wanted(context, [first, second]))
+        own = first.type.sql
+        if is_recursive and own is not None and (own.element or own).name == "bpchar" and columns[-1][0] is not None:
+            raise _other_type_overall(at, own.written)
         if (
             is_recursive
             and context.dialect.unifies_columns
@@ -57,10 +64,14 @@ def casts_in_sides(context: Context, sides: Sequence[Side], *, is_recursive: boo
         ):
             fits = second in context.quoted or common([first.type, second.type]) == sql.sized(())
             if second.type.sql is not None and not fits:
-                message = f"recursive query column {at} has type {sql.title} in non-recursive term, but not overall"
-                raise errors.error(errors.TYPE_MISMATCH, message, hint="cast the column of the first query")
+                raise _other_type_overall(at, sql.title)
             columns[-1] = [None, sql]
     return list(zip(*columns, strict=True))
+
+
+def _other_type_overall(column: int, name: str) -> errors.Error:
+    message = f"recursive query column {column} has type {name} in non-recursive term, but not overall"
+    return errors.error(errors.TYPE_MISMATCH, message, hint="cast the column of the first query")
 
 
 def casts_to_subtract(context: Context, first: Sequence[Slot], second: Sequence[Slot]) -> list[SqlType | None]:

@@ -108,7 +108,9 @@ async def of_sequence(
     for oid, one in schema.sequences.items():
         if schema.relations[oid].full_name == name:
             await schema.add_counters(transaction, [oid])
-            last = schema.counters.get(oid, one.start - one.increment)
-            is_called = oid in schema.counters and one.minimum <= last <= one.maximum
+            counter = schema.counters.get(oid, str(one.start))
+            last = one.last(counter)
+            # earlier releases stored the number before the next one, which can lie outside the limits
+            is_called = type(counter) is int and one.minimum <= last <= one.maximum
             return _OF_SEQUENCE, [(last if is_called else last + one.increment, 0, is_called)]
     return None

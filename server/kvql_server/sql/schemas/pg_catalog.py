@@ -163,12 +163,14 @@ def _constraints(schema: Schema) -> Rows:
 def _sequences(schema: Schema) -> Rows:
     for oid, one in schema.sequences.items():
         relation, kind = schema.relations[oid], named(one.type).oid
+        counter = schema.counters.get(oid)
         yield {
             "seqrelid": oid, "seqtypid": kind, "seqstart": one.start, "seqincrement": one.increment,
             "seqmin": one.minimum, "seqmax": one.maximum, "seqcache": 1, "seqcycle": one.cycle,
             "schemaname": relation.schema, "sequencename": relation.name, "sequenceowner": relation.owner,
             "start_value": one.start, "increment_by": one.increment, "min_value": one.minimum, "max_value": one.maximum,
-            "data_type": kind, "cache_size": 1, "cycle": one.cycle, "last_value": schema.counters.get(oid),
+            "data_type": kind, "cache_size": 1, "cycle": one.cycle,
+            "last_value": counter if type(counter) is int else None,
         }  # fmt: skip
 
 

@@ -116,7 +116,7 @@ async def install(
             continue
         record = target.record
         if before is not None and before.record.counter in deleted:
-            record = await _advanced(schema, record, deleted[before.record.counter])
+            record = await _advanced(schema, record, before.record.last(deleted[before.record.counter]))
         if now != target or record != target.record:
             sequences.put(schema, target.name, record)
         if now is None and target.column is None:

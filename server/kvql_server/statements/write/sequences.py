@@ -26,6 +26,7 @@ from kvql_server.request.context import Call, Pages, pages_of
 from kvql_server.request.errors import Restart
 from kvql_server.request.memory import Memory
 from kvql_server.sql.expressions.index_terms import part
+from kvql_server.statements import formats
 from kvql_server.statements.constraints.rows import table_of
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.direct import Reader
@@ -38,13 +39,14 @@ class Counter:
     sequence: Sequence
     floor: int | None = None
     """The highest number in the column that owns the sequence. The next one is higher."""
-    last: int | None = None
-    stored: int | None = None
+    last: int | str | None = None
+    """The value of the counter: see ``Sequence.counter``."""
+    stored: int | str | None = None
     is_apart: bool = False
 
     def take(self, count: int) -> list[int]:
         sequence, step, out = self.sequence, self.sequence.increment, list[int]()
-        number = sequence.start if self.last is None else self.last + step
+        number = sequence.start if self.last is None else sequence.last(self.last) + step
         if self.floor is not None and number <= self.floor < sequence.maximum:
             number += ((self.floor - number) // step + 1) * step
         first, last = (sequence.minimum, sequence.maximum)[:: 1 if step > 0 else -1]
@@ -132,7 +134,7 @@ async def fill(transaction: Transaction, call: Call, name: str, column: list[Any
         column[:], _ = await change(call.engine, transaction.user, take)
     else:
         column[:] = await take(transaction)
-    call.lane.taken |= {name: counter.last or 0, "": name}
+    call.lane.taken |= {name: counter.sequence.last(counter.last or 0), "": name}
 
 
 def take_directly(
@@ -185,11 +187,10 @@ class Numbers:
     def set(self, name: str, number: int, *, is_called: bool) -> None:
         counter = self._loaded(name)
         low, high = counter.sequence.minimum, counter.sequence.maximum
-        last = number if is_called else number - counter.sequence.increment
-        if not (low <= number <= high and -(2**63) <= last < 2**63):
+        if not low <= number <= high:
             message = f'setval: value {number} is out of bounds for sequence "{name}" ({low}..{high})'
             raise errors.error(errors.OVERFLOW, message)
-        counter.last = last
+        counter.last = number if is_called else formats.counter_before(self._call.engine, counter.sequence, number)
         if is_called:
             self._call.lane.taken[name] = number
 

@@ -270,15 +270,19 @@ class Distinct(Accumulator):
 
     __slots__ = ("_inner", "_key", "_seen")
 
-    def __init__(self, name: str, inner: Accumulator, takes_pairs: bool) -> None:
+    def __init__(
+        self, name: str, inner: Accumulator, takes_pairs: bool, equal_form: Callable[[Any], Any] | None = None
+    ) -> None:
         super().__init__(name)
         self._inner = inner
-        self._key = _pair_key if takes_pairs else group_key
+        self._key: Callable[[Any], Hashable] = _pair_key if takes_pairs else group_key
+        if equal_form is not None:
+            self._key = lambda value: None if value is None else group_key(equal_form(value))
         self._seen: set[Hashable] = set()
 
     def add_many(self, values: list[Any]) -> None:
         kinds = set(map(type, values))
-        if kinds <= _THEIR_OWN_KEYS:
+        if kinds <= _THEIR_OWN_KEYS and self._key is group_key:
             fresh = [value for value in dict.fromkeys(values) if value not in self._seen]
             self._seen.update(fresh)
         else:

@@ -252,11 +252,14 @@ class Aggregate(Function):
     """Whether JSON's null is a value for it under PostgreSQL's rules. The others get NULL instead."""
     makes_json: bool = False
     """Whether the last argument becomes a part of JSON."""
+    equal_form: Callable[[Any], Any] | None = None
+    """For one call: the function that gives equal values one form, so that DISTINCT finds them."""
 
     def start(self, *, is_distinct: bool = False) -> Accumulator:
         """Return the state for one group. With ``is_distinct``, it uses only the first of equal values."""
         made = self.accumulator(self.name)
-        return Distinct(self.name, made, len(self.signatures[0].parameters) == 2) if is_distinct else made
+        takes_pairs = len(self.signatures[0].parameters) == 2
+        return Distinct(self.name, made, takes_pairs, self.equal_form) if is_distinct else made
 
 
 @dataclass(slots=True, eq=False, kw_only=True)

@@ -51,9 +51,16 @@ def needs_cast(own: SqlType, wanted: SqlType, rules: Rules) -> bool:
         return False
     own = own.element or own
     wanted = wanted.element or wanted
-    if own.name == wanted.name or own.category != wanted.category:
+    if own.name == wanted.name:
+        return carries_padding(wanted, rules) and not carries_padding(own, rules)
+    if own.category != wanted.category:
         return False
-    return wanted.stored is Type.FLOAT or wanted.name == _PADDED.name
+    return wanted.stored is Type.FLOAT or wanted.name == _PADDED.name or carries_padding(own, rules)
+
+
+def carries_padding(sql: SqlType | None, rules: Rules) -> bool:
+    """Return whether the values of a type end with their padding, because it is ``char`` without a length."""
+    return sql is not None and sql.name == _PADDED.name and not sql.arguments and rules.dialect.has_exact_types
 
 
 def to_compare(operand: OperandType, beside: OperandType, rules: Rules) -> SqlType | None:
@@ -73,18 +80,19 @@ def to_compare(operand: OperandType, beside: OperandType, rules: Rules) -> SqlTy
 
 
 def equal_form(operand: OperandType, rules: Rules) -> Conversion | None:
-    """Return the function that gives equal arrays or rows one text, or None if they have it.
+    """Return the function that gives equal values one text, or None if they have it.
 
-    Inside them, an interval is a text, and PostgreSQL's rules spell one day and 24 hours differently."""
+    A ``char`` can carry its padding. Inside an array or a row, an interval is a text, and PostgreSQL's rules spell one
+    day and 24 hours differently."""
     sql = operand.sql
-    if sql is None or sql.stored is not Type.JSON or rules.dialect.folds_intervals:
+    if sql is None or sql.stored not in (Type.JSON, Type.TEXT) or rules.dialect.folds_intervals:
         return None
     return types.of(sql, rules).equal_item
 
 
 def differ(a: OperandType, b: OperandType, rules: Rules) -> bool:
     """Return whether one of two operands is converted before they are compared."""
-    return bool(to_compare(a, b, rules) or to_compare(b, a, rules) or equal_form(a, rules))
+    return bool(to_compare(a, b, rules) or to_compare(b, a, rules) or equal_form(a, rules) or equal_form(b, rules))
 
 
 def beside_real(number: Any, rules: Rules) -> float | None:

@@ -27,7 +27,7 @@ def bound(function: Callable[..., Any], sql: SqlType, rules: Rules) -> Callable[
 
 
 def _key(record: Array, item: Any) -> Hashable:
-    return None if item is None else group_key(record.element.from_item(item))
+    return None if item is None else group_key((record.element.equal_item or record.element.from_item)(item))
 
 
 def _keys(record: Array, array: Json) -> set[Hashable]:

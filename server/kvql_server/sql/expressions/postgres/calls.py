@@ -40,11 +40,11 @@ Plain: TypeAlias = Callable[[list[Item]], Item]
 
 def translated(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     function = functions.find(name)
-    if function is None and len(operands) == 1:
-        if name in SQL_TYPES:
-            return cast(builder, operands[0], SQL_TYPES[name])
-        if name in CLOCKS and operands[0].kind is int and (sql := sql_of(now := builder.meaning(name))).category == "D":
-            return cast(builder, now, sql.sized([operands[0].value]))
+    if name in SQL_TYPES and len(operands) == 1 and _is_cast(builder, function, operands[0]):
+        return cast(builder, operands[0], SQL_TYPES[name])
+    has_precision = function is None and name in CLOCKS and len(operands) == 1 and operands[0].kind is int
+    if has_precision and (sql := sql_of(now := builder.meaning(name))).category == "D":
+        return cast(builder, now, sql.sized([operands[0].value]))
     if not isinstance(function, Scalar) or not function.takes(len(operands)):
         return plain(operands)
     if name == "@@" and _searches_text(*operands):
@@ -69,6 +69,12 @@ def translated(builder: Builder, name: str, operands: list[Item], plain: Plain) 
         return typed_null(item, FLOAT8)
     is_plain_integer = item.type.declared is None and item.types == {Type.INTEGER} and function.postgres is None
     return marked(item, INT4) if is_plain_integer and not function.takes_call else item
+
+
+def _is_cast(builder: Builder, function: Function | None, operand: Item) -> bool:
+    """Return whether a call with the name of a type is a cast. For a text, it wins over a function of that name."""
+    is_text = is_quoted(operand) or sql_of(operand).category == "S"
+    return function is None or (is_text and builder.rules.dialect.resolves_overloads)
 
 
 def _searches_text(subject: Item, query: Item) -> bool:
@@ -131,7 +137,7 @@ def _type_for(parameter: Parameter, others: list[tuple[OperandType, Parameter]],
             return times.sized(())
         if Type.INTERVAL in accepts and parameter.sql == "interval" and count < 3 and times is None:
             return None  # it can be an interval, too
-        return SQL_TYPES["date" if parameter.sql == "date" else "timestamptz"]
+        return SQL_TYPES["timestamptz"]
     if Type.TEXT in accepts:
         is_any = Type.JSON in accepts and not parameter.is_alike  # it does not follow the other arguments
         if Type.BYTES in accepts and not is_any and any(own.only is Type.BYTES for own, _ in others):

@@ -120,7 +120,10 @@ def _strictly(function: Callable[..., Any], *arguments: Any) -> Any:
 def placed(builder: Builder, item: Item, sql: SqlType) -> Item:
     """Return an operand as it is meant where this type is needed."""
     own = sql_of(item)
-    if sql is UNKNOWN or own.name == sql.name or (sql.category in "SZ" and sql.name != "bpchar"):
+    if own.name == sql.name:
+        has_other_padding = implicit.carries_padding(sql.element or sql, builder.rules)
+        return _with_padding(builder, item, sql) if has_other_padding else item
+    if sql is UNKNOWN or (sql.category in "SZ" and sql.name != "bpchar"):
         return item
     if casts.needs_zone(own, sql, builder.rules):
         return cast(builder, item, MOMENT.array if own.element else MOMENT)
@@ -152,14 +155,37 @@ def comparable(builder: Builder, operands: Sequence[Item], *, is_list: bool = Fa
     for item in others:
         subject = compared_with(builder, subject, item)
     compared = [subject, *[compared_with(builder, item, subject) for item in others]]
-    return [_in_equal_form(builder, item) for item in compared]
+    return [in_equal_form(builder, item) for item in compared]
 
 
-def _in_equal_form(builder: Builder, item: Item) -> Item:
+def in_equal_form(builder: Builder, item: Item) -> Item:
+    """Return an operand whose values are the same where those of this one are equal."""
     convert = implicit.equal_form(item.type, builder.rules)
-    if convert is None or not (item.code or item.parts):  # ``rows_beside`` converts the columns of a subquery
+    if convert is None or item.padded is not None:
+        return item
+    if not (item.code or item.parts):  # ``rows_beside`` converts the columns of a subquery
         return item
     return computed(builder, convert, sql_of(item), item)
+
+
+def trimmed(builder: Builder, item: Item) -> Item:
+    """Remove the padding that a ``char`` carries. Most operators get it so; the others call ``padded``."""
+    if not implicit.carries_padding(item.type.declared, builder.rules) or not item.types or item.rows:
+        return item
+    new = in_equal_form(builder, item)
+    return item if new is item else replace(new, padded=item, label=item.label)
+
+
+def _with_padding(builder: Builder, item: Item, sql: SqlType) -> Item:
+    """Cast to ``char`` without a length, or to its arrays. The values keep the spaces at their ends."""
+    own = sql_of(item)
+    if own.name != sql.name:
+        return marked(cast(builder, item, TEXT.array if sql.element else TEXT), sql)
+    if not own.arguments:
+        return item.padded or item
+    record = record_of(own, builder.rules)
+    pad = partial(record.map, record.element.text) if isinstance(record, Array) else record.text
+    return computed(builder, pad, sql, item)
 
 
 def _beside_real(builder: Builder, constant: Item) -> Item:
@@ -187,6 +213,8 @@ def _is_small(number: Any) -> bool:
 def cast(builder: Builder, item: Item, sql: SqlType) -> Item:
     builder.settle(item)
     _check_cast(sql_of(item), sql)
+    if implicit.carries_padding(sql.element or sql, builder.rules):
+        return _with_padding(builder, item, sql)
     if item.is_given and item.known is not None:
         builder.literal_types[item.known] = sql
     item = _with_words_read(builder, item) if sql.category == "D" else item
@@ -299,9 +327,7 @@ def shown(builder: Builder, item: Item) -> Item:
 def padded(builder: Builder, item: Item) -> Item:
     """Return an operand for a place in which the spaces at the end of a ``char(n)`` count."""
     sql = sql_of(item)
-    if sql.name != "bpchar" or not sql.arguments:
-        return item
-    return computed(builder, record_of(sql, builder.rules).text, TEXT, item)
+    return marked(_with_padding(builder, item, sql.sized(())), TEXT) if sql.name == "bpchar" else item
 
 
 def for_json(builder: Builder, item: Item) -> Item:
@@ -309,7 +335,7 @@ def for_json(builder: Builder, item: Item) -> Item:
     sql = sql_of(item)
     record = record_of(sql, builder.rules)
     if not record.has_json_spelling:
-        return item
+        return item.padded or item
     return computed(builder, record.json_text, JSONB if sql.stored is Type.JSON else TEXT, item)
 
 

@@ -57,11 +57,13 @@ from kvql_server.sql.expressions.postgres.conversions import (
     computed,
     computed_with_null,
     for_json,
+    in_equal_form,
     is_quoted,
     marked,
     padded,
     placed,
     sql_of,
+    trimmed,
     typed_null,
 )
 
@@ -94,6 +96,8 @@ def translated(builder: Builder, step: pb.Step, name: str, operands: list[Item],
         return plain(converted)
 
     builder.is_special = False
+    given = operands
+    operands = [trimmed(builder, item) for item in given]
     if (
         sign := name if step.op == pb.OP_CALL else _ARITHMETIC.get(step.op, "")
     ) in addresses.OPERATORS and addresses.are_meant(operands):
@@ -109,26 +113,19 @@ def translated(builder: Builder, step: pb.Step, name: str, operands: list[Item],
             raise errors.error("42704", f'type "{name[:64]}" does not exist')
         is_one_character = spelling(name).removesuffix("[]") in ("char", "character")
         sizes = [one.value for one in operands[1:]] or ([1] if is_one_character else [])
-        if spelling(name) == "bpchar" and not sizes and operands[0].kind is str and operands[0].known is not None:
-            sizes = [*builder.constants.derive(_padded_size, operands[0].known).value]
         is_real = spelling(name) == "float" and sizes and sizes[0] <= 24
         item, used = cast(builder, operands[0], SQL_TYPES["float4"] if is_real else named(name, sizes)), operands
     elif step.op == pb.OP_FIELD:
         item = jsons.field_of_record(builder, sql_of(operands[0]), name, own(operands))
     else:
         item = _RULES[step.op](builder, step, operands, own) if step.op in _RULES and operands else own(operands)
-    changed = {at: new for at, (new, old) in enumerate(zip(used, operands, strict=False)) if new is not old}
+    changed = {at: new for at, (new, old) in enumerate(zip(used, given, strict=False)) if new is not old}
     is_special = (
         builder.is_special
         or len(used) != len(operands)
-        or not all(_suits_vectors(new, operands[at]) for at, new in changed.items())
+        or not all(_suits_vectors(new, given[at]) for at, new in changed.items())
     )
-    return replace(item, is_special=is_special, converted=changed)
-
-
-def _padded_size(text: str) -> tuple[int, ...]:
-    """Return the length with which a ``bpchar`` keeps the spaces at its end, or nothing if it has none."""
-    return (len(text),) if text.endswith(" ") else ()
+    return replace(item, is_special=is_special, converted=changed, padded=None)
 
 
 def _suits_vectors(new: Item, old: Item) -> bool:
@@ -166,7 +163,8 @@ def _quantified(builder: Builder, step: pb.Step, operands: list[Item], plain: Pl
         return plain([*[_compared(builder, [*both])[0] for both in zip(left, among.rows, strict=True)], among])
     if len(left) != 1 or among.rows:
         return plain(operands)
-    if is_quoted(among) or (among.is_given and sql_of(among).name == "_text"):
+    is_open = among.is_given and sql_of(among).name == "_text" and sql_of(left[0]).name != "bpchar"
+    if is_quoted(among) or is_open:
         among = placed(builder, among, (TEXT if is_quoted(left[0]) else sql_of(left[0])).array)
     element = sql_of(among).element or UNKNOWN
     if element.name in JSONS:
@@ -182,7 +180,7 @@ def _quantified(builder: Builder, step: pb.Step, operands: list[Item], plain: Pl
         value = compared_with(builder, value, Item("", type=of_type(element)))
         if element.stored is Type.FLOAT and value.type.only is Type.INTEGER:
             value = cast(builder, value, FLOAT8)  # the items of a constant are read as this type, and NaN is a text
-    return plain([value, among])
+    return plain([in_equal_form(builder, value), in_equal_form(builder, among)])
 
 
 def _is_missing(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
@@ -261,7 +259,9 @@ def _beside(sql: SqlType, sign: str) -> SqlType:
 
 def _arithmetic(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
     sign = _ARITHMETIC[step.op]
-    if sign == "-" and is_quoted(operands[0]) and sql_of(operands[1]).name in ("text", "_text"):
+    if sign == "-" and (sql_of(operands[1]).element or sql_of(operands[1])).category == "S":
+        if not operands[0].types and operands[0].type.declared is None:
+            return cast(builder, operands[0], JSONB)
         operands = [jsons.literal(builder, operands[0]), operands[1]]
     if sign == "-" and jsons.removes(*operands):
         return computed(builder, jsons.without, JSONB, *operands)
@@ -330,20 +330,26 @@ def _joined_arrays(builder: Builder, sql: SqlType, a: Item, b: Item) -> Item:
     return computed_with_null(builder, sql_arrays.bound(sql_arrays.FUNCTIONS[name], sql, builder.rules), sql, a, b)
 
 
+def _in_array(array: SqlType, operand: Item) -> SqlType:
+    """Return the type that an operand of ``||`` needs beside an array."""
+    return (array.element or array) if sql_of(operand).category == "S" else array
+
+
 def _concat(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
     each = [*map(sql_of, operands)]
     if any(sql.element_oid for sql in each):
         sql = operand_types.common(
             [of_type(one if one.element else one.array) for one in each if one is not UNKNOWN]
         ) or next(one for one in each if one.element_oid)
-        both = [placed(builder, item, sql) for item in operands]
+        sql = sql.sized(())
+        both = [placed(builder, item, _in_array(sql, item)) for item in operands]
         has_items = sql.element is not None and sql.element.name in JSONS
         both = [
             jsons.as_array(builder, item) if has_items else jsons.as_item(builder, as_plain(builder, item))
             for item in both
         ]
         if all(not item.types or sql_of(item).element or Type.JSON not in item.types for item in both):
-            return _joined_arrays(builder, sql.sized(()), *both)
+            return _joined_arrays(builder, sql, *both)
         for item in both:
             builder.settle(item)
         builder.is_special, single = True, builder.bind(functions.get("jsonb_build_array", Scalar).call)
@@ -353,7 +359,7 @@ def _concat(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain)
         ]
         array_cat = functions.get("array_cat", Scalar)
         item = Item(f"{builder.bind(array_cat.call)}({', '.join(codes)})", max(i.depth for i in both) + 2)
-        return builder.folded(marked(item, sql.sized(())), both)
+        return builder.folded(marked(item, sql), both)
     sql = common(operands)
     if sql.name == "json" and any(map(is_quoted, operands)):  # only jsonb has an operator of its own
         return plain([as_text(builder, item) for item in operands])

@@ -16,6 +16,7 @@ from kvql_server.catalog.records import SEQUENCES, Field, Namespace, Sequence, e
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.trees import without_casts
+from kvql_server.statements import formats
 from kvql_server.statements.admin.tables.schema import SEQUENCE, Schema, beside, default_name, field_of, missing, token
 
 BITS: Final = {"smallint": 15, "integer": 31, "bigint": 63}
@@ -89,12 +90,12 @@ async def alter(schema: Schema, name: str, options: pb.SequenceOptions) -> None:
 
 
 async def last_of(schema: Schema, sequence: Sequence) -> int | None:
-    """Return the last number that any session has taken, or None."""
+    """Return the number before the next one of any session, or None if the sequence is at its start."""
     transaction = schema.transaction
     with transaction.looking():
         [entry] = await transaction.reading.written(SYSTEM_NAMESPACE, [sequence.counter])
         entry = entry or await transaction.reading.get_newest(SYSTEM_NAMESPACE, sequence.counter)
-    return entry.value if entry is not None and isinstance(entry.value, int) else None
+    return sequence.last(entry.value) if entry is not None and isinstance(entry.value, int | str) else None
 
 
 async def _with_options(schema: Schema, old: Sequence, options: pb.SequenceOptions, *, is_new: bool) -> Sequence:
@@ -113,9 +114,8 @@ async def _with_options(schema: Schema, old: Sequence, options: pb.SequenceOptio
         schema.transaction.delete(SYSTEM_NAMESPACE, new.counter)
         new = replace(new, counter=_counter(schema))
         if following != new.start:
-            if not -(2**63) <= following - new.increment < 2**63:
-                raise errors.error(errors.OVERFLOW, f"RESTART value ({following}) is out of range")
-            schema.transaction.put(SYSTEM_NAMESPACE, new.counter, following - new.increment, None)
+            value = formats.counter_before(schema.call.engine, new, following)
+            schema.transaction.put(SYSTEM_NAMESPACE, new.counter, value, None)
     return new
 
 

@@ -29,3 +29,8 @@ SELECT generate_series(1, generate_series(1, 2)), generate_series(5, 6) -- 1|5;1
 SELECT setval('q', 1); SELECT nextval('q') FROM stock EXCEPT SELECT 3 ORDER BY 1 -- 2;4;5
 SELECT 100 / (amount - 30) FROM stock ORDER BY id LIMIT 2 -- -5;-10
 SELECT setval('q', 1); SELECT id FROM stock LIMIT nextval('q'); SELECT currval('q') -- 2
+
+CREATE SEQUENCE restarted; ALTER SEQUENCE restarted RESTART 100; ALTER SEQUENCE restarted INCREMENT 5
+SELECT last_value, is_called FROM restarted -- 100|f
+SELECT nextval('restarted'), nextval('restarted'), setval('restarted', 7, false) -- 100|105|7
+ALTER SEQUENCE restarted INCREMENT -1; SELECT nextval('restarted'), nextval('restarted') -- 7|6

@@ -62,3 +62,6 @@ SELECT u::text FROM (SELECT a FROM sized) x (u) JOIN (SELECT c FROM sized) y (u)
 SELECT age(z, '2024-05-01 12:00+05')::text, age('2024-05-03 00:00+00', d)::text FROM m -- 15:00:00|1 day 02:00:00
 SELECT age(timestamptz '2024-03-31 01:30', timestamp '2024-03-31 02:30')::text -- -02:00:00
 SELECT age(timestamp '2024-03-31 02:30', date '2024-03-31')::text, age(timestamp '2024-01-02', '2024-01-01 00:00+05')::text -- 02:30:00|1 day
+SELECT pg_typeof(nullif('a'::varchar, 'b'))::text, pg_typeof(NULL - 'a'::text)::text -- text|jsonb
+SELECT date('2024-01-01 23:00-05'::text)::text, date(timestamptz '2024-01-01 23:00-05')::text -- 2024-01-01|2024-01-02
+SELECT date_part('epoch', interval '1 year 2 mons 3 days 04:05:06.789') -- 37015506.789000005

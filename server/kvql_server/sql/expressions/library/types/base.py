@@ -134,7 +134,7 @@ class DataType:
 
     @property
     def equal_item(self) -> Conversion | None:
-        """Gives equal items of an array or a row one spelling. None if JSON compares them rightly as they are."""
+        """Gives equal items of an array or a row one spelling. None if they are compared rightly as they are."""
         return None
 
     @cached_property

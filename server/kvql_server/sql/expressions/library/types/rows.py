@@ -21,14 +21,16 @@ _QUOTED: Final = re.compile(r'[(),"\\\s]|^$', re.ASCII)
 def _with_equal_fields(conversions: Sequence[Conversion | None], row: Any) -> Any:
     if not json_scalars.is_nested(row):
         return row
-    pieces = arrays.item_pieces(row) if arrays.is_array(row) else arrays.member_pieces(row).values()
+    members = None if arrays.is_array(row) else arrays.member_pieces(row)
+    pieces = arrays.item_pieces(row) if members is None else members.values()
     if len(pieces) != len(conversions):
         return row
     fields = [
         piece if convert is None or piece == "null" else arrays.piece_of(convert(arrays.value_of(piece)))
         for piece, convert in zip(pieces, conversions, strict=True)
     ]
-    return arrays.array_of(fields)
+    # it may be compared with a row that needs no conversion
+    return arrays.array_of(fields) if members is None else arrays.object_of(dict(zip(members, fields, strict=True)))
 
 
 @define("record", oid=2249, array_oid=2287)

@@ -62,7 +62,10 @@ class Varchar(Text):
 
 @define("bpchar", oid=1042, array_oid=1014, spellings="character,char,nchar,native character")
 class Padded(Varchar):
-    """Under PostgreSQL's rules, spaces at the end have no meaning. They are not stored, and clients get them back."""
+    """Under PostgreSQL's rules, spaces at the end have no meaning. They are not stored, and clients get them back.
+
+    A computed value whose type has no length must carry its own spaces, as that of ``coalesce(c, 'x')`` does. They are
+    removed where it is compared or used as a text."""
 
     casts_parameters = True
 
@@ -77,6 +80,18 @@ class Padded(Varchar):
     @property
     def narrows(self) -> bool:
         return self.rules.dialect.has_exact_types
+
+    @property
+    def carries_padding(self) -> bool:
+        return self.narrows and not self.sql.arguments
+
+    @property
+    def equal_item(self) -> Conversion | None:
+        return _trimmed if self.carries_padding else None
+
+    @property
+    def cast_to_text(self) -> Conversion | None:
+        return self.equal_item
 
     def fit(self, value: str) -> str:
         return self.parse(super().fit(value))
@@ -97,6 +112,10 @@ class Padded(Varchar):
 
     def send_text(self, value: Any) -> bytes:
         return super().send_text(self._padded(self.text(value)))
+
+
+def _trimmed(value: Any) -> Any:
+    return value.rstrip(" ") if type(value) is str else value
 
 
 @define("char", oid=18, array_oid=1002, size=1, spellings='"char"')

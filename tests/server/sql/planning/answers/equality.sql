@@ -1,0 +1,25 @@
+CREATE TABLE p (id int PRIMARY KEY, a char(3), b char(5), t text); CREATE INDEX ON p (t)
+INSERT INTO p VALUES (1, 'a', 'a', 'a'), (2, NULL, 'b', 'b '), (3, NULL, NULL, 'x')
+CREATE VIEW w AS SELECT id, a AS x FROM p UNION ALL SELECT id + 10, b FROM p
+
+SELECT concat(coalesce(a, b, 'x '), '.'), coalesce(a, b, 'x ') || '.', coalesce(a, b, 'x ') = t FROM p ORDER BY id -- a  .|a.|t;b    .|b.|f;x .|x.|t
+SELECT octet_length(CASE WHEN id = 1 THEN a ELSE b END), octet_length(lag(a, 1, 'z ') OVER (ORDER BY id)) FROM p ORDER BY id -- 3|2;5|3;|
+SELECT octet_length(x), length(x), x LIKE 'a', x = ANY ('{a}'), nullif(x, 'a') IS NULL FROM w WHERE x = 'a' ORDER BY id -- 3|1|f|t|t;5|1|f|t|t
+SELECT count(DISTINCT x), string_agg(DISTINCT x, ','), cardinality(array_agg(DISTINCT x)), jsonb_array_length(jsonb_agg(DISTINCT x)) FROM w -- 2|a,b|3|3
+SELECT w.id FROM w JOIN p ON x = t ORDER BY 1 -- 1;11
+SELECT id FROM p WHERE t IN (SELECT x FROM w) -- 1
+SELECT id FROM p WHERE t = ANY (ARRAY['a '::bpchar]) -- 1
+SELECT octet_length(t) FROM (SELECT t FROM p WHERE id = 1 UNION ALL SELECT x FROM w WHERE id = 11) s -- 1;1
+SELECT (ARRAY[a] || b)::text, ARRAY[a, b]::text[]::text, ARRAY[a] @> ARRAY[b] FROM p WHERE id = 1 -- {"a  ","a    "}|{a,a}|t
+INSERT INTO p (id, t) SELECT id, x FROM w WHERE id = 11 RETURNING octet_length(t) -- 1
+
+CREATE TABLE i (a interval[] PRIMARY KEY, b interval[] UNIQUE, c interval[])
+INSERT INTO i VALUES ('{1 day}', '{1 mon}', '{1 day}'), ('{2 days}', '{2 mons}', '{24:00}')
+INSERT INTO i VALUES ('{24:00}') -- 23505
+INSERT INTO i VALUES ('{25:00}', '{30 days}') -- 23505
+CREATE UNIQUE INDEX ON i ((c || c)) -- 23505
+CREATE TABLE k (a interval[] REFERENCES i); INSERT INTO k VALUES ('{48:00}')
+DELETE FROM i WHERE a = '{48:00}' -- 23503
+SELECT count(*) FROM i GROUP BY ROLLUP (c) -- 2;2
+SELECT cardinality(array_agg(DISTINCT c)), count(nullif(c, '{1 day}')), bool_and(ROW(c[1]) = ANY (ARRAY[ROW(interval '1 day')])) FROM i -- 1|0|t
+WITH RECURSIVE r (x) AS (SELECT '{1 day}'::interval[] UNION SELECT '{24:00}'::interval[] FROM r) SELECT count(*) FROM r -- 1
