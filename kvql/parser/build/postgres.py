@@ -104,7 +104,8 @@ def interval_in(string: str, unit: str, digits: str = "", *, span: Span) -> ast.
         string = re.sub(
             r"^('[-+ ]*[0-9]*)\.[0-9]*'$", lambda found: found[1] + ("'" if found[1][-1].isdigit() else "0'"), string
         )
-    return literals.typed_text("interval", f"{string[:-1]} {unit.lower()}'", span=span)
+    cast = literals.typed_text("interval", f"{string[:-1]} {unit.lower()}'", span=span)
+    return changed(cast, type=changed(cast.type, arguments=(int(digits),))) if digits else cast
 
 
 def zoned_timestamp(zone: bool, string: str, *, span: Span) -> ast.Cast:

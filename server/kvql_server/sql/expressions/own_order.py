@@ -64,7 +64,7 @@ def comparable(builder: Builder, items: Sequence[Item]) -> Sequence[Item]:
     """Return the operands of ``<`` or BETWEEN in the form in which they must be compared."""
     record = _among(builder, items)
     convert = None if record is None else record.sortable
-    if convert is None:
+    if record is None or convert is None or record.category == "S":  # operators get a ``char`` without its padding
         return items
     needed_rows = builder.needs_rows
     forms = [applied(builder, convert, item) for item in items]

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from datetime import timedelta
 from decimal import Decimal
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 from kvql import errors
@@ -29,6 +30,7 @@ from kvql_server.sql.expressions.items import (
 )
 from kvql_server.sql.expressions.library import casts, functions, implicit, sql_arrays
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, of_type
+from kvql_server.sql.expressions.library.ordering import group_key
 from kvql_server.sql.expressions.library.types import of as record_of
 from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, VOLATILE, WINDOW, Node, Slot, blamed, walk
 from kvql_server.sql.operators import windows
@@ -409,9 +411,24 @@ def _call(flow: Flow, node: Node) -> Call:
         slots[0] = flow.sortable(slots[0])
     is_distinct, keys = bool(node.step.flags & DISTINCT), _sort_keys(flow, order)
     variant = _for_intervals(flow, node, slots)
-    if is_distinct and node.name != "count" and len(slots) == 1:
+    if node.name == "mode":
+        variant = _mode_of_equal_forms(flow, slots[0])
+    elif is_distinct and node.name != "count" and len(slots) == 1:
         variant = _with_equal_form(flow, node, slots[0]) or variant
     return Call(node.name, is_distinct, slots, passes, keys, result, node, variant)
+
+
+def _mode_of_equal_forms(flow: Flow, sortable: Slot) -> functions.Aggregate | None:
+    """Return a ``mode`` that counts equal values of different forms together, if the call needs one."""
+    rules = flow.context.builder.rules
+    convert = implicit.equal_form(sortable.type, rules)
+    record = own_order.ordered_type(sortable.type, rules)
+    if convert is None or record is None:
+        return None
+    from kvql_server.sql.expressions.library.statistics import Mode
+
+    accumulator = partial(Mode, key=lambda form: group_key(convert(record.restored(form))))
+    return replace(functions.get("mode", functions.Aggregate), accumulator=accumulator)
 
 
 def _takes_any_type(node: Node) -> bool:

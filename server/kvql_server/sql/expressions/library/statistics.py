@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Hashable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from datetime import timedelta
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, ROUND_HALF_UP, Context, Decimal, localcontext
 from operator import mul
@@ -158,10 +158,11 @@ class Regression(Covariance):
 class Mode(Accumulator):
     """Finds the most frequent value. If several are equally frequent, the result is the first of them."""
 
-    __slots__ = ("_counts", "_held", "_values")
+    __slots__ = ("_counts", "_held", "_key", "_values")
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, key: Callable[[Any], Hashable] = group_key) -> None:
         super().__init__(name)
+        self._key = key
         self._counts: Counter[Hashable] = Counter()
         self._values: dict[Hashable, Any] = {}
         self._held = 0
@@ -169,7 +170,7 @@ class Mode(Accumulator):
     def add_many(self, values: list[Any]) -> None:
         for value in values:
             if value is not None:
-                key = group_key(value)
+                key = self._key(value)
                 if key not in self._values:
                     self._values[key] = value
                     self._held += 2 * (_VALUE_BYTES + length_of(value))

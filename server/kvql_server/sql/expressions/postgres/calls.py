@@ -161,6 +161,10 @@ def marked_pattern(text: str) -> str:
     return POSTGRES + text.removeprefix(POSTGRES)
 
 
+def marked_patterns(array: Json) -> Json:
+    return arrays.array_of_values([marked_pattern(one) if type(one) is str else one for one in arrays.leaves(array)])
+
+
 def flat(array: Json) -> Json:
     """Return the items of all dimensions as one."""
     return arrays.array_of_values(arrays.leaves(array)) if array.text.startswith("[[") else array

@@ -123,6 +123,8 @@ def placed(builder: Builder, item: Item, sql: SqlType) -> Item:
     if own.name == sql.name:
         has_other_padding = implicit.carries_padding(sql.element or sql, builder.rules)
         return _with_padding(builder, item, sql) if has_other_padding else item
+    if sql.category == "S" and item.padded is not None:
+        return marked(replace(item, padded=None), sql.sized(()))
     if sql is UNKNOWN or (sql.category in "SZ" and sql.name != "bpchar"):
         return item
     if casts.needs_zone(own, sql, builder.rules):
@@ -169,8 +171,9 @@ def in_equal_form(builder: Builder, item: Item) -> Item:
 
 
 def trimmed(builder: Builder, item: Item) -> Item:
-    """Remove the padding that a ``char`` carries. Most operators get it so; the others call ``padded``."""
-    if not implicit.carries_padding(item.type.declared, builder.rules) or not item.types or item.rows:
+    """Remove the padding that a ``char`` or its array carries. Most operators get it so; the others read ``padded``."""
+    sql = item.type.declared
+    if sql is None or "bpchar" not in sql.name or not item.types or item.rows:
         return item
     new = in_equal_form(builder, item)
     return item if new is item else replace(new, padded=item, label=item.label)
@@ -218,6 +221,7 @@ def cast(builder: Builder, item: Item, sql: SqlType) -> Item:
     if item.is_given and item.known is not None:
         builder.literal_types[item.known] = sql
     item = _with_words_read(builder, item) if sql.category == "D" else item
+    item = padded(builder, item) if sql.stored is Type.BYTES else item
     own = sql_of(item)
     target = record_of(sql, builder.rules)
     if target.names_objects and item.types == {Type.TEXT}:
@@ -321,7 +325,7 @@ def shown(builder: Builder, item: Item) -> Item:
         return shown(builder, cast(builder, item, TEXT.array))
     if sql.stored in (Type.TEXT, Type.INTEGER, Type.DECIMAL, Type.NULL) and sql.name != "cidr":
         return item
-    return computed(builder, record_of(sql, builder.rules).text, TEXT, item)
+    return computed(builder, record_of(sql, builder.rules).text, TEXT, item.padded or item)
 
 
 def padded(builder: Builder, item: Item) -> Item:

@@ -158,6 +158,8 @@ def _comparison(builder: Builder, step: pb.Step, operands: list[Item], plain: Pl
 
 def _quantified(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
     *left, among = operands
+    if step.argument in (pb.OP_LIKE, pb.OP_MATCH):
+        left = [padded(builder, item) for item in left]
     if len(among.rows) == len(left):
         among = comparands.rows_beside(builder, among, left)
         return plain([*[_compared(builder, [*both])[0] for both in zip(left, among.rows, strict=True)], among])
@@ -173,6 +175,8 @@ def _quantified(builder: Builder, step: pb.Step, operands: list[Item], plain: Pl
     left, among = [as_plain(builder, left[0])], as_plain(builder, among)
     if among.is_constant and element.stored not in (Type.JSON, Type.NULL):
         among = computed(builder, calls.flat, element.array, among)
+    if step.argument == pb.OP_MATCH and element.category == "S":
+        among = computed(builder, calls.marked_patterns, TEXT.array, among)
     value = placed(builder, left[0], element) if is_quoted(left[0]) else left[0]
     if element is not UNKNOWN:
         if (wanted := implicit.to_compare(of_type(element), value.type, builder.rules)) is not None:

@@ -17,11 +17,12 @@ if TYPE_CHECKING:
 
 
 def is_array(item: Item) -> bool:
-    return item.subscripts is not None or sql_of(item).element is not None
+    return (item.padded or item).subscripts is not None or sql_of(item).element is not None
 
 
 def translated(builder: Builder, base: Item, first: Item | None, last: Item, *, continues: bool) -> Item:
     """Translate ``base[last]`` or ``base[first:last]``. ``continues`` is false for ``(a[2:3])[1]``."""
+    base = base.padded or base
     before = base.subscripts
     if before is None or (not continues and any(low is not None for low, _ in before.bounds)):
         before = Subscripts(base, ())

@@ -23,3 +23,8 @@ DELETE FROM i WHERE a = '{48:00}' -- 23503
 SELECT count(*) FROM i GROUP BY ROLLUP (c) -- 2;2
 SELECT cardinality(array_agg(DISTINCT c)), count(nullif(c, '{1 day}')), bool_and(ROW(c[1]) = ANY (ARRAY[ROW(interval '1 day')])) FROM i -- 1|0|t
 WITH RECURSIVE r (x) AS (SELECT '{1 day}'::interval[] UNION SELECT '{24:00}'::interval[] FROM r) SELECT count(*) FROM r -- 1
+SELECT mode() WITHIN GROUP (ORDER BY x) = '{1 day}' FROM (VALUES ('{1 day}'::interval[]), ('{24:00}'), ('{1 s}')) v (x) -- t
+
+SELECT length(max(x)), length(greatest(min(x), E'a\t')) FROM (VALUES ('a'::char(3)), (E'a\t'::char(2))) v (x) -- 2|2
+SELECT x LIKE ANY ('{a}'), x ~ ANY ('{" $"}'), x::bytea::text, '{"a": 1}'::jsonb ?| ARRAY[x], (ARRAY[[x]])[1][1] = x FROM w WHERE id = 1 -- f|t|\x612020|t|t
+SELECT octet_length(greatest('a '::text, x)), octet_length(least('a '::text, x)) FROM w WHERE id = 1 -- 2|1

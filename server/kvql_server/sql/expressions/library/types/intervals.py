@@ -37,6 +37,14 @@ class Interval(DataType):
             raise refused(value, "INTERVAL")
         return value
 
+    def fit(self, value: timedelta) -> timedelta:
+        if self.rules.dialect.folds_intervals or self.sql.arguments[0] not in range(6):
+            return value
+        months, days, micros = parts_of(value)
+        step = 10 ** (6 - self.sql.arguments[0])
+        rounded = (abs(micros) + step // 2) // step * step
+        return interval_with(months, days, rounded if micros > 0 else -rounded)
+
     @property
     def equal_item(self) -> Conversion:
         return lambda item: timedelta(microseconds=to_interval_micros(self.from_item(item)))

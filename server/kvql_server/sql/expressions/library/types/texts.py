@@ -93,6 +93,13 @@ class Padded(Varchar):
     def cast_to_text(self) -> Conversion | None:
         return self.equal_item
 
+    @property
+    def sortable(self) -> Conversion | None:
+        return _before_padding if self.carries_padding else None
+
+    def restored(self, form: Any) -> Any:
+        return form.partition("\0")[2] if type(form) is str else form
+
     def fit(self, value: str) -> str:
         return self.parse(super().fit(value))
 
@@ -116,6 +123,10 @@ class Padded(Varchar):
 
 def _trimmed(value: Any) -> Any:
     return value.rstrip(" ") if type(value) is str else value
+
+
+def _before_padding(value: Any) -> Any:
+    return f"{_trimmed(value)}\0{value}" if type(value) is str else value
 
 
 @define("char", oid=18, array_oid=1002, size=1, spellings='"char"')
