@@ -147,7 +147,9 @@ class Runner:
             self._shrink_statement(finding)
             if self._is_intended(finding.case, finding.difference):
                 return Verdict.INTENDED
-            if difference.verdict is Verdict.SILENT and self._is_undecided(finding):
+            # PostgreSQL checks a unique key after each row, so its verdict can depend on their order
+            may_vary = difference.verdict is Verdict.SILENT or difference.expected.error == "23505"
+            if may_vary and self._is_undecided(finding):
                 finding.difference = finding.difference._replace(verdict=Verdict.UNDECIDED)
             elif self._add_to_known(finding.case, finding.difference):
                 return difference.verdict
