@@ -215,6 +215,10 @@ def _expand(node: ast.Expression | ast.Order | ast.Window | ast.FrameEnd) -> tup
             return list(terms), _Step(pb.OP_AND, len(terms))
         case ast.Not(operand=operand):
             return [operand], _Step(pb.OP_NOT)
+        case ast.Compare(left=ast.Call("row", (left,)), right=ast.Call("row", (right,))) if not (
+            isinstance(left, ast.Star | ast.Row) or isinstance(right, ast.Star | ast.Row)
+        ):
+            return _expand(ast.Compare(node.operator, left, right, span=node.span))
         case ast.Compare(left=ast.Row() as row, right=ast.Subquery(select=select)):
             compared = rewrites.compared_with_rows(node.operator, row, select)
             return [], _Step(pb.OP_SUBQUERY, select=compared)

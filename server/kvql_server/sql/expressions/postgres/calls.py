@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 from kvql.extensions import check_not_text_search
 from kvql.names import CLOCKS
@@ -161,8 +161,12 @@ def marked_pattern(text: str) -> str:
     return POSTGRES + text.removeprefix(POSTGRES)
 
 
+def marked_if_text(value: Any) -> Any:
+    return marked_pattern(value) if type(value) is str else value
+
+
 def marked_patterns(array: Json) -> Json:
-    return arrays.array_of_values([marked_pattern(one) if type(one) is str else one for one in arrays.leaves(array)])
+    return arrays.array_of_values(map(marked_if_text, arrays.leaves(array)))
 
 
 def flat(array: Json) -> Json:

@@ -162,6 +162,9 @@ def _quantified(builder: Builder, step: pb.Step, operands: list[Item], plain: Pl
         left = [padded(builder, item) for item in left]
     if len(among.rows) == len(left):
         among = comparands.rows_beside(builder, among, left)
+        if step.argument == pb.OP_MATCH and len(left) == 1:
+            builder.needs_rows = True
+            among = replace(among, code=f"{among.code}.converted({builder.bind((calls.marked_if_text,))})")
         return plain([*[_compared(builder, [*both])[0] for both in zip(left, among.rows, strict=True)], among])
     if len(left) != 1 or among.rows:
         return plain(operands)
