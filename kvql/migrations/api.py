@@ -33,24 +33,30 @@ def migrate(
     baseline: int | None = None,
     dry_run: bool = False,
     files: str | os.PathLike[str] | None = None,
+    undo: bool = False,
 ) -> list[str]:
     """Apply the numbered scripts of ``folder`` that a store has not had yet, and return their names.
 
     ``target`` is a target of ``connect``, or a connection without an open transaction. ``parameters`` are the variables
     of the scripts. These may use the files in the folder ``files``, by default those in ``folder``. The other arguments
-    are the options of ``kvql migrate``: with ``baseline``, the scripts up to this number are only recorded.
+    are the options of ``kvql migrate``: with ``baseline``, the scripts up to this number are only recorded. With
+    ``undo``, the script that was applied last is taken back instead, and its name is returned.
 
     Each script is committed by itself. The first error is raised, with the ``file`` and ``line`` of its statement.
     """
     variables = programs.variables_of(parameters)
-    if dry_run and baseline is not None:
-        raise errors.error(errors.INVALID, "dry_run and baseline cannot be used together")
-    found = scripts.find(os.fspath(folder), takes_sql=sql, sql_option="sql=True")
+    if (dry_run or undo) and baseline is not None:
+        raise errors.error(errors.INVALID, f"{'undo' if undo else 'dry_run'} and baseline cannot be used together")
+    found = scripts.find(os.fspath(folder), takes_sql=sql, sql_option="sql=True", may_be_empty=undo)
     doubts.warn(found.notices, None)
     with closing(_own_connection(target)) as connection:
         client = connection._client
         client.files = folder_of(folder if files is None else files)
         migrator = Migrator(client, found.migrations, table, partial(_run, connection, variables, is_dry=dry_run))
+        if undo:
+            undone = migrator.undo(is_dry=dry_run)
+            doubts.warn(undone.notices, None)
+            return [undone.name]
         if baseline is not None:
             return [one.name for one in migrator.baseline(baseline)]
         if (mistake := next(migrator.mistakes(), None)) is not None:

@@ -17,9 +17,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from kvql import ast, errors
 from kvql.errors import Error
 from kvql.full_names import TEMPORARY, full_name
-from kvql.migrations import records
+from kvql.migrations import records, undoing
 from kvql.migrations.records import Record
 from kvql.migrations.scripts import Migration
+from kvql.migrations.undoing import Undone
 from kvql.names import in_quotes
 from kvql.result import Notice
 
@@ -157,6 +158,28 @@ class Migrator:
                 self._client.run("SET CONSTRAINTS ALL IMMEDIATE")
         return pending
 
+    def undo(self, *, is_dry: bool = False) -> Undone:
+        """Take back the script that was applied last, and make it pending. After an error, nothing has changed."""
+        if not self._records:
+            raise errors.error(errors.NOT_READY, "there is nothing to undo: no script has been applied")
+        version = max(self._records, key=lambda version: (self._records[version].applied_at, version))
+        conflicts = 0
+        while True:
+            try:
+                with self._transaction():
+                    undone = undoing.undo(self._client, self._table_name, version, self._records[version].name)
+                    self._client.run("SET CONSTRAINTS ALL IMMEDIATE" if is_dry else "COMMIT")
+                break
+            except Error as e:
+                conflicts += 1
+                if e.sqlstate != errors.CONFLICT or conflicts == _ATTEMPTS or self._was_overtaken(e):
+                    raise
+                time.sleep(random.uniform(0, 0.01 * 2**conflicts))
+        self._read()
+        if any(one.version == version and one.changes_rights for one in self._migrations):
+            undone.notices.append(Notice(f"{undone.name} has changed users, roles or grants, and these changes stay"))
+        return undone
+
     def _run(self, one: Migration) -> None:
         """Run a script. Its variables and its USE end with it, so it does the same alone as after others."""
         namespace = self._client.namespace
@@ -194,7 +217,7 @@ class Migrator:
         taken = [one for one in self.pending() if one.version <= version]
         with self._transaction():
             for one in taken:
-                self._record(one)
+                self._record(one, f" COMMENT '{records.BASELINE}'")
             self._client.run("COMMIT")
         self._read()
         return taken
@@ -238,10 +261,10 @@ class Migrator:
         columns = {"name": one.name, "checksum": one.checksum}
         return columns | {"fingerprint": one.fingerprint} if self._has_fingerprints else columns
 
-    def _record(self, one: Migration) -> None:
+    def _record(self, one: Migration, clause: str = "") -> None:
         hashes = self._hashes(one)
         columns, places = ", ".join(hashes), ", ".join("?" * len(hashes))
-        insert = f"INSERT INTO {self._table} (version, {columns}, applied_at) VALUES (?, {places}, now())"
+        insert = f"INSERT INTO {self._table} (version, {columns}, applied_at) VALUES (?, {places}, now()){clause}"
         self._client.run(insert, [one.version, *hashes.values()])
 
     def _add_fingerprints(self) -> None:

@@ -16,6 +16,8 @@ if TYPE_CHECKING:
     from kvql.migrations.scripts import Migration
 
 TABLE: Final = "kvql_migrations"
+BASELINE: Final = "kvql migrate --baseline"
+"""The comment of a commit that records scripts without running them."""
 DEFINITION: Final = (
     "(version bigint PRIMARY KEY, name text NOT NULL, checksum text NOT NULL, applied_at timestamptz NOT NULL, "
     "fingerprint text)"

@@ -31,6 +31,9 @@ _DOWN_MARK: Final = re.compile(
 )
 """Matches a comment after which another tool expects the statements that undo the script."""
 _MAY_HAVE_MARK: Final = re.compile(r"down|@undo|drop below", re.IGNORECASE)
+_ABOUT_RIGHTS: Final = (
+    ast.CreateUser, ast.AlterUser, ast.DropUser, ast.CreateRole, ast.DropRole, ast.Grant, ast.GrantRole,
+)  # fmt: skip
 
 
 @dataclass(frozen=True)
@@ -52,6 +55,11 @@ class Migration:
     @cached_property
     def fingerprint(self) -> str:
         return checksums.fingerprint(self.content)
+
+    @property
+    def changes_rights(self) -> bool:
+        """Whether the script has a statement about users or rights, which no undo takes back."""
+        return any(isinstance(item.statement, _ABOUT_RIGHTS) for item in self.text().statements())
 
     def text(self) -> Text:
         return Text(iter((self.content,)), self.path, pipelined=True)
@@ -117,7 +125,7 @@ class Folder(NamedTuple):
     notices: list[Notice]
 
 
-def find(folder: str, *, takes_sql: bool, sql_option: str) -> Folder:
+def find(folder: str, *, takes_sql: bool, sql_option: str, may_be_empty: bool = False) -> Folder:
     """Read the scripts of a folder. Raise an error if their order is not clear.
 
     ``sql_option`` is what the user must write for ``takes_sql``.
@@ -147,7 +155,7 @@ def find(folder: str, *, takes_sql: bool, sql_option: str) -> Folder:
             raise errors.error(errors.INVALID, message, hint="rename the one that has not run")
         else:
             found[version] = read(version, path)
-    if not found:
+    if not found and not may_be_empty:
         hint = next((one.hint for one in notices if one.hint), None)
         message = f"{folder} has no script with a name like 001_users.kvql"
         raise errors.error(errors.NO_SUCH_FILE, message, hint=hint and f"to apply its .sql files, add {sql_option}")

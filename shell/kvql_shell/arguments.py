@@ -83,7 +83,10 @@ Apply the scripts of FOLDER that TARGET has not had yet, in the order of their
 numbers: 001_users.kvql, 002_orders.kvql, ...
 
 Each script runs in one transaction, which also records it in a table. If a
-recorded script has changed, nothing runs."""
+recorded script has changed, nothing runs.
+
+--undo takes back the script that was applied last, and makes it pending. If
+later writes conflict with that, nothing changes. --dry-run only tries it."""
 
 _UI: Final = """\
 Open the console for TARGET in the browser: a folder, a data file such as
@@ -136,6 +139,7 @@ class Arguments:
     sql: bool = False
     baseline: int | None = None
     accept: int | None = None
+    undo: bool = False
     alone: bool = False
     port: int = 0
     no_browser: bool = False
@@ -355,6 +359,7 @@ def _migrate() -> _Parser:
     only("--dry-run", action="store_true", help="run the pending scripts in one transaction, and roll it back")
     only("--baseline", type=int, metavar="NUMBER", help="record the scripts up to NUMBER without running them")
     only("--accept", type=int, metavar="NUMBER", help="accept the changed text of an applied script; run nothing")
+    parser.add_argument("--undo", action="store_true", help="take back the last applied script with its data")
     parser.add_argument("--sql", action="store_true", help="also take numbered scripts that end in .sql")
     _records(parser)
     parser.add_argument(

@@ -324,13 +324,15 @@ def _migrate(options: Arguments) -> int:
     settings = config.load(os.environ)
     output = _output(options, settings)
     output.messages = False
+    if options.undo and (options.status or options.baseline is not None or options.accept is not None):
+        raise Misuse("--undo cannot be combined with --status, --baseline or --accept")
     migrations = migrate.find(options, output)
     _check_named(options.target, "TARGET")
-    if not options.dry_run and not config.target(options.target, os.environ, settings).named:
+    if (options.undo or not options.dry_run) and not config.target(options.target, os.environ, settings).named:
         raise Misuse("no target given; write: kvql migrate FOLDER TARGET")
     access = _access(options, settings, output)
     namespace = access.target.parsed.namespace
-    if options.baseline is not None or options.accept is not None:
+    if options.undo or options.baseline is not None or options.accept is not None:
         access.target.check_exists()
     if access.target.is_new and (options.status or options.dry_run):  # these must not create a store
         output.info(f"NOTICE: {access.target.parsed.place} has no store yet")

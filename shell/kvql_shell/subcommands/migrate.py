@@ -24,12 +24,13 @@ if TYPE_CHECKING:
     from kvql_shell.arguments import Arguments
 
 _STATUS: Final = tuple(map(ResultColumn, State._fields))
+_UNCHANGED: Final = "nothing was changed"
 
 
 def find(options: Arguments, output: Output) -> list[Migration]:
     """Return the scripts of the folder, and print a notice for each file that is left out."""
     try:
-        found = scripts.find(options.files[0], takes_sql=options.sql, sql_option="--sql")
+        found = scripts.find(options.files[0], takes_sql=options.sql, sql_option="--sql", may_be_empty=options.undo)
     except Error as e:
         usage = "write: kvql migrate FOLDER TARGET" if e.message.startswith(f"{options.files[0]} ") else ""
         raise Misuse("; ".join(filter(None, [e.message, e.hint or usage]))) from None
@@ -70,6 +71,8 @@ class Command:
         self._options = options
         self._output = output
         self._parameters: dict[str, Any] = script.parameters_of(options.set)
+        self._outcome = ""
+        """The line after the error of --undo."""
         self._migrator = Migrator(client, migrations, options.table, self._run)
 
     def run(self) -> int:
@@ -78,7 +81,9 @@ class Command:
         try:
             if options.status:
                 return self._status()
-            if options.baseline is not None:
+            if options.undo:
+                self._undo()
+            elif options.baseline is not None:
                 self._baseline(options.baseline)
             elif options.accept is not None:
                 self._print(f"accepted {self._migrator.accept(options.accept).name}")
@@ -112,13 +117,29 @@ class Command:
         for one in self._migrator.apply():
             applied += 1
             self._print(f"applied {one.name}")
+            self._output.info(f"{one.name} is revision {self._client.last_revision}")
         self._output.info(f"{counted(applied, 'script')} applied" if applied else "nothing to apply")
+
+    def _undo(self) -> None:
+        is_dry = self._options.dry_run
+        try:
+            undone = self._migrator.undo(is_dry=is_dry)
+        except Error as e:
+            self._outcome = (
+                "see --status before you repeat this" if e.sqlstate == errors.OUTCOME_UNKNOWN else _UNCHANGED
+            )
+            raise
+        for notice in undone.notices:
+            self._output.notice(notice)
+        self._print(f"{'would undo' if is_dry else 'undone'} {undone.name}")
+        done = f"revision {self._client.last_revision} has undone revision {undone.revision}; the script is pending"
+        self._output.info(_UNCHANGED if is_dry else done)
 
     def _dry_run(self) -> None:
         pending = self._migrator.dry_run()
         for one in pending:
             self._print(f"would apply {one.name}")
-        self._output.info("nothing was changed" if pending else "nothing to apply")
+        self._output.info(_UNCHANGED if pending else "nothing to apply")
 
     def _baseline(self, version: int) -> None:
         recorded = self._migrator.baseline(version)
@@ -146,6 +167,8 @@ class Command:
             self._output.info(f"{one.name} may have been applied; it is safe to run the same command again")
         elif one is not None:
             self._output.info(f"{one.name} was not applied, and none of its changes were kept")
+        elif self._outcome:
+            self._output.info(self._outcome)
         return exits.code(error)
 
     def _print(self, line: str) -> None:
