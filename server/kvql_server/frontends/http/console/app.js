@@ -12,7 +12,7 @@ import { overviewOf } from "./views/profile.js";
 import { ask, editor, listNamespace, offer, run, stop } from "./views/query.js";
 import { startSidebar } from "./views/sidebar.js";
 import { showStatus } from "./views/status.js";
-import { showTimeline } from "./views/timeline.js";
+import { showCommitsOf, showTimeline } from "./views/timeline.js";
 import { startUploads } from "./views/upload.js";
 
 const VIEWS = { query: () => editor.focus(), history: showHistory, timeline: showTimeline, status: showStatus };
@@ -148,6 +148,7 @@ startSidebar((text) => {
   if (text) ask(text);
   else if (!byId("view-query").hidden) listNamespace(store.namespace);
 });
+store.on("commits", ({ detail }) => (showView("timeline", false), showCommitsOf(detail.namespace, detail.key)));
 store.on("namespace", () => !byId("view-history").hidden && showHistory());
 for (const button of document.querySelectorAll("[data-view]")) button.onclick = () => showView(button.dataset.view);
 fill(byId("run").querySelector("kbd"), `${COMMAND} ↵`);

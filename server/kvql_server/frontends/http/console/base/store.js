@@ -33,6 +33,11 @@ class Store extends EventTarget {
     this.dispatchEvent(new Event("namespace"));
   }
 
+  /** Sends `commits`, so that the timeline lists those of a row. */
+  askForCommits(namespace, key) {
+    this.dispatchEvent(new CustomEvent("commits", { detail: { namespace, key } }));
+  }
+
   /**
    * Returns the declared `columns` of a namespace, their names as `fields`, its `constraints`, and the expressions for
    * `key` and `value`, which fields can hide. It never fails: the query that follows reports the error.

@@ -49,6 +49,7 @@ export async function openPair(namespace, key, onChanged) {
   const buttons = Object.entries({ Edit: edit, Expire: expire, Delete: remove }).map(([text, onclick]) =>
     el("button", { onclick }, text),
   );
+  if (revision !== null) buttons.push(el("button", { onclick: () => store.askForCommits(namespace, key) }, "Commits"));
   const life = el("p.muted", expiresAt === null ? "Never expires" : `Expires at ${textOf(expiresAt)}`);
   return { value, revision, tools: [el("div.tools", buttons), life, problem] };
 }

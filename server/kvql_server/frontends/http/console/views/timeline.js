@@ -1,14 +1,16 @@
-// Lists the commits of the whole store, with a filter. Shows the rows that one has changed, and offers to undo it.
+// Lists the commits of the whole store, with a filter. Shows the rows that one has changed, and offers to undo it, or
+// all that the filter finds.
 
-import { rows } from "../base/api.js";
+import { query } from "../base/api.js";
 import { byId, el, fill, latest, message, sleep, walkByArrows } from "../base/dom.js";
 import { store } from "../base/store.js";
-import { textOf, timeOf } from "../base/values.js";
-import { cut, number, quoted, when } from "../base/words.js";
+import { literal, textOf, timeOf } from "../base/values.js";
+import { counted, cut, number, quoted, when } from "../base/words.js";
 import { compare } from "./history.js";
 import { undo } from "./undo.js";
 
 const PAGE = 50;
+const UNDONE_MAX = 100_000;
 const TABLES_MAX = 10;
 const TYPING_MS = 200;
 const COLOURS = { inserted: "added", updated: "changed", deleted: "removed", expired: "removed" };
@@ -22,14 +24,18 @@ const KINDS = {
   "100 rows or more": "inserted + updated + deleted >= 100",
   Expiries: "expired > 0",
 };
-const SEARCHED = "lower(concat_ws(' ', revision, user, comment, statements, changes::text))";
+const SEARCHED = "revision, user, comment, statements, changes::text";
+/** The columns of a commit's origin, each with its name for people. */
+const ORIGIN = { user: "user", application: "application", system_user: "system user", session: "session" };
+/** The digits of an integer in the key of a row. */
+const KEY_DIGITS = 12;
 
 const view = byId("view-timeline");
 const reload = latest();
 const reopen = latest();
 const search = el("input", {
   type: "search",
-  placeholder: "Find a user, statement or comment",
+  placeholder: "Find a user, application or text",
   "aria-label": "Find commits",
   oninput: () => load({ waitMs: TYPING_MS }),
 });
@@ -40,17 +46,46 @@ const kind = el(
   Object.keys(KINDS).map((name) => el("option", name)),
 );
 const day = el("input", { type: "date", "aria-label": "Day", onchange: () => load() });
+const keyInput = el("input.key", {
+  placeholder: "Key",
+  "aria-label": "Key",
+  oninput: () => ((key = keyInput.value), load({ waitMs: TYPING_MS })),
+});
+const undoAll = el("button", { hidden: true, onclick: undoFound }, "Undo these commits…");
+const narrowed = el("div.tools.narrowed", { role: "group", "aria-label": "More conditions" });
 const commits = el("ol.commits", { "aria-label": "Commits, the newest first" });
 const detail = el("section.card.commit", { "aria-label": "The chosen commit" });
 fill(
   view,
-  el("div.card.bar.filters", search, table, kind, day, el("button", { onclick: showTimeline }, "Refresh")),
+  el(
+    "div.card.bar.filters",
+    [search, table, keyInput, kind, day],
+    el("button", { onclick: showTimeline }, "Refresh"),
+    undoAll,
+    narrowed,
+  ),
   el("div.sides", el("div.card", commits), detail),
 );
 walkByArrows(commits, "button");
+/** The key whose commits are listed. An input would lose its line breaks. */
+let key = "";
+/** The conditions that were chosen in a commit, by their kind: each has a `label` and a `condition`. */
+const chosenInCommit = new Map();
+/** False for a server before 0.5.0, which `kvql ui` may have opened. */
+let hasOrigins = true;
 
-export function showTimeline() {
-  const chosen = table.value;
+export const showTimeline = () => showOf(table.value);
+
+/** Lists the commits that have changed one row. */
+export function showCommitsOf(namespace, ofKey) {
+  key = keyInput.value = ofKey;
+  search.value = day.value = "";
+  kind.selectedIndex = 0;
+  chosenInCommit.clear();
+  return showOf(namespace);
+}
+
+function showOf(chosen) {
   fill(
     table,
     el("option", { value: "" }, "All namespaces"),
@@ -61,29 +96,92 @@ export function showTimeline() {
   return load();
 }
 
-/** Returns the statement for the next page of commits before a revision, and its parameters. */
-function asked(before) {
-  const conditions = [KINDS[kind.value]];
-  const params = search.value.toWellFormed().split(/\s+/).filter(Boolean);
-  conditions.push(...params.map(() => `strpos(${SEARCHED}, lower(?)) > 0`));
-  if (day.value) {
-    const start = new Date(`${day.value}T00:00`);
-    const end = new Date(`${day.value}T24:00`);
-    conditions.push("time >= ? AND time < ?");
-    params.push({ $timestamp: start.toISOString() }, { $timestamp: end.toISOString() });
-  }
-  if (before) conditions.push(`revision < ${before}`);
+/** Returns the conditions of the filter, without those for the namespace and the key. */
+function conditions() {
+  const searched = `lower(concat_ws(' ', ${SEARCHED}${hasOrigins ? ", application, session, system_user" : ""}))`;
+  const words = search.value.toWellFormed().split(/\s+/).filter(Boolean);
+  const time = (clock) => `TIMESTAMP '${new Date(`${day.value}T${clock}`).toISOString()}'`;
+  return [
+    KINDS[kind.value],
+    ...words.map((word) => `strpos(${searched}, lower(${literal(word)})) > 0`),
+    ...(day.value ? [`time >= ${time("00:00")} AND time < ${time("24:00")}`] : []),
+    ...[...chosenInCommit.values()].map(({ condition }) => condition),
+  ];
+}
+
+/** Returns the newest commits that the filter finds before a revision. */
+async function find(most, before, signal) {
+  const all = conditions();
+  // people type the number of a primary key without the zeros that its key has
+  const keys = new Set(/^\d+$/.test(key) ? [key, key.padStart(KEY_DIGITS, "0")] : [key.toWellFormed()]);
+  if (key) all.push(`key IN (${[...keys].map((one) => literal(one)).join(", ")})`);
+  if (before) all.push(`revision < ${before}`);
   const of = table.value && `OF ${quoted(table.value)}`;
-  return [`SHOW HISTORY ${of} WHERE ${conditions.join(" AND ")} LIMIT ${PAGE}`, params];
+  const text = `SHOW HISTORY ${hasOrigins ? "VERBOSE" : ""} ${of} WHERE ${all.join(" AND ")} LIMIT ${most}`;
+  try {
+    return (await query(text, { signal, most }))[0].rows;
+  } catch (error) {
+    if (!hasOrigins || !error.message.includes("the server is too old")) throw error;
+    hasOrigins = false;
+    return find(most, before, signal);
+  }
+}
+
+function narrow(what, label, condition) {
+  chosenInCommit.set(what, { label, condition });
+  search.focus();
+  load();
+}
+
+function drawNarrowed() {
+  const chip = ([what, { label }]) => {
+    const onclick = () => (chosenInCommit.delete(what), search.focus(), load());
+    return el("button", { onclick, "aria-label": `Remove the condition ${label}` }, el("span.cut", label), "×");
+  };
+  fill(narrowed, [...chosenInCommit].map(chip)).hidden = !chosenInCommit.size;
+}
+
+/** Opens the dialog that undoes all commits which the filter finds now, also those that are not listed yet. */
+async function undoFound() {
+  undoAll.disabled = true;
+  try {
+    const found = await find(UNDONE_MAX + 1, 0, reload());
+    if (found.length > UNDONE_MAX) throw new Error(`The filter finds more than ${number(UNDONE_MAX)} commits.`);
+    if (!found.length) return await load();
+    // RESTORE has no OF, so a key could also match in another table of a commit
+    const where = key ? [`revision IN (${found.map(([revision]) => revision).join(", ")})`] : conditions();
+    if (table.value && !key) where.push(`changes -> ${literal(table.value)} IS NOT NULL`);
+    const statement = `RESTORE REVISION ${found.at(-1)[0]} TO ${found[0][0]}\nWHERE ${where.join(" AND ")}`;
+    undo(counted(found.length, "commit"), statement, showTimeline, byOrigin(found));
+  } catch (error) {
+    if (error.name !== "AbortError") fill(detail, message(error));
+  } finally {
+    undoAll.disabled = false;
+  }
+}
+
+/** Returns a sentence that counts commits by their user and application. */
+function byOrigin(found) {
+  const counts = new Map();
+  for (const [, , user, , , , application] of found) {
+    const name = `${user ?? "the server"}${application ? ` (${application})` : ""}`;
+    counts.set(name, (counts.get(name) ?? 0) + 1);
+  }
+  const parts = [...counts].sort((a, b) => b[1] - a[1]).map(([name, count]) => `${number(count)} by ${name}`);
+  const rest = parts.length > TABLES_MAX ? ", and others" : "";
+  return `${parts.slice(0, TABLES_MAX).join(", ")}${rest}. Each commit is undone with all its rows.`;
 }
 
 async function load({ before, waitMs = 0 } = {}) {
   const signal = reload();
   view.setAttribute("aria-busy", true);
+  if (!before) undoAll.hidden = true;
+  drawNarrowed();
   await sleep(waitMs);
   try {
-    const [text, params] = asked(before);
-    const found = (await rows(text, { params, signal })).map(commitOf);
+    const found = (await find(PAGE, before, signal)).map(commitOf);
+    const isFiltered = key || table.value || kind.selectedIndex || conditions().length > 1;
+    if (!before) undoAll.hidden = !(hasOrigins && isFiltered && found.length > 1);
     const items = found.map(listed);
     if (before) commits.lastChild.replaceWith(...items);
     else showFirst(items.length ? items : el("li.empty", "No commits were found."));
@@ -104,9 +202,9 @@ function showFirst(items) {
   commits.querySelector("button")?.click();
 }
 
-function commitOf([revision, time, user, changes, comment, statements]) {
+function commitOf([revision, time, user, changes, comment, statements, application, session, system_user]) {
   const tables = Object.entries(JSON.parse(textOf(changes)));
-  return { revision, time: when(timeOf(time)), user, tables, comment, statements };
+  return { revision, time: when(timeOf(time)), user, tables, comment, statements, application, session, system_user };
 }
 
 function badges(counts) {
@@ -120,11 +218,17 @@ function badges(counts) {
 }
 
 function listed(commit) {
-  const { revision, time, user, tables, comment, statements } = commit;
+  const { revision, time, user, tables, comment, statements, application } = commit;
   const button = el(
     "button",
     { onclick: () => open(commit, button) },
-    el("span.title", el("b", revision), el("span.cut", user ?? "the server"), el("span.muted", time)),
+    el(
+      "span.title",
+      el("b", revision),
+      el("span.cut", user ?? "the server"),
+      application && el("span.application.cut", application),
+      el("span.muted", time),
+    ),
     statements && el("code.cut", cut(statements, 200)),
     comment && el("span.muted.cut", `“${cut(comment, 200)}”`),
     el(
@@ -136,18 +240,37 @@ function listed(commit) {
   return el("li", button);
 }
 
-async function open({ revision, time, user, tables, comment, statements }, button) {
+/** Returns the parts of a commit's origin and its place, as buttons that narrow the filter. */
+function narrowing(commit) {
+  const button = (what, label, condition, title) =>
+    el("button", { title, onclick: () => narrow(what, label, condition) }, el("span.cut", label));
+  const same = ([column, name]) =>
+    commit[column] &&
+    button(column, `${name}: ${commit[column]}`, `${column} = ${literal(commit[column])}`, `List only this ${name}`);
+  const { revision } = commit;
+  return el(
+    "div.tools.origin",
+    { role: "group", "aria-label": "List only such commits" },
+    Object.entries(ORIGIN).map(same),
+    button("from", `from ${revision} on`, `revision >= ${revision}`, "Leave out older commits"),
+    button("to", `up to ${revision}`, `revision <= ${revision}`, "Leave out newer commits"),
+  );
+}
+
+async function open(commit, button) {
+  const { revision, time, user, tables, comment, statements } = commit;
   const signal = reopen();
   commits.querySelector("[aria-current]")?.removeAttribute("aria-current");
   button.setAttribute("aria-current", true);
   const parts = el(
     "div.parts",
     { tabindex: 0, role: "group", "aria-label": "Rows before and after" },
+    narrowing(commit),
     statements && el("pre", statements.replaceAll("; ", ";\n")),
     comment && el("p.muted", `“${comment}”`),
   );
   const about = el("div.cut", el("h2", `Revision ${revision}`), el("p.muted.cut", time, user && ` · by ${user}`));
-  const onclick = () => undo(revision, showTimeline);
+  const onclick = () => undo(`revision ${revision}`, `RESTORE REVISION ${revision}`, showTimeline);
   fill(detail, el("div.bar", about, el("button.primary", { onclick }, "Undo…")), parts);
   for (const [name, counts] of tables) {
     const found = await rowsOf(name, counts, revision, signal);
@@ -159,6 +282,9 @@ async function open({ revision, time, user, tables, comment, statements }, butto
 async function rowsOf(name, counts, revision, signal) {
   if (!Object.keys(COLOURS).some((one) => one in counts)) return null;
   const isFirst = ["created", "replaced"].includes(counts.definition);
-  const { items, more, error } = await compare(name, revision - 1, revision, { signal, isFirst });
+  const aside = (ofKey) =>
+    hasOrigins &&
+    el("button", { "aria-label": `Commits of ${ofKey}`, onclick: () => showCommitsOf(name, ofKey) }, "Commits");
+  const { items, more, error } = await compare(name, revision - 1, revision, { signal, isFirst, aside });
   return error ? message(error) : el("ol.changes", items, more > 0 && el("li.muted", `and ${number(more)} more`));
 }

@@ -9,21 +9,25 @@ import { OF_DRY_RUN } from "./preview.js";
 
 const SHOWN_MAX = 100;
 const SKIP = " ON CONFLICT DO NOTHING";
-const CHOICES = { "Keep the later changes": SKIP, "Overwrite them": " ON CONFLICT DO UPDATE" };
+/** The ways to handle conflicts, each with its clause and its explanation. */
+const CHOICES = {
+  "Keep the later changes": [SKIP, "Leave each conflicting row as it is"],
+  "Merge by cell": [" ON CONFLICT KEEP LATER", "Keep the cells that were changed later, and undo the others"],
+  "Overwrite them": [" ON CONFLICT DO UPDATE", "Undo the later changes of these cells, too"],
+};
 
-/** Opens the dialog for a commit. Calls `onDone` after it was undone. */
-export function undo(revision, onDone) {
+/** Opens the dialog for a RESTORE REVISION, whose commits are called `what`. Calls `onDone` after they were undone. */
+export function undo(what, statement, onDone, about) {
   const restart = latest();
-  const statement = `RESTORE REVISION ${revision}`;
   const content = el("div.content", { tabindex: 0, role: "group", "aria-label": "Changes" });
-  const buttons = Object.entries(CHOICES).map(([name, value]) =>
-    el("button", { value, onclick: () => preview(value) }, name),
+  const buttons = Object.entries(CHOICES).map(([name, [value, title]]) =>
+    el("button", { value, title, onclick: () => preview(value) }, name),
   );
   const choices = el("div.segments", { role: "group", "aria-label": "Conflicts", hidden: true }, buttons);
   const apply = el("button.primary", { onclick: carryOut }, "Undo");
   const cancel = el("button", { autofocus: true, onclick: () => made.close() }, "Cancel ", el("kbd", "Esc"));
   const bar = el("div.bar", el("span.muted", "Nothing has changed yet."), choices, cancel, apply);
-  const made = dialog("dialog.wide.undo", `Undo revision ${revision}`, content, bar);
+  const made = dialog("dialog.wide.undo", `Undo ${what}`, content, bar);
   made.addEventListener("close", restart);
   let conflicts = [];
   let text = statement;
@@ -41,7 +45,14 @@ export function undo(revision, onDone) {
       text = conflicts.length ? statement + clause : statement;
       choices.hidden = !conflicts.length;
       const changes = result.rows.filter(([event]) => event !== "SKIP");
-      fill(content, el("pre.statement", text), shownConflicts(conflicts), shownChanges(changes, result));
+      fill(
+        content,
+        el("pre.statement", text),
+        about && el("p.muted", about),
+        result.notices?.map((notice) => message(notice, "notice")),
+        shownConflicts(conflicts),
+        shownChanges(changes, result),
+      );
       apply.disabled = !changes.length;
     } catch (error) {
       if (signal.aborted) return;
@@ -61,7 +72,7 @@ export function undo(revision, onDone) {
       return;
     }
     made.close();
-    toast(`Revision ${revision} undone`);
+    toast(`${what[0].toUpperCase()}${what.slice(1)} undone`);
     await store.written();
     onDone();
   }
