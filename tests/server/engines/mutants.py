@@ -328,7 +328,6 @@ MUTANTS: Final = (
     ),
     Mutant(
         "with each checkpoint history begins anew", "hashtable.checkpoint_history", "keep",
-        "            records = journal.records(journal.floor, revision)\n"
         "            out.append(Kept(journal.namespace, journal.floor, journal.floor_time, records, runs))",
         "            out.append(Kept(journal.namespace, revision, now, []))",
         "etcd",

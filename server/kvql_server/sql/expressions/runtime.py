@@ -42,7 +42,7 @@ def revision_of(entry: Any) -> int | None:
 
 def event_of(state: Any) -> str:
     """Return the kind of change that led to a state in the history of a pair: PUT, UPDATE, DELETE or EXPIRE."""
-    if type(state) is Removed:
+    if isinstance(state, Removed):
         return "EXPIRE" if state.expired else "DELETE"
     return "PUT" if state.version == 1 else "UPDATE"
 

@@ -48,6 +48,7 @@ COLUMNS: Final[dict[str, tuple[str, Type | None]]] = {
 # value, so that some of its columns are NULL
 HISTORY_COLUMNS: Final[dict[str, tuple[str, Type | None]]] = {
     **COLUMNS,
+    "value": ("({0}.value if {0}.version else None)", None),
     "key.type": ("(type_name({0}.value) if {0}.version else None)", Type.TEXT),
     "key.version": ("({}.version or None)", Type.INTEGER),
     "key.created_at": ("(time_of({0}.created_at) if {0}.version else None)", Type.TIMESTAMP),
@@ -312,6 +313,8 @@ def missing_source(name: str) -> Error:
 def source_of(columns: Columns, found: Found) -> tuple[str, Type | None]:
     """Return the Python code that reads a column of a pair, and the type of the column."""
     template, kind = columns[found.column]
+    if found.path and columns is HISTORY_COLUMNS:  # a deleted row has no value, but has its primary key
+        template, kind = COLUMNS[found.column]
     code = template.format(found.entry, key=found.key)
     return (f"({code} if {found.entry} is not None else None)" if found.nullable else code), kind
 

@@ -31,6 +31,7 @@ from kvql_server.sql.costing import costs, count_steps
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions.access_path import Path
 from kvql_server.sql.history import retention
+from kvql_server.sql.history.primary_keys import with_primary_keys
 from kvql_server.sql.reading import pairs
 from kvql_server.sql.reading.pairs import Visible
 from kvql_server.transaction import Transaction
@@ -142,9 +143,17 @@ class AsOf(_Earlier):
 
 class History(_Earlier):
     """Reads the history of a namespace: all former and current values of its pairs. The same key appears several times,
-    once for each change of its pair."""
+    once for each change of its pair. Its removals get the columns in ``primary_key``."""
 
-    def __init__(self, transaction: Transaction, since: int, work: Work, conversion: Conversion | None = None) -> None:
+    def __init__(
+        self,
+        transaction: Transaction,
+        since: int,
+        work: Work,
+        conversion: Conversion | None = None,
+        primary_key: Sequence[str] = (),
+    ) -> None:
+        self._primary_key = primary_key
         self._conversion = conversion
         self._transaction, self._work = transaction, work
         self._counted = 0
@@ -161,7 +170,8 @@ class History(_Earlier):
         ignored."""
         self._transaction.guard(namespace, start, end)
         for first, last in self._transaction.readable(namespace, start, end):
-            async for page in self._scan(self._transaction.storage(namespace), first, last):
+            pages = self._scan(self._transaction.storage(namespace), first, last)
+            async for page in with_primary_keys(pages, self._primary_key) if self._primary_key else pages:
                 if self._transaction.abilities.prefers_batches:
                     self._count(page)
                 yield page
@@ -238,7 +248,8 @@ async def of_select(
     known = await layouts.of(transaction, record)
     keep_us, _ = retention.of(record, call.engine.history_defaults)
     conversion = known.conversion_of_history(transaction.time - keep_us) if known.changes else None
-    return History(transaction, record.since, call.work, conversion)
+    primary_key = record.primary_key.columns if record.primary_key else ()
+    return History(transaction, record.since, call.work, conversion, primary_key)
 
 
 def suffix(reader: Reader) -> str:

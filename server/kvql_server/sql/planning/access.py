@@ -136,7 +136,7 @@ def choose_keys(scan: Scan, builder: Builder, conditions: Sequence[Node]) -> set
                 decided.add(one)
     if scan.table.record.keyed and (primary := _by_primary_key(scan, builder, conditions)):
         paths.append(primary[0])
-        decided.update(() if scan.table.is_history else primary[1])  # a deletion has the key, but no columns
+        decided.update(primary[1])
     if paths:
         paths += [] if scan.keys_to_read is EVERYWHERE else [scan.keys_to_read]
         scan.keys_to_read = reduce(partial(constants.derive, intersect), paths)

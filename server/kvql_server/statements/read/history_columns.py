@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from kvql import ast
+from kvql.node import found
 from kvql.result import ResultColumn
 from kvql.values import Type
 from kvql_server.catalog.records import Field
@@ -21,6 +22,8 @@ FIELDS: Final = (
     *[Field(name, "bigint") for name in TOTALS],
 )  # fmt: skip
 """The names that WHERE can use: the columns, and the sums of the counts of all tables."""
+KEY: Final = Field("key", "text")
+"""WHERE can also use each key that a commit has changed, and with OF the columns of the primary key."""
 
 
 def columns(*, verbose: bool) -> tuple[ResultColumn, ...]:
@@ -29,6 +32,13 @@ def columns(*, verbose: bool) -> tuple[ResultColumn, ...]:
 
 def as_select(statement: ast.ShowHistory) -> ast.Select:
     """Return a query with the same condition, whose plan shows the types of the parameters."""
-    items = [ast.Item(ast.Cast(ast.Literal(None), ast.TypeName(one.type)), ast.Name(one.name)) for one in FIELDS]
+    items = [
+        ast.Item(ast.Cast(ast.Literal(None), ast.TypeName(one.type)), ast.Name(one.name)) for one in (*FIELDS, KEY)
+    ]
     source = ast.Derived(ast.Select(tuple(items)), alias=ast.Name("history"))
-    return ast.Select((ast.Item(ast.Literal(1)),), source=source, where=statement.where)
+    one = (ast.Item(ast.Literal(1)),)
+    query = ast.Select(one, source=source, where=statement.where)
+    own = {field.name for field in (*FIELDS, KEY)}
+    if statement.namespace is None or all(column.parts[0].lower() in own for column in found(query, ast.Column)):
+        return query
+    return ast.Select(one, source=ast.Source(statement.namespace), where=ast.Exists(query))  # for its primary key

@@ -41,6 +41,9 @@ class Commit(NamedTuple):
     meta: Meta
     changes: dict[str, dict[str, Any]]
     statements: str
+    sight: Sight
+    tables: list[Table]
+    """The tables whose pairs it has changed."""
 
 
 async def described(sight: Sight, parts: Mapping[str, Summary], of: str) -> Commit | None:
@@ -64,7 +67,8 @@ async def described(sight: Sight, parts: Mapping[str, Summary], of: str) -> Comm
         return None
     for name in await _ended(sight, parts, definitions):
         changes.setdefault(name, {})["history"] = "ended"
-    return Commit(first.revision, first.meta, changes, await _statements(sight, first, definitions))
+    tables = [sight.tables[storage] for storage in parts if storage != SYSTEM_NAMESPACE]
+    return Commit(first.revision, first.meta, changes, await _statements(sight, first, definitions), sight, tables)
 
 
 async def _counts(sight: Sight, table: Table, summary: Summary) -> Mapping[str, int]:

@@ -1,29 +1,41 @@
-"""Test the WHERE of SHOW HISTORY. For its expression, each commit is a row of a table."""
+"""Test the WHERE of SHOW HISTORY. For its expression, each commit is a row of a table.
+
+If the expression names ``key`` or a column of the primary key, a commit has such a row for each of its keys, and one of
+them must satisfy it. A commit without keys has one row, in which these columns are NULL.
+"""
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime
 from itertools import compress
-from typing import Final
+from typing import Any, Final
 
 from kvql.errors import Error
+from kvql.names import quoted
+from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, from_micros, to_micros
-from kvql_server.engines.base import Page, Summary
+from kvql.values.sql_types import named
+from kvql_server.catalog.records import Field
+from kvql_server.engines.base import Compacted, Page, Summary
 from kvql_server.engines.entries import Entry
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.origin import parts_of
 from kvql_server.sql import expressions
 from kvql_server.sql.expressions import Builder, Scope
+from kvql_server.sql.expressions.access_path import FULL, Path, intersect, point
 from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.items import NEGATED
+from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import Node, terms_of
-from kvql_server.statements.read.history_columns import FIELDS, TOTALS
+from kvql_server.sql.reading.row_keys import key_of
+from kvql_server.statements.read.history_columns import FIELDS, KEY, TOTALS
 from kvql_server.statements.timeline.commits import Commit
+from kvql_server.statements.timeline.keys import Changed, Keys, PrimaryKey
 
 _LOWER: Final = (pb.OP_EQ, pb.OP_GT, pb.OP_GE)
 _UPPER: Final = (pb.OP_EQ, pb.OP_LT, pb.OP_LE)
@@ -33,9 +45,13 @@ EVER: Final = range(sys.maxsize)
 class Condition:
     """A compiled condition. No commit outside of ``revisions`` and ``times`` satisfies it."""
 
-    def __init__(self, call: Call, where: pb.Expression, now: int) -> None:
+    def __init__(
+        self, call: Call, where: pb.Expression, now: int, of: str = "", primary_key: PrimaryKey | None = None
+    ) -> None:
         self._work = call.work
-        self.builder = Builder.of(call, Scope("history", FIELDS), now)
+        own = {field.name for field in (*FIELDS, KEY)}
+        columns = [field for field in primary_key.fields if field.name.lower() not in own] if primary_key else []
+        self.builder = Builder.of(call, Scope("history", (*FIELDS, KEY, *columns)), now)
         self.builder.clause = "WHERE"
         self._test = expressions.test_function(self.builder, self.builder.program(where, 0).truth)
         terms = terms_of(tree_of(where))
@@ -44,20 +60,51 @@ class Condition:
         self.times = _range(constants, terms, "time")
         least = {kind: _range(constants, terms, kind).start for kind in ("inserted", "updated", "deleted")}
         self._least = [(kind, count) for kind, count in least.items() if count]
+        self.notices: list[Notice] = []
+        self.keys: Keys | None = None
+        used = {path[0] for _, path in self.builder.paths if path}
+        has_columns = any(field.name in used for field in columns)
+        if has_columns or KEY.name in used or "key" in self.builder.columns:
+            path = _path(call, where, now, (*FIELDS, *columns))
+            if primary_key is not None and primary_key.gives_keys:
+                self.notices = _unpadded(path, primary_key.fields)
+                if len(columns) == len(primary_key.fields):
+                    path = intersect(path, _path_of_row(constants, terms, columns))
+            self.keys = Keys(path, of, primary_key if has_columns else None)
 
     def is_too_small(self, parts: Collection[Summary]) -> bool:
         """Return whether the counts of a commit already show that it fails. This is much faster than the test."""
         return any(sum([getattr(one, kind) for one in parts]) < count for kind, count in self._least)
 
     async def chosen(self, commits: list[Commit]) -> list[Commit]:
-        page = Page([str(one.revision) for one in commits], list(map(_entry, commits)))
+        if self.keys is not None:
+            return [commit for commit in commits if await self._holds_for_a_key(commit, self.keys)]
+        entries = [Entry(Json.dump(_row(one)), one.revision, one.meta) for one in commits]
+        return list(compress(commits, await self._tested(Page([""] * len(commits), entries))))
+
+    async def _holds_for_a_key(self, commit: Commit, keys: Keys) -> bool:
+        row = Json.dump(_row(commit))
+        has_keys = False
+        try:
+            async for changed in keys.changed_by(commit):
+                has_keys = True
+                entries = [Entry(_with_key(row, one), commit.revision, commit.meta) for one in changed]
+                if any(await self._tested(Page([one.key for one in changed], entries))):
+                    return True
+        except Compacted:  # the commit has just left the history
+            return False
+        if has_keys or not keys.are_all:
+            return False
+        return any(await self._tested(Page([""], [Entry(row, commit.revision, commit.meta)])))
+
+    async def _tested(self, page: Page) -> list[bool]:
         passed: list[bool] = []
         async for piece in time_slices.in_turns(time_slices.single(page), self._work, self.builder):
             passed += await time_slices.computed(self._work, self._test, piece)
-        return list(compress(commits, passed))
+        return passed
 
 
-def _entry(commit: Commit) -> Entry:
+def _row(commit: Commit) -> dict[str, Any]:
     row = {
         "revision": commit.revision,
         "time": from_micros(commit.meta.time),
@@ -68,7 +115,42 @@ def _entry(commit: Commit) -> Entry:
         **parts_of(commit.meta.origin)._asdict(),
     }
     totals = {kind: sum([counts.get(kind, 0) for counts in commit.changes.values()]) for kind in TOTALS}
-    return Entry(Json.dump(row | totals), commit.revision, commit.meta)
+    return row | totals
+
+
+def _with_key(row: Json, changed: Changed) -> Json:
+    """Add a key to the row of its commit. Of two members with one name, the later one counts."""
+    members = [] if changed.columns is None else [changed.columns.text[1:-1]]
+    members += [row.text[1:-1], Json.dump({KEY.name: changed.key}).text[1:-1]]
+    return Json(f"{{{', '.join(filter(None, members))}}}")
+
+
+def _path(call: Call, where: pb.Expression, now: int, fields: Sequence[Field]) -> Path:
+    """Return the keys that a condition allows. A builder finds them only if ``key`` is that of a pair."""
+    with suppress(Error):  # the key of a pair has stricter rules than a column
+        return Builder.of(call, Scope("history", fields), now, places=False).program(where).path.value
+    return FULL
+
+
+def _path_of_row(builder: Builder, terms: list[Node], fields: Sequence[Field]) -> Path:
+    """Return the key of the only row, if each column of the primary key equals a constant that has one spelling."""
+    pieces = []
+    for field in fields:
+        kind = class_of(named(field.type)).plain
+        equal = [_value(builder, one) for op, one in _comparisons(terms, field.name.lower()) if op == pb.OP_EQ]
+        if not equal or type(equal[0]) is not kind:
+            return FULL
+        pieces.append(equal[0])
+    return point(key_of(pieces))
+
+
+def _unpadded(path: Path, fields: Sequence[Field]) -> list[Notice]:
+    """Return a notice if a condition takes the number in a primary key for the key of its pair."""
+    if len(fields) == 1 and class_of(named(fields[0].type)).plain is int:
+        for key in sorted(path.keys or ()):
+            if key.isdecimal() and len(key) < len(key_of([0])):
+                return [Notice(f"no row has the key '{key}'", f"write {quoted(fields[0].name)} = {int(key)}")]
+    return []
 
 
 def _range(builder: Builder, terms: list[Node], column: str) -> range:
@@ -100,11 +182,14 @@ def _comparisons(terms: list[Node], column: str) -> Iterator[tuple[int, Node]]:
 def _constant(builder: Builder, operand: Node, column: str) -> int | None:
     if column == "time":
         operand = Node(pb.Step(op=pb.OP_CAST), [operand], name="timestamptz")
+    value = _value(builder, operand)
+    if column == "time" and isinstance(value, datetime):
+        return to_micros(value)
+    return value if type(value) is int else None
+
+
+def _value(builder: Builder, operand: Node) -> Any:
     with suppress(Error):  # it reads a column
         item = builder.translate(operand)
-        value = item.value if item.is_constant else None
-        if column == "time" and isinstance(value, datetime):
-            return to_micros(value)
-        if type(value) is int:
-            return value
+        return item.value if item.is_constant else None
     return None

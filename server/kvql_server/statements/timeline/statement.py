@@ -19,6 +19,7 @@ from kvql_server.sql.expressions.execution import placed
 from kvql_server.statements.read.history_columns import columns
 from kvql_server.statements.timeline.commits import Commit, described
 from kvql_server.statements.timeline.condition import EVER, Condition
+from kvql_server.statements.timeline.keys import primary_key_of
 from kvql_server.statements.timeline.merging import Merged
 from kvql_server.statements.timeline.sight import Sight
 from kvql_server.transaction import Transaction
@@ -41,14 +42,15 @@ async def show(transaction: Transaction, call: Call) -> Result:
         transaction.names.opened.update(newest.names.opened)  # a cursor checks these rights before each fetch
         condition = None
         if command.HasField("where"):
-            make = partial(Condition, call, command.where, transaction.time)
+            primary_key = await primary_key_of(newest, sight, of) if of else None
+            make = partial(Condition, call, command.where, transaction.time, of, primary_key)
             condition = await time_slices.aside(call.work, count_steps(command.where), make)
         limit = command.limit if command.HasField("limit") else sys.maxsize
         reader = _Reader(sight, of or command.namespace, condition)
         rows = Pages(_rows(reader, limit, _verbose_row if command.verbose else _row), closing.pop_all().close)
     rows.check = call.access.check_while_reading(newest, call.principal, sight.existing)
     rows.on_error = lambda error: placed(error, call.places)
-    return Result(columns(verbose=command.verbose), rows)
+    return Result(columns(verbose=command.verbose), rows, notices=condition.notices if condition else [])
 
 
 async def _rows(reader: _Reader, limit: int, row_of: Callable[[Commit], _Row]) -> AsyncIterator[list[_Row]]:
@@ -98,6 +100,8 @@ class _Reader:
         return commits if self._condition is None else await self._condition.chosen(commits)
 
     async def _next(self) -> Commit | None:
+        if self._condition is not None and self._condition.keys is not None:
+            self._until = await self._condition.keys.newest(self._sight, self._until)
         revision = await self._chosen.newest(self._until)
         self._until = revision - 1
         parts = await self._chosen.at(revision)

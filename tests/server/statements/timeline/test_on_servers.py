@@ -145,3 +145,28 @@ def test_the_last_revision_is_the_newest_commit(server_of: Callable[[str], Serve
         check("DELETE FROM shop WHERE key < ? BATCHES OF ?")
         con.executescript("BEGIN; TRUNCATE shop; PUT a 1; COMMIT")
         check("TRUNCATE shop; PUT ? ?")
+
+
+def test_a_hidden_key_finds_no_commit(admin: Any, user: Any) -> None:
+    admin.executescript(
+        """PUT 'mine:1' 1, secret 1; GRANT READ ON NAMESPACE main WHERE key LIKE 'mine:%' TO user;
+        UPDATE secret 2; UPDATE 'mine:1' 2; INSERT INTO hidden VALUES ('mine:1', 1), ('secret', 1)"""
+    )
+    for where in ("key = 'secret'", "key LIKE 's%'", "upper(key) = 'SECRET'", "1 / (length(key) - 6) > 0"):
+        assert listed(user, f"WHERE key NOT LIKE '%:%' AND {where}") == listed(user, "WHERE key = 'secret'") == []
+    assert listed(user, "WHERE 1 / (strpos(key, 'secret') - 1) <> 0") == listed(user, "WHERE key = 'mine:1'")
+    assert [changes for changes, _ in listed(user, "WHERE key = 'mine:1'")] == [
+        {"main": {"updated": 1}},
+        {"main": {"inserted": 1, "definition": "created"}},
+    ]
+
+
+def test_a_prepared_statement_finds_the_commits_of_a_row(ports: Server, admin: Any) -> None:
+    admin.executescript(
+        "CREATE TABLE c (id int PRIMARY KEY); INSERT INTO c VALUES (1), (2); DELETE FROM c WHERE id = 2"
+    )
+    with connect(ports) as pg:
+        for where, value in (("id = %s", 2), ("id = %s", "2"), ("key = %s", "000000000002")):
+            assert len(pg.execute(f"SHOW HISTORY OF c WHERE {where}", [value], prepare=True).fetchall()) == 2
+        found = pg.execute("SELECT key.event, id FROM HISTORY OF c WHERE id >= %s", [2]).fetchall()
+        assert found == [("PUT", 2), ("DELETE", 2)]
