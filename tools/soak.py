@@ -54,6 +54,9 @@ SOAKS: Final[dict[str, Soak]] = {
         "tests.soak.forks", "200 forks in the middle of transactions and statements: every child connects", 0.5
     ),
     "sharing": Soak("tests.soak.sharing", "programs that share a folder: killed and suspended while all write", 0.5),
+    "backups": Soak(
+        "tests.soak.backups", "a server, its backup and restores, all killed: each restore is one revision"
+    ),
     "attacks": Soak("tests.soak.attacks", "attacks on the server, several at once: another user goes on working"),
     "model": Soak("tests.soak.model", "both engines against dictionaries, by hypothesis", 0.5),
     "memory": Soak("tests.soak.memory", "steady writes on four ports: the server's memory levels off"),

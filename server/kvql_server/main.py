@@ -19,7 +19,7 @@ from kvql_server.system.exits import StartError, fail
 from kvql_server.system.reloading import Reloader
 from kvql_server.tools.cli.health import health
 from kvql_server.tools.cli.user_commands import keys, users
-from kvql_server.tools.commands import backup, copy, reset_time, status, verify
+from kvql_server.tools.commands import backup, copy, reset_time, restore, status, verify
 
 SWITCH_S: Final = 0.0005
 """The time, in seconds, after which a computing thread must give Python's global lock to the event loop. Python's
@@ -57,6 +57,10 @@ def main() -> None:
     "--checkpoint-interval", "checkpoint_interval_s", type=float, metavar="SECONDS", help="Between checkpoints (300)."
 )
 @click.option("--history", metavar="DURATION", help="How long old values are kept (7d in a new folder, else 1h).")
+@click.option("--backup-to", metavar="URL", help="Keep a backup up to date: file:///FOLDER or s3://BUCKET/PREFIX.")
+@click.option("--backup-key-file", metavar="FILE", help="Encrypt that backup with the key in this file.")
+@click.option("--backup-no-encryption", is_flag=True, default=None, help="Write it to S3 without a key.")
+@click.option("--backup-keep", metavar="DURATION", help="How long it keeps earlier states (7d).")
 @click.option("--plain-text", is_flag=True, default=None, help="Without TLS; on loopback only.")
 @click.option(
     "--isolation",
@@ -159,7 +163,7 @@ def _renew(folder: Path, hosts: tuple[str, ...], authority: Path | None) -> None
         )
 
 
-for tool in (gateway, users, keys, verify, backup, copy, status, health, reset_time):
+for tool in (gateway, users, keys, verify, backup, restore, copy, status, health, reset_time):
     main.add_command(tool)
 
 

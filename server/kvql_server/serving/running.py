@@ -15,6 +15,7 @@ import sys
 import threading
 import time
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -33,6 +34,7 @@ from kvql_server.frontends.grpc.server import Health, Server, grpc_server, set_h
 from kvql_server.frontends.grpc.urls import advertised_url, announce, local_url
 from kvql_server.request.idempotency import count_stored
 from kvql_server.serving import damage, http_port
+from kvql_server.serving.backup_process import BackupProcess
 from kvql_server.serving.first_users import is_public, make_users, read_users
 from kvql_server.serving.ports import Ports
 from kvql_server.serving.store import engine_failed, open_engine, open_mongodb
@@ -54,6 +56,7 @@ async def serve(reloader: Reloader, *, print_port: bool) -> int:
     if settings.advertise:
         address(settings.advertise, "advertise")
     http_port.check(settings)
+    backup = BackupProcess(settings)
     public = is_public(settings)
     if settings.plain_text and public:
         raise StartError("plain text is for loopback and Unix sockets only; leave out --plain-text", exits.USAGE)
@@ -74,11 +77,13 @@ async def serve(reloader: Reloader, *, print_port: bool) -> int:
         engine = open_engine(settings, clock, is_server=True)
     try:
         try:
-            return await _serve_engine(reloader, engine, clock, ports)
+            return await _serve_engine(reloader, engine, clock, ports, backup)
         finally:
             await engine.close()
     except base.EngineError as e:
         raise engine_failed(e) from e
+    finally:
+        backup.stop()
 
 
 async def _open_or_forward(settings: Settings, clock: SystemClock, ports: Ports) -> Any:
@@ -144,12 +149,14 @@ def _pass_on(settings: Settings, executor: Executor) -> None:
         archiving.limit_history_memory(settings.history_memory_bytes)
 
 
-async def _serve_engine(reloader: Reloader, engine: LockedEngine, clock: SystemClock, ports: Ports) -> int:
+async def _serve_engine(
+    reloader: Reloader, engine: LockedEngine, clock: SystemClock, ports: Ports, backup: BackupProcess
+) -> int:
     settings = reloader.settings
     host, port = ports.host, ports.port
     executor = Executor(engine, clock, settings)
     ports.followed, ports.executor = None, executor
-    executor.sessions.figures.sources += [ports.gauges, damage.gauges]
+    executor.sessions.figures.sources += [ports.gauges, damage.gauges, partial(backup.gauges, engine)]
     executor.sessions.reloader = reloader
     reloader.follow(lambda: _pass_on(settings, executor))
     await executor.start()
@@ -170,6 +177,7 @@ async def _serve_engine(reloader: Reloader, engine: LockedEngine, clock: SystemC
         server.add_generic_rpc_handlers((others := Peers(executor.peers, settings),))
         executor.peers.meet(advertised_url(settings, host, port if port < 0 else bound), others.send)
     await server.start()
+    backup.start()
     maintenance = [asyncio.create_task(work) for work in (service.tick(), service.show_gateways())]
     place = f"unix:{host}" if port < 0 else f"{host}:{bound}"
     audit.event("start", "ok", actor="kvql-server", what=place)

@@ -70,6 +70,14 @@ class Settings(Struct, frozen=True):
     history_memory_bytes: int = 64 * MEBIBYTE
     """The approximate memory, in bytes, for the history of all namespaces of a folder. The rest is read from its files,
     so no history is lost."""
+    backup_to: str = ""
+    """The URL of a backup that the server keeps up to date: ``file:///FOLDER`` or ``s3://BUCKET/PREFIX``."""
+    backup_key_file: str = ""
+    """A file with at least 32 random bytes, with which that backup is encrypted."""
+    backup_no_encryption: bool = False
+    """Whether a backup in S3 may be written without a key."""
+    backup_keep: str = ""
+    """How long that backup keeps earlier states, such as ``30d``. The backup remembers it. Until then, it is ``7d``."""
     max_bytes: int = 0
     """The approximate limit, in bytes, for all data, including history and dropped namespaces, counted as if they were
     in memory. 0 means no limit."""

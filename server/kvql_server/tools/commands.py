@@ -1,5 +1,5 @@
-"""Define the commands ``kvql-server verify``, ``backup``, ``copy``, ``status`` and ``reset-time``: their options,
-output and exit codes.
+"""Define the commands ``kvql-server verify``, ``backup``, ``restore``, ``copy``, ``status`` and ``reset-time``: their
+options, output and exit codes.
 
 The modules that do the work are imported inside the functions. So ``kvql-server start``, which imports this module too,
 does not load them.
@@ -8,7 +8,9 @@ does not load them.
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import os
+import re
 import signal
 import sys
 import time
@@ -23,12 +25,15 @@ import msgspec
 from kvql.names import counted
 from kvql.values import from_micros, timestamp_text
 from kvql_server.engines import base
+from kvql_server.system import backup_options
+from kvql_server.system.config import SettingsError
 from kvql_server.system.exits import DAMAGED, FAILED, FOLDER, LOCKED, TORN, USAGE, fail, load_settings
 from kvql_server.system.settings import MONGODB
 from kvql_server.tools.findings import Effect
 
 if TYPE_CHECKING:
     from kvql_server.engines.disk.files import Reader
+    from kvql_server.tools.continuous.restoring import Restoration
     from kvql_server.tools.examine import Examination
     from kvql_server.tools.places import Place
     from kvql_server.tools.repair import Plan
@@ -51,21 +56,30 @@ def _reported(target: str) -> Iterator[Place]:
     used, print the error and end the program with an exit code."""
     from kvql_server.tools import places
 
+    _refuse_backup_url(target)
     if target.startswith(MONGODB):
         fail("this command works on the files of a store, and one in MongoDB has none; make a backup first", USAGE)
     with _exit_codes(target), places.opened(target) as place:
         yield place
 
 
+def _refuse_backup_url(target: str) -> None:
+    if backup_options.is_url(target):
+        fail("only backup, restore and verify take the URL of a backup; restore it to a folder first", USAGE)
+
+
 @contextlib.contextmanager
 def _exit_codes(target: str) -> Iterator[None]:
+    from kvql_server.tools.continuous.errors import Away
     from kvql_server.tools.examine import NoStore
     from kvql_server.tools.targets import NoBackup
 
     try:
         yield
-    except base.BadAddress as e:
+    except (base.BadAddress, SettingsError) as e:
         fail(str(e), USAGE)
+    except Away as e:
+        fail(str(e), FOLDER)
     except NoBackup as e:
         fail(str(e), DAMAGED if e.damaged else FAILED)
     except base.Locked as e:
@@ -86,15 +100,23 @@ def _exit_codes(target: str) -> Iterator[None]:
 @click.option("--repair", is_flag=True, help="Repair what is safe to repair; asks first, keeps the original files.")
 @click.option("--hash", "hashed", is_flag=True, help="Print a hash over all pairs, the same for the same content.")
 @click.option("--yes", is_flag=True, help="Repair without asking.")
-def verify(target: str, repair: bool, hashed: bool, yes: bool) -> None:
+@click.option("--key-file", metavar="FILE", help="The key of an encrypted backup.")
+@click.option("--as-of", metavar="TIME|REVISION", help="Check this earlier state of a backup at a URL.")
+def verify(target: str, repair: bool, hashed: bool, yes: bool, key_file: str | None, as_of: str | None) -> None:
     """Check every byte of a store. Changes nothing without --repair.
 
     A server on a folder must be stopped. Programs may use the folder, and servers a store in etcd
-    (etcd://HOST:PORT/PREFIX).
+    (etcd://HOST:PORT/PREFIX). A backup at file://… or s3://… is restored to a temporary folder, and checked there.
     """
     from kvql_server.engines.disk.program_lock import ProgramLock
     from kvql_server.tools.examine import examine
 
+    if backup_options.is_url(target):
+        if repair:
+            fail("a backup at a URL cannot be repaired; restore an earlier state with --as-of", USAGE)
+        _verify_backup(target, key_file, as_of, hashed=hashed)
+        return
+    _need_url({"--key-file": key_file, "--as-of": as_of})
     with _reported(target) as place:
         lock = place.lock(to_change=repair)
         try:
@@ -280,11 +302,23 @@ def reset_time(folder: str, yes: bool) -> None:
 @click.argument("to", metavar="TO")
 @click.option("--as-of", metavar="TIME|REVISION", help="Copy the store as it was then: 42, or '2 hours ago'.")
 @click.option("--partial", is_flag=True, help="With --as-of, leave namespaces empty whose history is too short.")
-def backup(target: str, to: str, as_of: str | None, partial: bool) -> None:
-    """Copy a store to the new folder TO. The store may be in use.
+@click.option("--follow", is_flag=True, help="Send new commits to the URL every second, until SIGTERM or Ctrl-C.")
+@click.option("--key-file", metavar="FILE", help="Encrypt the backup at the URL with the key in this file.")
+@click.option("--no-encryption", is_flag=True, help="Write to S3 without a key.")
+@click.option("--keep", metavar="DURATION", help="How long the URL keeps earlier states (as before, at first 7d).")
+@click.option("--take-over", is_flag=True, help="Write to the URL although a copy of this store has written there.")
+@click.option("--for-server", is_flag=True, hidden=True)
+def backup(target: str, to: str, as_of: str | None, partial: bool, **flags: Any) -> None:
+    """Copy a store to the new folder TO, or bring the backup at the URL TO up to date. The store may be in use.
 
     The store is in the folder DIR, in etcd (etcd://HOST:PORT/PREFIX), or in MongoDB (mongodb://HOST:PORT/DATABASE).
+    A backup of a folder can be at file:///FOLDER or s3://BUCKET/PREFIX. Then only what it lacks is sent.
     """
+    if backup_options.is_url(to) and as_of is None and not partial:
+        _send(target, to, **flags)
+        return
+    _need_url({"--" + name.replace("_", "-"): value for name, value in flags.items()})
+    _refuse_backup_url(target)
     if as_of is not None:
         _copy_earlier(target, to, as_of, is_partial=partial)
     elif partial:
@@ -293,15 +327,21 @@ def backup(target: str, to: str, as_of: str | None, partial: bool) -> None:
         _copy(target, to)
 
 
+def _moment(as_of: str) -> tuple[int | None, int | None]:
+    from kvql_server.tools import earlier_store
+
+    try:
+        return earlier_store.point_of(as_of)
+    except ValueError as e:
+        fail(f"--as-of: {e}", USAGE)
+
+
 def _copy_earlier(target: str, to: str, as_of: str, *, is_partial: bool) -> None:
     import asyncio
 
     from kvql_server.tools import earlier_store
 
-    try:
-        point = earlier_store.point_of(as_of)
-    except ValueError as e:
-        fail(f"--as-of: {e}", USAGE)
+    point = _moment(as_of)
     if "://" in to:
         fail("with --as-of, TO must be a folder; kvql-server copy can then move it", USAGE)
     _exit_at_sigterm()
@@ -335,6 +375,9 @@ def _copy(target: str, to: str) -> bool:
     from kvql_server.tools import places
     from kvql_server.tools.backup import copy_store
 
+    _refuse_backup_url(to)
+    if re.match(r"\w+://", to) and not (places.is_url(to) or to.startswith(MONGODB)):
+        fail("the URL of a backup must begin with file:// or s3://", USAGE)
     _exit_at_sigterm()
     name = to.partition("?")[0]
     if target.startswith(MONGODB) or to.startswith(MONGODB):
@@ -378,6 +421,98 @@ def _progress() -> Iterator[Callable[[str], None]]:
         show("")
 
 
+# ── continuous backups ────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def _need_url(options: dict[str, object]) -> None:
+    for name, value in options.items():
+        if value not in (None, False):
+            fail(f"{name} needs the URL of a backup, such as file:///backups/kvql or s3://bucket/kvql", USAGE)
+
+
+def _send(
+    folder: str,
+    url: str,
+    *,
+    follow: bool,
+    key_file: str | None,
+    no_encryption: bool,
+    keep: str | None,
+    take_over: bool,
+    for_server: bool,
+) -> None:
+    from kvql_server.system import audit
+    from kvql_server.tools import places
+    from kvql_server.tools.continuous import ending, following
+
+    if places.is_url(folder) or folder.startswith(MONGODB) or backup_options.is_url(folder):
+        fail("a backup at a URL needs a store in a folder; copy other stores to a new folder", USAGE)
+    with _exit_codes(folder):
+        options = backup_options.for_writing(url, key_file, no_encryption, keep)
+        with places.opened(folder), following.writer(folder, options) as writer:
+            writer.sender.forces = take_over
+            if follow:
+                audit.start_logging("json" if for_server else "text", "info")
+                with ending.ending(options.address.name, with_input=for_server) as wait:
+                    writer.follow(wait)
+                return
+            with _progress() as writer.sender.show:
+                point = writer.once()
+    sent = f"{writer.sender.sent_bytes:,} bytes sent"
+    click.echo(f"{options.address.name}: store {point.store}, up to revision {point.revision}, {sent}")
+    _warn(filter(None, [*point.lacks, writer.upkeep_error]))
+
+
+@click.command()
+@click.argument("url", metavar="URL")
+@click.argument("to", metavar="DIR")
+@click.option("--key-file", metavar="FILE", help="The key of an encrypted backup.")
+@click.option("--as-of", metavar="TIME|REVISION", help="Restore the store as it was then: 42, or '2 hours ago'.")
+@click.option("--partial", is_flag=True, help="With --as-of, leave namespaces empty whose history is too short.")
+def restore(url: str, to: str, key_file: str | None, as_of: str | None, partial: bool) -> None:
+    """Write a backup to the new folder DIR, with its history, and verify it.
+
+    The backup is at file:///FOLDER or s3://BUCKET/PREFIX. A backup in a plain folder is a store already: copy it.
+    """
+    if partial and as_of is None:
+        fail("--partial needs --as-of", USAGE)
+    if "://" in to:
+        fail("DIR must be a folder; kvql-server copy can then move the store", USAGE)
+    _exit_at_sigterm()
+    done = _restore(url, to, key_file, as_of, is_partial=partial)
+    click.echo(f"{to}: store {done.store}, up to revision {done.revision}, {done.size:,} bytes, verified")
+    click.echo(f"from the point of {timestamp_text(from_micros(done.point.time))}")
+    _warn(done.warnings)
+
+
+def _restore(url: str, to: str, key_file: str | None, as_of: str | None, *, is_partial: bool = False) -> Restoration:
+    from kvql_server.tools.continuous import restoring
+    from kvql_server.tools.continuous.choosing import Moment
+    from kvql_server.tools.continuous.points import Points
+
+    moment = Moment() if as_of is None else Moment(*_moment(as_of))
+    with _exit_codes(to), _progress() as show:
+        points = Points.at(backup_options.for_reading(url, key_file))
+        return restoring.restore(points, to, moment, show, is_partial=is_partial)
+
+
+def _verify_backup(url: str, key_file: str | None, as_of: str | None, *, hashed: bool) -> None:
+    import tempfile
+
+    from kvql_server.engines.disk.os_files import OsReader
+
+    _exit_at_sigterm()
+    with _exit_codes("the temporary folder"), tempfile.TemporaryDirectory(prefix="kvql-verify-") as work:
+        done = _restore(url, folder := os.path.join(work, "store"), key_file, as_of)
+        for name, point in (("oldest", done.oldest), ("checked", done.point)):
+            click.echo(f"{name} point: revision {point.revision}, {timestamp_text(from_micros(point.time))}")
+        click.echo(f"{counted(done.points, 'point')}; a restore writes {done.size:,} bytes")
+        _warn(done.warnings)
+        click.echo(_verdict(done.examination))
+        if hashed:
+            _print_hash(OsReader(), dataclasses.replace(done.examination, folder=folder))
+
+
 # ── status ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
@@ -394,10 +529,11 @@ def status(target: str | None, data: str | None, engine: str | None, form: str) 
     import asyncio
 
     from kvql_server.tools.places import is_url
-    from kvql_server.tools.status import figures
+    from kvql_server.tools.status import backups, figures
 
     if target is not None and (data is not None or engine is not None):
         fail("name the store once, as TARGET or with --data or --engine", USAGE)
+    _refuse_backup_url(target or "")
     if target is not None and "://" in target and not (is_url(target) or target.startswith(MONGODB)):
         fail(f"status does not support servers yet; use the folder of the store instead of {target}", USAGE)
     settings = load_settings({"data": data, "engine": engine})
@@ -410,7 +546,10 @@ def status(target: str | None, data: str | None, engine: str | None, form: str) 
             lines = in_mongodb.lines(found := asyncio.run(in_mongodb.figures(target)))
     else:
         with _reported(target) as place:
-            lines = _status_lines(found := place.state() | figures(place.reader, place.folder, time.time()))
+            found = place.state() | figures(place.reader, place.folder, time.time())
+        if not is_url(target) and (reports := backups(target, found["revision"], time.time())):
+            found["backups"] = reports
+        lines = _status_lines(found)
     if form == "json":
         click.echo(msgspec.json.encode(found))
     else:
@@ -433,6 +572,8 @@ def _status_lines(found: dict[str, Any]) -> Iterator[tuple[str, str]]:
         yield "disk", f"{free:,} bytes free, of which writes may use {writable:,}"
     for name in ("folder", "format", "store", "epoch", "revision"):
         yield name, str(found[name])
+    for report in found.get("backups", ()):
+        yield "backup", _backup(report)
     if found["ahead_s"] > _AHEAD_S:
         ahead = timedelta(seconds=found["ahead_s"])
         yield "time", f"{ahead} ahead of the system's clock; to set it back, stop the server and use reset-time"
@@ -483,6 +624,18 @@ def _gateway(report: dict[str, Any]) -> str:
     if silent_s > _SILENT_S:
         return f"{text}, no report for {_age(silent_s)}"
     return f"{text}, {report['behind_ms'] / 1000:.1f} s behind"
+
+
+def _backup(report: dict[str, Any]) -> str:
+    if report["revision"] is None:
+        state = f"no point yet after {_age(report['checked_s'])}"
+    elif report["lag_revisions"]:
+        behind = f"{counted(report['lag_revisions'], 'revision')} and {_age(round(report['lag_s']))} behind"
+        state = f"up to revision {report['revision']}, {behind}"
+    else:
+        state = f"up to revision {report['revision']}, 0 s behind, checked {_age(report['checked_s'])} ago"
+    failure = report["error"] and f"FAILED: {report['error']}"
+    return "; ".join(filter(None, [f"{report['url']}, {state}", failure, report["lacks"]]))
 
 
 def _age(seconds: int) -> str:

@@ -67,7 +67,33 @@ async def copy(
         work = stack.enter_context(tempfile.TemporaryDirectory(prefix=f"{name}-", dir=beside))
         engine = await _opened(source, os.path.join(work, "now"), show)
         stack.push_async_callback(engine.close)
-        earlier = _Earlier(engine, stack.enter_context(closing(engine.snapshot())))
+        folder = os.path.join(work, "then")
+        _, empty = await _write(engine, folder, point, show, is_partial=is_partial)
+        return copy_store(OsReader(), folder, target, show), empty
+
+
+async def write(
+    source: str, folder: str, point: tuple[int | None, int | None], show: Callable[[str], None], *, is_partial: bool
+) -> tuple[int, list[str]]:
+    """Write the earlier state of a folder that no server uses, without checking it. Return its revision, and the
+    namespaces that it leaves empty."""
+    engine = opening.beside_others(source, SystemClock(), read_only=True, wait_s=0)
+    try:
+        return await _write(engine, folder, point, show, is_partial=is_partial)
+    finally:
+        await engine.close()
+
+
+async def _write(
+    engine: ManagedEngine,
+    folder: str,
+    point: tuple[int | None, int | None],
+    show: Callable[[str], None],
+    *,
+    is_partial: bool,
+) -> tuple[int, list[str]]:
+    with closing(engine.snapshot()) as newest:
+        earlier = _Earlier(engine, newest)
         await earlier.find(*point)
         if earlier.lacking and not is_partial:
             raise NoBackup(
@@ -75,9 +101,9 @@ async def copy(
                 "time, or pass --partial to leave these namespaces empty"
             )
         show(f"reading revision {earlier.revision}")
-        folder, period = os.path.join(work, "then"), engine.history_defaults[0]
+        period = engine.history_defaults[0]
         await new_folder.write(folder, earlier.revision, earlier.time, earlier.storages, earlier.pages(), period)
-        return copy_store(OsReader(), folder, target, show), list(earlier.lacking.values())
+        return earlier.revision, list(earlier.lacking.values())
 
 
 async def _opened(source: str, folder: str, show: Callable[[str], None]) -> ManagedEngine:

@@ -15,6 +15,7 @@ from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.hashtable import checkpoint_file
 from kvql_server.engines.hashtable.layers.stack import Stack
 from kvql_server.engines.hashtable.saving.room import ERASURE_WAITS
+from kvql_server.system import backup_reports
 from kvql_server.tools.examine import NoStore
 
 AGAIN: Final = 20
@@ -41,6 +42,22 @@ def figures(reader: Reader, folder: str, now: float) -> dict[str, Any]:
         if again + 1 < AGAIN:
             time.sleep(AGAIN_S)
     raise missing(path)
+
+
+def backups(folder: str, revision: int, now: float) -> list[dict[str, Any]]:
+    """Describe the continuous backups of a store that is at this revision."""
+    return [
+        {
+            "url": report.url,
+            "revision": report.revision if report.point else None,
+            "lag_revisions": max(0, revision - report.revision),
+            "lag_s": report.lag_s(revision, now),
+            "checked_s": max(0, round(now - report.current_at / 1_000_000)),
+            "error": report.error or None,
+            "lacks": report.lacks or None,
+        }
+        for report in backup_reports.read_all(folder)
+    ]
 
 
 def read_manifest(reader: Reader, folder: str) -> Manifest:

@@ -1,0 +1,40 @@
+"""Decide whether a store may add points to a backup that has some.
+
+A restore takes the newest point. So a copy of the store, or a restored one, must not write while the store itself goes
+on: its older state would hide the right one.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from kvql_server.tools.continuous import marks
+from kvql_server.tools.continuous.errors import Refused
+from kvql_server.tools.continuous.marks import Marks, Restored
+from kvql_server.tools.continuous.points import Point
+
+_TAKE_OVER: Final = "choose another URL, or stop the other store and run kvql-server backup once with --take-over"
+
+
+def admit(
+    url: str, newest: Point, own: Marks, store: str, reach: int, origin: Restored | None, *, forces: bool
+) -> None:
+    """Raise :class:`Refused` unless the store may write. ``reach`` is the highest revision that it has used or
+    reserved. If the operator ``forces`` it, any descendant of the backup's stores may."""
+    is_same_folder = newest.lock_id == own.lock_id
+    if not is_same_folder and marks.is_held(newest.lock, newest.lock_id):
+        raise Refused(f"another process already writes to {url}; stop it, or choose another URL")
+    if origin is not None and origin.backup != newest.backup:
+        origin = None
+    has_written = own.report is not None and own.report.backup == newest.backup
+    if newest.store != store and origin is None and not has_written:
+        raise Refused(f"{url} has the backup of another store, {newest.store}; restore that, or choose another URL")
+    if forces:
+        return
+    if newest.store != store:
+        if origin is None or (origin.newest_store, origin.newest_revision) != (newest.store, newest.revision):
+            raise Refused(f"another store, {newest.store}, has written to {url} meanwhile; {_TAKE_OVER}")
+    elif reach < newest.revision:
+        raise Refused(f"{url} has revision {newest.revision}, which this store lacks; restore it, or {_TAKE_OVER}")
+    elif not is_same_folder and (own.report is None or own.report.point != newest.number):
+        raise Refused(f"another copy of this store has written to {url} meanwhile; {_TAKE_OVER}")

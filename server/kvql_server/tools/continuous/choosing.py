@@ -1,0 +1,114 @@
+"""Find the point of a backup from which a restore gets the state at a revision or a time."""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_left
+from collections.abc import Callable
+from contextlib import suppress
+from typing import NamedTuple
+
+from kvql.values import from_micros, timestamp_text
+from kvql_server.tools.continuous.errors import Broken, NoPlace
+from kvql_server.tools.continuous.points import Point, Points
+from kvql_server.tools.targets import NoBackup
+
+
+class Moment(NamedTuple):
+    """A revision, or a time in microseconds since 1970. Neither stands for the newest state."""
+
+    revision: int | None = None
+    time: int | None = None
+
+
+class Choice(NamedTuple):
+    point: Point
+    moment: Moment
+    """The state to which the point must be taken back, if any."""
+    before: Point | None = None
+    """The point directly before it."""
+
+
+class Chooser:
+    """The points that a backup had at one moment. It reads few of them, and passes over damaged ones if it can."""
+
+    def __init__(self, points: Points) -> None:
+        self._points = points
+        self._numbers = array("q", (number for number, _ in points.numbers()))
+        if not self._numbers:
+            raise NoPlace(f"there is no backup at {points.url}")
+        self.last_number = self._numbers[-1]
+        self._read: dict[int, Point] = {}
+
+    def __len__(self) -> int:
+        return len(self._numbers)
+
+    def _at(self, index: int) -> Point:
+        if index not in self._read:
+            self._read[index] = self._points.point(self._numbers[index])
+        return self._read[index]
+
+    def _last_until(self, index: int) -> Point | None:
+        for at in range(index, -1, -1):
+            with suppress(Broken):
+                return self._at(at)
+        return None
+
+    def _first_from(self, index: int) -> Point:
+        for at in range(index, len(self) - 1):
+            with suppress(Broken):
+                return self._at(at)
+        return self._at(len(self) - 1)
+
+    @property
+    def newest(self) -> Point:
+        """The newest point that can be read."""
+        return self._last_until(len(self) - 1) or self._at(len(self) - 1)
+
+    @property
+    def oldest(self) -> Point:
+        return self._first_from(0)
+
+    def _index(self, number: int) -> int:
+        return bisect_left(self._numbers, number)
+
+    def choose(self, moment: Moment, now: int) -> Choice:
+        if moment.revision is not None:
+            return self._by_revision(moment.revision)
+        if moment.time is not None and moment.time > now:
+            raise NoBackup(f"--as-of is in the future: the time is {timestamp_text(from_micros(now))}")
+        if moment.time is not None and moment.time < self.newest.until:
+            return self._by_time(moment.time)
+        try:
+            return Choice(self._at(len(self) - 1), Moment())
+        except Broken as e:
+            raise Broken(f"{e}; for the state before it, pass --as-of {self.newest.revision}") from None
+
+    def _first(self, low: int, last: Point, is_enough: Callable[[Point], bool]) -> tuple[Point, Point | None]:
+        """Return the first point from the index ``low`` on that is late enough, and the point directly before it."""
+        indexes = range(low, self._index(last.number))
+        at = low + bisect_left(indexes, True, key=lambda index: is_enough(self._first_from(index)))
+        point = self._first_from(at)
+        before = self._last_until(at - 1)
+        return point, before if before is not None and before.number == point.number - 1 else None
+
+    def _by_time(self, time: int) -> Choice:
+        point, before = self._first(0, self.newest, lambda one: one.until > time)
+        if before is not None and time <= point.previous_until:
+            return Choice(before, Moment())
+        return Choice(point, Moment(time=time), before)
+
+    def _by_revision(self, revision: int) -> Choice:
+        """A restored store uses the revisions after its restore again. The newest store that made this one counts."""
+        chosen = None
+        last: Point | None = self.newest
+        while last is not None:
+            if revision <= last.revision:
+                chosen = last
+                if revision > last.restored_revision:
+                    break
+            last = self._last_until(min(self._index(last.first), self._index(last.number)) - 1)
+        if chosen is None:
+            raise NoBackup(f"--as-of is in the future: the newest revision in the backup is {self.newest.revision}")
+        point, before = self._first(self._index(chosen.first), chosen, lambda one: one.revision >= revision)
+        return Choice(point, Moment(revision) if revision < point.revision else Moment(), before)

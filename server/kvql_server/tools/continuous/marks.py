@@ -1,0 +1,110 @@
+"""Keep the files that connect the folder of a store with a backup: a lock and a report for each URL, and the origin of
+a restored store."""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import hashlib
+import os
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+
+from kvql_server.engines import base
+from kvql_server.engines.disk.manifest import write_whole
+from kvql_server.engines.disk.os_files import OsFiles, open_lock_file, try_flock
+from kvql_server.engines.disk.program_lock import wait_for
+from kvql_server.system import backup_reports
+from kvql_server.system.backup_options import Address, S3Address
+from kvql_server.system.backup_reports import Report
+
+RESTORED: Final = "restored.json"
+LOCK_WAIT_S = 0.5
+_UNWRITABLE: Final = (errno.EROFS, errno.EACCES, errno.EPERM, errno.ENOSPC, errno.EDQUOT)
+
+
+class Restored(msgspec.Struct, frozen=True):
+    """The origin of a restored store."""
+
+    store: str
+    revision: int
+    time: int
+    """The new store, its revision, and the time of the restore."""
+    backup: str
+    newest_store: str
+    newest_revision: int
+    """The backup, and its newest point at that time."""
+
+    def write(self, folder: str) -> None:
+        write_whole(OsFiles(), os.path.join(folder, RESTORED), msgspec.json.encode(self))
+
+
+def restored(folder: str, store: str) -> Restored | None:
+    with suppress(FileNotFoundError, msgspec.MsgspecError), open(os.path.join(folder, RESTORED), "rb") as file:
+        found = msgspec.json.decode(file.read(), type=Restored)
+        return found if found.store == store else None
+    return None
+
+
+def _identity(status: os.stat_result) -> str:
+    """Return a text that no copy of a file shares. Inodes are used again, but nobody can set the ctime."""
+    return f"{status.st_ino}-{status.st_ctime_ns}"
+
+
+def is_held(path: bytes, identity: str) -> bool:
+    """Return whether a process on this machine holds the lock of a ``Marks``."""
+    with suppress(OSError):
+        if _identity(os.stat(path)) == identity:
+            with open(path, "rb") as file:
+                return not try_flock(file.fileno(), fcntl.LOCK_SH)
+    return False
+
+
+class Marks:
+    """The lock and the report of one URL. A folder that cannot be written has neither. Close it after use."""
+
+    def __init__(self, folder: str, address: Address) -> None:
+        """Raises :class:`base.Locked` if another process sends this folder to this URL."""
+        endpoint = address.endpoint if isinstance(address, S3Address) else ""
+        key = hashlib.sha256(os.fsencode(f"{address.name} {endpoint}")).hexdigest()[:16]
+        stem = os.path.join(os.path.abspath(folder), f"backup-{key}")
+        self.lock = os.fsencode(f"{stem}.lock")
+        self._report_path = f"{stem}.json"
+        self._fd = _opened(f"{stem}.lock")
+        if self._fd is None:
+            self.lock_id = str(os.stat(folder).st_ino)
+        else:
+            self.lock_id = _identity(os.fstat(fd := self._fd))
+            if not wait_for(lambda: try_flock(fd, fcntl.LOCK_EX), LOCK_WAIT_S):
+                self.close()
+                raise base.Locked(f"another process already writes the backup of {folder} to {address.name}")
+        self.report = backup_reports.read(self._report_path)
+
+    def write(self, report: Report) -> None:
+        """Try to replace the report. A backup is not less valid without it."""
+        self.report = report
+        if self._fd is None:
+            return
+        with suppress(OSError):
+            if not os.path.samestat(os.stat(self.lock), os.fstat(self._fd)):
+                return  # the folder was replaced
+            with open(open_lock_file(self._report_path), "r+b") as file:
+                file.write(report.encode())
+
+    def close(self) -> None:
+        if self._fd is not None:
+            os.close(self._fd)
+            self._fd = None
+
+
+def _opened(path: str) -> int | None:
+    try:
+        return open_lock_file(path)
+    except OSError as e:
+        if e.errno not in _UNWRITABLE:
+            raise
+    with suppress(OSError):
+        return os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    return None

@@ -1,0 +1,42 @@
+"""The operations that a backup needs of its far end. ``in_folder`` and ``in_s3`` have them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple, Protocol
+
+POINTS: Final = "points"
+PIECES: Final = "pieces"
+TEMPORARY: Final = "temporary"
+"""The three folders of a backup. The name of an object is one of them, a slash, and the rest."""
+LIMIT_S = 20.0
+"""The time limit of one call."""
+
+
+class Listed(NamedTuple):
+    name: str
+    size: int
+    time_s: float
+    """When it was written, in seconds since 1970."""
+
+
+class Objects(Protocol):
+    """Each method raises ``Away`` if it fails. An object is visible whole or not at all."""
+
+    def prepare(self, device: int | None) -> int | None:
+        """Get ready for writing. A folder takes the file system on which it was last seen, and returns its own."""
+
+    def put(self, name: str, data: bytes) -> None: ...
+
+    def create(self, name: str, data: bytes) -> bool:
+        """Write an object unless it exists. Return whether it was written."""
+
+    def get(self, name: str) -> bytes | None: ...
+
+    def exists(self, name: str) -> bool: ...
+
+    def page(self, folder: str, after: str) -> tuple[list[Listed], bool]:
+        """Return the first objects of a folder whose names come after this one, and whether there may be more."""
+
+    def delete(self, names: Sequence[str]) -> None:
+        """Remove objects, in this order if possible. Missing ones are no error."""

@@ -1,0 +1,163 @@
+"""Define the points and pieces of a backup, and read and write them.
+
+A piece has the number of the point for which it was sent. A point may name only pieces with its own number, and those
+that the point directly before it names. So retention needs to read only the oldest point that stays.
+"""
+
+from __future__ import annotations
+
+import re
+import zlib
+from collections.abc import Iterator
+from typing import Final, NamedTuple, TypeAlias, TypeVar
+
+import msgspec
+
+from kvql_server.engines.disk import manifest
+from kvql_server.engines.disk.manifest import Manifest
+from kvql_server.system.backup_options import Options
+from kvql_server.tools.continuous.errors import Broken
+from kvql_server.tools.continuous.far_end import FarEnd, objects_at
+from kvql_server.tools.continuous.objects import PIECES, POINTS, Listed
+from kvql_server.tools.continuous.sealing import DIGEST_BYTES, Sealer
+
+T = TypeVar("T")
+
+_POINT: Final = re.compile(rf"{POINTS}/([0-9]{{16}})")
+_PIECE: Final = re.compile(rf"{PIECES}/([0-9]{{16}})-([0-9a-f]{{{2 * DIGEST_BYTES}}})")
+
+
+class Piece(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    number: int
+    digest: bytes
+    size: int
+
+    @property
+    def name(self) -> str:
+        return f"{PIECES}/{self.number:016d}-{self.digest.hex()}"
+
+
+Contents: TypeAlias = dict[str, tuple[Piece, ...]]
+"""The pieces of some files, by their names. Those of a log segment begin after its header."""
+
+
+class Listing(msgspec.Struct, frozen=True):
+    """The part of a point that seldom changes, so that many points share it."""
+
+    manifest: bytes
+    files: Contents
+
+
+class Point(msgspec.Struct, frozen=True, kw_only=True):
+    number: int
+    backup: str
+    """The random id that all points at a URL share."""
+    store: str
+    revision: int
+    time: int
+    """The point has all commits that were in the files at this time, in microseconds since 1970."""
+    until: int
+    """It has no commit after this time, which is a moment later."""
+    previous_until: int
+    """The point before this one was the state of the store until this time."""
+    first: int
+    """The number of the first point of this store."""
+    restored_revision: int
+    """The revision at which this store was restored, or 0."""
+    keep_s: float
+    run: str
+    """The random id of the process that wrote the point."""
+    lock: bytes
+    lock_id: str
+    """The path and the identity of the lock that this process held."""
+    lacks: tuple[str, ...]
+    listing: tuple[Piece, ...]
+    appended: Contents
+    """The pieces of the log that follow those in the listing."""
+
+
+class Whole(NamedTuple):
+    """A point with its listing."""
+
+    point: Point
+    manifest: Manifest
+    listed: Contents
+
+    @property
+    def files(self) -> Contents:
+        return {name: pieces + self.point.appended.get(name, ()) for name, pieces in self.listed.items()}
+
+    @property
+    def pieces(self) -> set[Piece]:
+        return {*self.point.listing, *(piece for pieces in self.files.values() for piece in pieces)}
+
+
+def point_name(number: int) -> str:
+    return f"{POINTS}/{number:016d}"
+
+
+def encode_listing(found: Manifest, files: Contents) -> bytes:
+    return zlib.compress(msgspec.msgpack.encode(Listing(manifest.encode(found), files)))
+
+
+class Points:
+    """The backup at one URL. Reading raises :class:`Broken` if an object is damaged or missing."""
+
+    def __init__(self, far: FarEnd, key: bytes | None) -> None:
+        self.far = far
+        self.url = far.name
+        self.sealer = Sealer(far.name, key)
+
+    @classmethod
+    def at(cls, options: Options) -> Points:
+        return cls(FarEnd(options.address.name, objects_at(options.address)), options.key)
+
+    def numbers(self, after: int = 0) -> Iterator[tuple[int, Listed]]:
+        """Yield the points from the oldest to the newest."""
+        for one in self.far.listed(POINTS, point_name(after) if after > 0 else ""):
+            if found := _POINT.fullmatch(one.name):
+                yield int(found[1]), one
+
+    def pieces(self, start: int = 0) -> Iterator[Piece]:
+        """Yield the pieces in the order of their numbers, from ``start`` on."""
+        for one in self.far.listed(PIECES, f"{PIECES}/{start:016d}" if start else ""):
+            if found := _PIECE.fullmatch(one.name):
+                yield Piece(int(found[1]), bytes.fromhex(found[2]), one.size - self.sealer.extra_bytes)
+
+    def _content(self, name: str) -> bytes:
+        sealed = self.far.get(name)
+        if sealed is None:
+            raise Broken(f"{self.url}/{name} is missing")
+        return self.sealer.open(name, sealed)
+
+    def _decoded(self, name: str, content: bytes, kind: type[T]) -> T:
+        try:
+            return msgspec.msgpack.decode(content, type=kind)
+        except msgspec.DecodeError:
+            raise Broken(f"{self.url}/{name} is damaged") from None
+
+    def point(self, number: int) -> Point:
+        name = point_name(number)
+        return self._decoded(name, self._content(name), Point)
+
+    def piece(self, piece: Piece) -> bytes:
+        content = self._content(piece.name)
+        if self.sealer.digest(content) != piece.digest:
+            raise Broken(f"{self.url}/{piece.name} is damaged")
+        return content
+
+    def whole(self, point: Point) -> Whole:
+        name = point_name(point.number)
+        listing = self._decoded(name, zlib.decompress(b"".join(map(self.piece, point.listing))), Listing)
+        found = manifest.decode(listing.manifest, f"{self.url}/{name}")
+        if found.files != listing.files.keys():
+            raise Broken(f"{self.url}/{name} is damaged")
+        return Whole(point, found, listing.files)
+
+    def put(self, piece: Piece, content: bytes) -> None:
+        self.far.put(piece.name, self.sealer.seal(piece.name, content))
+
+    def create(self, point: Point) -> bool:
+        """Write a point. Return False if another one has its number."""
+        name = point_name(point.number)
+        return self.far.create(name, self.sealer.seal(name, msgspec.msgpack.encode(point)))

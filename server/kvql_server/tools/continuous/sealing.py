@@ -1,0 +1,96 @@
+"""Put the content of an object into its envelope, which detects damage. With a key, it is encrypted by AES-256-GCM.
+
+The name of an object is part of its checksum or tag, so no object can stand in for another.
+"""
+
+from __future__ import annotations
+
+import hmac
+import os
+import struct
+from contextlib import suppress
+from typing import Final
+from zlib import crc32
+
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.kdf.hkdf import HKDF
+
+from kvql_server.engines import base
+from kvql_server.tools.continuous.errors import Broken, Refused
+
+FORMAT: Final = 1
+MAGIC: Final = b"KVQLbak\n"
+DIGEST_BYTES: Final = 20
+_HEADER: Final = struct.Struct("<8sI8s")
+_CRC_BYTES: Final = 4
+_HEADER_BYTES: Final = _HEADER.size + _CRC_BYTES
+_NO_KEY: Final = bytes(8)
+_NONCE_BYTES: Final = 12
+_TAG_BYTES: Final = 16
+
+
+def _crc(*parts: bytes | memoryview) -> bytes:
+    crc = 0
+    for part in parts:
+        crc = crc32(part, crc)
+    return crc.to_bytes(_CRC_BYTES, "little")
+
+
+def _derived(key: bytes, purpose: str, length: int) -> bytes:
+    return HKDF(SHA256(), length, salt=None, info=f"kvql backup {purpose}".encode()).derive(key)
+
+
+class Sealer:
+    """Seals and opens the objects of the backup at ``url``."""
+
+    def __init__(self, url: str, key: bytes | None) -> None:
+        self._url = url
+        self._cipher = None if key is None else AESGCM(_derived(key, "cipher", 32))
+        self._digest_key = b"" if key is None else _derived(key, "digest", 32)
+        self._key_id = _NO_KEY if key is None else _derived(key, "id", len(_NO_KEY))
+        header = _HEADER.pack(MAGIC, FORMAT, self._key_id)
+        self._header = header + _crc(header)
+        self.extra_bytes = _HEADER_BYTES + (_CRC_BYTES if key is None else _NONCE_BYTES + _TAG_BYTES)
+
+    def digest(self, content: bytes) -> bytes:
+        """Return a name for some content. Without the key, nobody can test a guess of the content against it."""
+        return hmac.digest(self._digest_key, content, "sha256")[:DIGEST_BYTES]
+
+    def seal(self, name: str, content: bytes) -> bytes:
+        if self._cipher is None:
+            return b"".join((self._header, content, _crc(name.encode(), content)))
+        nonce = os.urandom(_NONCE_BYTES)
+        return b"".join((self._header, nonce, self._cipher.encrypt(nonce, content, self._header + name.encode())))
+
+    def open(self, name: str, sealed: bytes) -> bytes:
+        """Return the content. Raises :class:`Broken`, :class:`Refused` for a wrong key, or ``NewerFormat``."""
+        header = sealed[: _HEADER.size]
+        is_whole = len(sealed) >= _HEADER_BYTES and sealed[_HEADER.size : _HEADER_BYTES] == _crc(header)
+        if is_whole and header.startswith(MAGIC):
+            self._check_header(name, header)
+            content = self._content(name, memoryview(sealed)[_HEADER_BYTES:])
+            if content is not None:
+                return content
+        raise Broken(f"{self._url}/{name} is damaged")
+
+    def _check_header(self, name: str, header: bytes) -> None:
+        _, version, key_id = _HEADER.unpack(header)
+        if version > FORMAT:
+            raise base.NewerFormat.of(f"{self._url}/{name}", version, FORMAT)
+        if key_id == self._key_id:
+            return
+        if self._cipher is None:
+            raise Refused(f"the backup at {self._url} is encrypted; give its key file")
+        if key_id == _NO_KEY:
+            raise Refused(f"the backup at {self._url} is not encrypted; leave out the key file, or use another URL")
+        raise Refused(f"the backup at {self._url} is encrypted with another key; give its key file")
+
+    def _content(self, name: str, body: memoryview) -> bytes | None:
+        if self._cipher is None:
+            content = body[:-_CRC_BYTES]
+            return bytes(content) if body[-_CRC_BYTES:] == _crc(name.encode(), content) else None
+        with suppress(InvalidTag, ValueError):
+            return self._cipher.decrypt(body[:_NONCE_BYTES], body[_NONCE_BYTES:], self._header + name.encode())
+        return None

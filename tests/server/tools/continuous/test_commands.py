@@ -1,0 +1,171 @@
+"""The commands for a backup at a URL, and the server that runs its follower."""
+
+import json
+import os
+import re
+import shutil
+import signal
+import subprocess
+
+import pexpect
+import pytest
+from kvql_server.system import backup_reports
+
+from tests.server.tools.continuous.rig import KEY, filled, rows, run
+from tests.servers import BIN, WAIT_S, Server, wait_until
+
+S3 = "s3://bucket/kvql?endpoint=http://127.0.0.1:9"
+MISUSES = [
+    ("backup data copy --follow", "--follow needs the URL of a backup"),
+    ("backup data copy --key-file key", "--key-file needs the URL"),
+    ("backup data file://far", "needs an absolute path"),
+    ("backup data gs://bucket/far", "must begin with file:// or s3://"),
+    ("backup data FAR --as-of 1", "TO must be a folder"),
+    ("backup data FAR --keep soon", "--keep must be a duration"),
+    ("backup data FAR --key-file none", "cannot read the key file none"),
+    ("backup data FAR --key-file short", "must have 32 to 4096 bytes"),
+    ("backup data FAR --key-file key --no-encryption", "exclude each other"),
+    ("backup etcd://127.0.0.1:9/a FAR", "needs a store in a folder"),
+    (f"backup data {S3}", "pass --key-file FILE, or decline with --no-encryption"),
+    ("backup data s3://id:hush/hush@bucket/kvql", "contains no keys"),
+    (f"backup data {S3}&secret=hush", "has only the options"),
+    ("backup data s3://bucket?endpoint=http://id:hush@127.0.0.1:9", "a URL without keys"),
+    ("restore data back", "must begin with file:// or s3://"),
+    ("restore FAR back --as-of soon", "neither a revision nor a time"),
+    ("restore FAR back --partial", "--partial needs --as-of"),
+    ("verify FAR --repair", "cannot be repaired"),
+    ("verify data --key-file key", "--key-file needs the URL"),
+    ("status FAR", "only backup, restore and verify"),
+    ("copy --from data --to FAR", "only backup, restore and verify"),
+]
+
+
+def test_misuse_is_named_without_secrets_and_writes_nothing(con, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "made-up")
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "hush")
+    monkeypatch.setattr(signal, "signal", lambda number, handler: None)
+    (tmp_path / "key").write_bytes(KEY)
+    (tmp_path / "short").write_text("hush\n")
+    for command, message in MISUSES:
+        done = run(*command.replace("FAR", f"file://{tmp_path}/far").split())
+        assert (done.exit_code, message in done.output, "hush" in done.output) == (2, True, False), done.output
+    for command, code, message in (
+        ("restore file://HERE/far back", 15, "there is no backup at"),
+        ("verify file://HERE", 15, "there is no backup at"),
+        ("backup none file://HERE/far", 15, "there is no folder none"),
+        ("backup data file://HERE", 1, "neither empty nor a backup"),
+        ("backup data file://HERE/data/far", 1, "lies inside one"),
+        ("backup data file://HERE/key/far", 15, "Not a directory"),
+    ):
+        done = run(*command.replace("HERE", str(tmp_path)).split())
+        assert (done.exit_code, message in done.output) == (code, True), done.output
+    assert sorted(os.listdir(tmp_path)) == ["data", "key", "short"] and "backup" not in run("status", "data").output
+
+
+def test_a_key_file_may_gain_or_lose_its_line_feed(con, data, backup, tmp_path):
+    (tmp_path / "key").write_bytes(KEY + b"\n")
+    assert run("backup", data, backup.url, "--key-file", tmp_path / "key").exit_code == 0
+    (tmp_path / "key").write_bytes(KEY)
+    assert "sound, up to revision" in run("verify", backup.url, "--key-file", tmp_path / "key").output
+
+
+@pytest.mark.long
+def test_progress_is_shown_only_on_a_terminal(con, data, backup, tmp_path):
+    backup.send(data)
+    for arguments in (["verify", backup.url], ["restore", backup.url, str(tmp_path / "back")]):
+        output = pexpect.spawn(str(BIN / "kvql-server"), arguments, timeout=WAIT_S).read().decode()
+        assert re.search(r"\r\x1b\[Kcopied [\d,]+ of [\d,]+ bytes.*\r\x1b\[Kchecking ", output, re.DOTALL)
+    assert run("verify", backup.url).stderr == ""
+
+
+@pytest.mark.long
+def test_a_follower_removes_old_points_and_sends_the_last_commits_when_it_is_stopped(con, data, backup, tmp_path):
+    command = [BIN / "kvql-server", "backup", data, backup.url, "--follow", "--keep", "1s"]
+    follower = subprocess.Popen(command, stderr=subprocess.PIPE, text=True)
+    try:
+        wait_until(lambda: backup.objects("points"))
+        con.execute("DELETE FROM t WHERE id = 1")
+        wait_until(lambda: [int(path.name) for path in backup.objects("points")] == [2])
+        con.execute("DELETE FROM t WHERE id = 2")
+        follower.terminate()
+        assert "stopped; " in follower.communicate(timeout=WAIT_S)[1] and follower.returncode == 0
+    finally:
+        follower.kill()
+    backup.restore(tmp_path / "back")
+    assert len(rows(tmp_path / "back")) == 198
+
+
+def figures(con):
+    return {row[0]: row[-1] for row in con.execute("SHOW STATUS") if row[0].startswith("backup_")}
+
+
+def followers(server):
+    return [int(pid) for pid in re.findall(r"process (\d+) writes the backup", server.logs[-1].read_text())]
+
+
+@pytest.mark.long
+def test_a_server_starts_and_watches_its_follower(backup, tmp_path):
+    server = Server(tmp_path, arguments=("--backup-to", backup.url)).start()
+    try:
+        with server.connect("main") as con:
+            con.execute("CREATE TABLE t (id int PRIMARY KEY)")
+            current = {"backup_lag_seconds": 0, "backup_revision": con.last_revision, "backup_failed": 0}
+            wait_until(lambda: figures(con) == current)
+            os.kill(followers(server)[0], signal.SIGKILL)
+            con.execute("INSERT INTO t VALUES (1)")
+            wait_until(lambda: figures(con) == current | {"backup_revision": con.last_revision})
+            assert len(followers(server)) == 2 and "ended by signal 9" in server.logs[0].read_text()
+
+            backup.folder.rename(tmp_path / "away")
+            con.execute("INSERT INTO t VALUES (2)")
+            wait_until(lambda: figures(con)["backup_failed"] and figures(con)["backup_lag_seconds"] > 0)
+            (shown,) = json.loads(run("status", server.data, "--format", "json").output)["backups"]
+            assert shown["lag_revisions"] == 1 and shown["lag_s"] > 0 and shown["error"]
+            wait_until(lambda: "ERROR kvql.backup the backup to" in server.logs[0].read_text())
+            (tmp_path / "away").rename(backup.folder)
+            con.execute("INSERT INTO t VALUES (3)")
+            last = con.last_revision
+        server.kill()  # its follower sends the rest, and ends
+        wait_until(lambda: backup_reports.read_all(server.data)[0].revision >= last)
+        wait_until(lambda: run("backup", server.data, backup.url).exit_code == 0)
+        with server.start().connect("main") as con:
+            con.execute("INSERT INTO t VALUES (4)")
+        assert server.stop() == 0
+        with pytest.raises(ProcessLookupError):
+            os.kill(followers(server)[0], 0)
+    finally:
+        server.stop()
+    shutil.rmtree(server.data)
+    backup.restore(server.data)
+    assert rows(server.data) == [(1,), (2,), (3,), (4,)]
+
+
+@pytest.mark.long
+def test_a_new_store_does_not_replace_the_backup_of_a_lost_one(backup, tmp_path):
+    filled(tmp_path / "lost").close()
+    backup.send(tmp_path / "lost")
+    before = backup.objects()
+    server = Server(tmp_path, arguments=("--backup-to", backup.url)).start()
+    try:
+        wait_until(lambda: "has the backup of another store" in server.logs[0].read_text())
+        with server.connect() as con:
+            assert figures(con)["backup_failed"] == 1
+    finally:
+        server.stop()
+    assert backup.objects() == before
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        (["--backup-to", "backups"], "must begin with file:// or s3://"),
+        (["--backup-to", S3], "decline with --backup-no-encryption"),
+    ],
+)
+def test_wrong_settings_stop_the_start(tmp_path, options, message):
+    keys = {"AWS_ACCESS_KEY_ID": "made-up", "AWS_SECRET_ACCESS_KEY": "made-up"}
+    command = [BIN / "kvql-server", "start", "--listen", "localhost:0", *options]
+    done = subprocess.run(command, cwd=tmp_path, env=os.environ | keys, capture_output=True, text=True, timeout=WAIT_S)
+    assert (done.returncode, message in done.stderr, os.listdir(tmp_path)) == (2, True, [])
