@@ -10,6 +10,7 @@ from pathlib import Path
 
 from bench import (
     aged,
+    backup,
     catalog,
     cluster,
     columns,
@@ -109,6 +110,7 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
     "undo": (undo.measure, undo.METHOD),
     "catalog": (catalog.measure, catalog.METHOD),
     "postgres": (postgres.measure, postgres.METHOD),
+    "backup": (backup.measure, backup.METHOD),
     "contention": (contention.measure, contention.METHOD),
 }
 

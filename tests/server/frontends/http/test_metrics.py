@@ -63,7 +63,7 @@ def test_show_status_has_the_same_figures(admin, web):
         assert shown[name] == metrics[name]
     for figures in (shown, metrics):
         names = {re.sub("_(bucket|count|sum|p50|p99)$", "", name) for name, *_ in figures}
-        assert names == DESCRIPTIONS.keys() - {"lag_seconds"}
+        assert names == {name for name in DESCRIPTIONS if not name.startswith(("lag_", "backup_"))}
     assert Http(web.http_port, basic("user")).query("SHOW STATUS").failure == (403, "42501")
 
 
