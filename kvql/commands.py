@@ -99,6 +99,9 @@ COMMANDS: Final[dict[str, Command]] = {
     "delete_rows": Command(
         {"Delete": "{pairs} deleted"}, writes=True, long=True, explain="plan", as_of=True, right="WRITE"
     ),
+    "purge_rows": Command(
+        {"PurgeRows": "{pairs} erased"}, writes=True, long=True, explain="plan", as_of=True, audit=True, right="ADMIN"
+    ),
     "truncate": Command(
         {"Truncate": "namespace truncated"}, writes=True, long=True, explain="plan", audit=True, right="ADMIN"
     ),

@@ -22,7 +22,9 @@ from kvql.node import hidden as hidden
 from kvql.span import Span as Span
 
 Query: TypeAlias = ShortQuery | Select
-Write: TypeAlias = ShortWrite | Insert | Update | Delete | Merge | Truncate | Restore | RestoreRevision | Import
+Write: TypeAlias = (
+    ShortWrite | Insert | Update | Delete | PurgeRows | Merge | Truncate | Restore | RestoreRevision | Import
+)
 Data: TypeAlias = Query | Write
 """The statements that can follow EXPLAIN and CHECK ACCESS."""
 Session: TypeAlias = (

@@ -394,6 +394,15 @@ RowWrite: TypeAlias = Insert | Update | Delete | Merge
 
 
 @node
+class PurgeRows(Node):
+    """The statement ``PURGE FROM shop WHERE …``, which erases pairs with all their earlier versions."""
+
+    namespace: Name
+    where: Expression
+    comment: Operand | None = None
+
+
+@node
 class Truncate(Node):
     namespace: Name
     comment: Operand | None = None

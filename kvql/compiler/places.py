@@ -195,6 +195,8 @@ def _parts(statement: ast.Statement, dialect: Dialect) -> Iterator[ast.Expressio
             yield from filter(None, [statement.where])
             yield from (item.expression for item in statement.returning)
             yield from _of_sources(statement.source)
+        case ast.PurgeRows():
+            yield statement.where
         case ast.Put(pairs=pairs) | ast.Upsert(pairs=pairs):
             yield from (pair.value for pair in pairs if not _is_plain(pair.value))
         case ast.UpdateKey(pair=pair):

@@ -161,6 +161,8 @@ def _compile(statement: ast.Statement, bound: Parameters) -> pb.Request:
             return reads.watch(statement, bound)
         case ast.Insert() | ast.Update() | ast.Delete() | ast.Merge():
             return writes.row_write(statement, bound)
+        case ast.PurgeRows():
+            return writes.purge_rows(statement, bound)
         case ast.Restore():
             return writes.restore(statement, bound)
         case ast.RestoreRevision():
@@ -196,6 +198,7 @@ _SCRIPTED: Final = {
 
 _WITH_SOURCES: Final = frozenset(
     {ast.Select, ast.Insert, ast.Update, ast.Delete, ast.Assert, ast.Let, ast.Export, ast.Merge, ast.CreateNamespace}
+    | {ast.PurgeRows}
 )
 _PREFIXES: Final = (ast.Explain, ast.DryRun, ast.CheckAccess)
 _MAY_NAME_FILE: Final = re.compile(r"(?:from|using|summarize|describe)\b", re.IGNORECASE).search

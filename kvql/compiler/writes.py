@@ -35,6 +35,13 @@ def row_write(statement: ast.RowWrite, bound: Parameters) -> pb.Request:
     return commented(request, statement.comment, bound)
 
 
+def purge_rows(statement: ast.PurgeRows, bound: Parameters) -> pb.Request:
+    request = pb.Request()
+    request.purge_rows.namespace = name_of(statement.namespace)
+    compile_expression(statement.where, bound, request.purge_rows.where)
+    return commented(request, statement.comment, bound)
+
+
 def _insert(statement: ast.Insert, bound: Parameters, command: pb.InsertCommand) -> None:
     """Compile INSERT. Raise error 42601 if the rows differ in length, or do not match the list of columns."""
     if statement.namespace is not None:

@@ -35,6 +35,8 @@ def statement(node: ast.Statement) -> str:
             return _insert(node)
         case ast.Merge():
             return _merge(node)
+        case ast.PurgeRows(namespace=target):
+            return f"PURGE FROM {namespace(target)}{_clause('WHERE', node.where)}{_comment(node.comment)}"
         case ast.Update() | ast.Delete() | ast.Truncate() | ast.Restore() | ast.RestoreRevision():
             return _write(node)
         case _:

@@ -17,7 +17,7 @@ from kvql.node import Node, changed, replaced
 _N = TypeVar("_N", bound=Node)
 _ONE: Final = ast.Literal(1)
 _WITH_QUERIES: Final = (ast.Select, ast.Insert, ast.Update, ast.Delete, ast.Merge)
-_WITH_ROWS: Final = (ast.OnConflict, ast.Restore, ast.Watch)
+_WITH_ROWS: Final = (ast.OnConflict, ast.PurgeRows, ast.Restore, ast.Watch)
 """Other nodes whose expressions are computed for each row."""
 
 

@@ -39,12 +39,18 @@ for folder in sys.stdin:
 
 def in_etcd(paths: list[Path]) -> list[tuple[Path, str]]:
     """Return the cases for a store in etcd. Its engine is that of ``hashtable``, with other files."""
-    return [(path, "etcd") for path in paths]
+    return [(path, "etcd") for path in paths if not _erases(path)]
 
 
 def in_mongodb(paths: list[Path]) -> list[Any]:
     """Return the cases for two servers with a store in MongoDB, which refuses the option ``history_bytes``."""
-    return [(path, "mongodb") for path in sample(paths, 8) if "history_bytes" not in harness.read(path).text]
+    possible = [path for path in sample(paths, 8) if not _erases(path)]
+    return [(path, "mongodb") for path in possible if "history_bytes" not in harness.read(path).text]
+
+
+def _erases(path: Path) -> bool:
+    """Return whether a script has PURGE FROM, which etcd and MongoDB refuse."""
+    return "PURGE FROM" in harness.read(path).text
 
 
 def _same(transcript: str, expected: str, engine: str) -> None:

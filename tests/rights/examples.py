@@ -43,6 +43,7 @@ EXAMPLES: Final = {
     "Insert": "INSERT INTO shop VALUES ('b9', 1)",
     "Update": "UPDATE shop SET value = 2",
     "Delete": "DELETE FROM shop",
+    "PurgeRows": "PURGE FROM shop WHERE value = 1",
     "Truncate": "TRUNCATE NAMESPACE shop",
     "Describe": "DESCRIBE shop",
     "ShowCreate": "SHOW CREATE TABLE shop",

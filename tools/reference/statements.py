@@ -25,6 +25,7 @@ PAGES: Final = (
     "expressions",
     "transactions",
     "undo",
+    "erasing",
     "namespaces",
     "tables",
     "schemas",

@@ -76,6 +76,8 @@ ANY_REVISION = -1
 """The revision in an ``Unchanged`` that only needs its pair to exist."""
 SYSTEM_NAMESPACE = "$system"
 """The namespace in which the server keeps users, grants and signing keys. Statements cannot use it."""
+ERASURE_MARK = "erase/"
+"""The deletion of a system key with this prefix erases states of a pair: see ``erasures``."""
 
 
 class Entry(Protocol):
@@ -308,6 +310,10 @@ class Commit(msgspec.Struct, frozen=True, gc=False):
     user: str
     comment: str
     changes: Iterable[Change]
+    erased_rows: int = 0
+    """The number of pairs that it created, less those that it removed, among the changes that PURGE has erased."""
+    told: Sequence[Change] = ()
+    """The erased changes of a PURGE itself, without their old states. They are only for watches that were running."""
 
 
 class Summary(msgspec.Struct, gc=False):
@@ -320,6 +326,10 @@ class Summary(msgspec.Struct, gc=False):
     deleted: int = 0
     expired: bool = False
     """Whether the pairs were deleted because they had expired."""
+    erased: int = 0
+    """The number of further changes, which PURGE has taken out of the history."""
+    erased_rows: int = 0
+    """As in :class:`Commit`."""
 
     def count(self, previous: object, entry: object, *, expired: bool = False) -> None:
         """Count the change of one pair. None stands for a pair that does not exist."""
@@ -493,6 +503,8 @@ class Abilities(msgspec.Struct, frozen=True, kw_only=True):
     """Whether a history can be limited in bytes, and not only in time."""
     rewrites_files: bool = True
     """Whether KVQL itself removes values from the files: see ``management.Rewriting``."""
+    erases_rows: bool = False
+    """Whether single pairs can leave the history and the files: see ``management.Erasing``."""
     waits_for_files: bool = False
     """Whether other requests run while a snapshot reads files. The engine then has ``management.FileReading``."""
     renews_readers: bool = False

@@ -20,6 +20,7 @@ from typing import Any, Final, TypeAlias
 from kvql_server.engines import base
 from kvql_server.engines.journal_records import (
     STEP_BYTES,
+    Erased,
     Pending,
     Puts,
     Record,
@@ -29,6 +30,7 @@ from kvql_server.engines.journal_records import (
     bytes_of,
     changes_of,
     step_bytes,
+    with_erased,
 )
 
 WATCH_BYTES: Final = 1 << 20
@@ -361,7 +363,7 @@ class Journal:
             elif type(record) is Puts or type(record) is Pending:
                 if any(key >= start and (end is None or key < end) for key in _keys_after(record, after)):
                     return True
-            elif type(record) is Sweep and record.table.holds(start, end):
+            elif type(record) is Erased or (type(record) is Sweep and record.table.holds(start, end)):
                 return True
         return False
 
@@ -376,6 +378,8 @@ class Journal:
                 keys.update(_keys_after(record, after))
             elif type(record) is Sweep:
                 sweeps.append(record)
+            elif type(record) is Erased:
+                return _AnyKeys(keys)
         return ChangedKeys(keys, sweeps)
 
     def shown(self, until: int) -> int:
@@ -427,6 +431,8 @@ class Journal:
             is_sweep = self.sweeps and any(sweep.revision == record.revision for sweep in self.sweeps)
             changes = large(record.revision) if large and is_sweep else _Changes(records[at:last])
             out.append(base.Commit(record.revision, meta.time, meta.user, meta.comment, changes))
+            if type(records[last - 1]) is Erased:
+                out[-1] = with_erased(out[-1], records[at:last])
             count += last - at
             at = last
         return out
@@ -517,6 +523,21 @@ class ChangedKeys:
         if at < len(self._sorted) and (end is None or self._sorted[at] < end):
             return True
         return any(sweep.table.holds(start, end) for sweep in self._sweeps)
+
+
+class _AnyKeys(ChangedKeys):
+    """Stands for changes of which PURGE has erased some. Any key may be among them."""
+
+    __slots__ = ()
+
+    def __contains__(self, key: str) -> bool:
+        return True
+
+    def among(self, keys: Collection[str]) -> Collection[str]:
+        return keys
+
+    def within(self, start: str, end: str | None) -> bool:
+        return True
 
 
 def _puts(run: Puts, after: int, until: int) -> list[base.Commit]:

@@ -8,7 +8,7 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 
-from kvql_server.engines.base import Page
+from kvql_server.engines.base import Change, Commit, Page
 from kvql_server.engines.entries import Meta
 from kvql_server.engines.sizes import value_bytes
 
@@ -34,6 +34,16 @@ class Step(msgspec.Struct, frozen=True, gc=False):
     entry: Any
     previous: Any
     expired: bool = False
+
+
+class Erased(Step, frozen=True, gc=False):
+    """Takes the place of a step that PURGE has erased. It has an empty key and no states, and comes last in its commit.
+    Code that asks for the type ``Step`` passes over it."""
+
+    rows: int = 0
+    """1 if the step had created its pair, and -1 if it had removed it."""
+    told: Change | None = None
+    """The change without its old state, if the PURGE itself has made it. Running watches need it; no file has it."""
 
 
 class Puts(msgspec.Struct, frozen=True, gc=False):
@@ -76,6 +86,8 @@ class Sweep(msgspec.Struct, frozen=True):
     kept: frozenset[str]
     bytes: int
     forget: Callable[[], None]
+    erased: frozenset[str] = frozenset()
+    """The keys of those pairs in ``table`` that PURGE has erased."""
 
     def states(self) -> Iterator[tuple[str, Any]]:
         kept = self.kept
@@ -104,7 +116,14 @@ def steps_in(record: Record) -> Iterable[Step]:
         return record.steps(0, record.revision)
     if type(record) is Sweep:
         return (Step(record.revision, record.meta, key, None, state) for key, state in record.states())
-    return (record,) if type(record) is Step else ()
+    return (record,) if isinstance(record, Step) else ()
+
+
+def with_erased(commit: Commit, records: Sequence[Record]) -> Commit:
+    """Add to a commit what its records still show of erased changes."""
+    erased = [record for record in records if type(record) is Erased]
+    told = [record.told for record in erased if record.told]
+    return msgspec.structs.replace(commit, erased_rows=sum([record.rows for record in erased]), told=told)
 
 
 def replacing(steps: list[Step], written_by: int | None) -> list[Step]:
@@ -135,7 +154,7 @@ def changes_of(record: Record) -> int:
 
 def bytes_of(record: Record) -> int:
     """Return the approximate memory, in bytes, of a record of the journal."""
-    if type(record) is Step:
+    if isinstance(record, Step):
         return step_bytes(record)
     if type(record) is Puts:
         return STEP_BYTES + PUT_BYTES * len(record.keys)

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequenc
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, Protocol, cast
 
-from kvql_server.engines.base import Commit, Engine, Pause, Snapshot, Write
+from kvql_server.engines.base import Commit, Engine, Page, Pause, Snapshot, Write
 from kvql_server.engines.interests import Interest
 from kvql_server.engines.row_layouts import Scrub
 
@@ -101,6 +101,28 @@ class Rewriting(Protocol):
 def rewriting(engine: Engine) -> Rewriting | None:
     """Return the engine unless another database has its files."""
     return cast(Rewriting, engine) if engine.abilities.rewrites_files else None
+
+
+class Erasing(Protocol):
+    """Carries out the marks of ``erasures``. Readers lose the states with the commit, and the files soon after it."""
+
+    def check_erasure(self) -> None:
+        """Raise :class:`Busy` if no commit may have marks now."""
+
+    def former(self, namespace: str, until: int, start: str, end: str | None) -> AsyncIterator[Page]:
+        """Return the kept steps up to a revision that have replaced or removed a pair in [start, end), ordered by key,
+        then revision (``journal_records.Step``). A page may be empty."""
+
+    async def erase_rows(self, pause: Pause) -> None:
+        """Rewrite the files that contain marked states. If upkeep runs in the caller, only set ``has_purged``. After an
+        :class:`EngineError` or a crash, upkeep does the rest."""
+
+    def repair_copies(self) -> list[str]:
+        """Return the names of the files that a repair has put aside. Erasure leaves them alone."""
+
+
+def erasing(engine: Engine) -> Erasing | None:
+    return cast(Erasing, engine) if engine.abilities.erases_rows else None
 
 
 class Scrubbing(Protocol):

@@ -63,6 +63,7 @@ STATEMENTS: Final[dict[str | None, tuple[str, str]]] = {
     "insert": ("write.insert", "insert"),
     "update_rows": ("write.update_delete", "change"),
     "delete_rows": ("write.update_delete", "change"),
+    "purge_rows": ("purging.statement", "purge"),
     "truncate": ("admin.truncating", "truncate"),
     "merge": ("write.merge", "merge"),
     "lock": ("admin.table_locks", "lock_tables"),
@@ -414,6 +415,10 @@ class Executor:
                 await self.hold.passed(call)
             return await write_roads.write(call, self.autocommit, self.statement)
         statement = self.statement(command, call.request.mode)
+        if command == "purge_rows" and call.request.mode in (pb.MODE_RUN, pb.MODE_EXPLAIN_ANALYZE):
+            from kvql_server.executor import purging
+
+            return await purging.carry_out(call, statement, self.autocommit)
         if call.request.mode:
             return await self._in_mode(call, statement, command)
         if not COMMANDS[command].writes:

@@ -61,7 +61,7 @@ SUPPORTED: Final[dict[str, set[str]]] = {
 """The commands that a foreign store supports, each with the fields of its message that it may use."""
 _NAMES: Final = {
     "rename": "RENAME KEY", "access_list": "SHOW USERS, ROLES, GRANTS, SESSIONS or STATUS",
-    "rotate_key": "ALTER SYSTEM", "show_create": "SHOW CREATE TABLE",
+    "rotate_key": "ALTER SYSTEM", "purge_rows": "PURGE FROM", "show_create": "SHOW CREATE TABLE",
     "as_of": "AS OF", "history": "HISTORY OF", "idempotency_key": "an idempotency key", "repeat_key": "a repeat key",
 }  # fmt: skip
 

@@ -25,7 +25,7 @@ from kvql_server.transaction.write_set import PAGE_WRITES
 MANY_ROWS: Final = 5_000
 """The number of locks above which a transaction locks a table instead of its rows, if nobody else writes to it."""
 _RESTARTS_FREE: Final = 2
-_OF_ROWS: Final = frozenset({"insert", "update_rows", "delete_rows", "merge"})
+_OF_ROWS: Final = frozenset({"insert", "update_rows", "delete_rows", "purge_rows", "merge"})
 _COUNTING: Final = _OF_ROWS | {"writing_select"}
 """The commands that take numbers from sequences."""
 _NOT_DEFINING: Final = frozenset({"grant", "comment_on", "drop_user", "drop_role"})
@@ -155,7 +155,7 @@ class Locking:
     def _may_delete(self) -> bool:
         request = self._call.request
         writes = (request, *[query.write for query in request.queries])
-        return any(write.WhichOneof("command") in ("delete_rows", "merge") for write in writes)
+        return any(write.WhichOneof("command") in ("delete_rows", "purge_rows", "merge") for write in writes)
 
     def _targets(self) -> Iterator[str]:
         """Yield the storages that the statement names for writing. Even without rows, it waits for LOCK TABLE."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import time
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from kvql import changes as counts
 from kvql import errors
@@ -134,6 +134,8 @@ async def dry_run(statement: Statement, transaction: Transaction, call: Call) ->
                 )
                 for key, old, new in some
             ]
+        if call.request.HasField("purge_rows"):  # it also erases rows that were deleted before
+            rows += cast("list[tuple[Any, ...]]", result.rows)
         await transaction.check_unique(call.work.turn)
         for _ in transaction.writes.back_to(mark):
             await call.work.pause()

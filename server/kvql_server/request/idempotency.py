@@ -15,7 +15,7 @@ There are two kinds of keys:
 The stored value is an array in MessagePack format: [sequence, hash, next, pairs, statements, reply]. ``next`` is
 ``WHOLE`` if the request is complete, and ``NEVER`` if it must not be committed any more. If only some statements of the
 request are done, ``next`` is the index of the next one. ``pairs`` and ``statements`` count what was done. ``reply`` has
-the rest of the result as a ``pb.Response``, if there is any.
+the rest of the result as a ``pb.Response``, if there is any. It has only zero bytes if PURGE FROM has erased it.
 """
 
 from __future__ import annotations
@@ -307,8 +307,34 @@ async def progress(call: Call, key: Key) -> Progress:
     state = None if entry is None else key._state(entry)
     if entry is None or state is None:
         return Progress(Result(row_count=0), 0)
+    result = _result(state, entry.revision)
     position = pb.Response.FromString(state[5]).progress.key if state[5] else ""
-    return Progress(_result(state, entry.revision), state[2], position)
+    return Progress(result, state[2], position)
+
+
+def shown_data(entry: Entry) -> tuple[bytes, list[str]] | None:
+    """Return a stored reply and the tables that its request has changed, if the reply can contain keys or values."""
+    assert isinstance(entry.value, bytes)
+    reply = msgspec.msgpack.decode(entry.value, type=_State)[5]
+    if not reply or _is_erased(reply):
+        return None
+    response = pb.Response.FromString(reply)
+    if not (response.rows.ByteSize() or response.progress.key or response.done.notices or response.done.errors):
+        return None
+    return reply, [one.table for one in decode_changes(response.done)]
+
+
+async def erase(transaction: Transaction, name: str) -> None:
+    """Erase the reply of a stored result. The request still counts as done, and its size stays the same."""
+    entry = await transaction.get(SYSTEM_NAMESPACE, name)
+    if entry is not None:
+        assert isinstance(entry.value, bytes)
+        *counts, reply = msgspec.msgpack.decode(entry.value, type=_State)
+        transaction.put(SYSTEM_NAMESPACE, name, msgspec.msgpack.encode((*counts, bytes(len(reply)))), entry.expires_at)
+
+
+def _is_erased(reply: bytes) -> bool:
+    return reply.startswith(b"\0")  # no message begins so
 
 
 async def count_stored(engine: ManagedEngine, sessions: Sessions) -> None:
@@ -340,6 +366,9 @@ def _result(state: _State, revision: int) -> Result:
         result.committed = revision
     if not reply:
         return result
+    if _is_erased(reply):
+        message = "the request was carried out before, but PURGE has erased its stored result"
+        raise errors.error(errors.COMPACTED, message, hint="read the data again")
     response = pb.Response.FromString(reply)
     if response.HasField("rows_header"):
         if not response.HasField("rows"):

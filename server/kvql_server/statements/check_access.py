@@ -210,7 +210,7 @@ def needs_of(call: Call, request: pb.Request) -> list[Needs]:
 def _reads(call: Call, request: pb.Request, command: pb.SelectCommand) -> list[Needs]:
     """Return the rights that a query needs, and those inside its statement."""
     read: list[str] = []
-    has_sources = request.WhichOneof("command") in ("update_rows", "delete_rows", "merge")
+    has_sources = request.WhichOneof("command") in ("update_rows", "delete_rows", "purge_rows", "merge")
     for query in (command, *queries_of(request)):
         named = [source.name for source in sources_of(query) if source.kind in (source.NAMESPACE, source.HISTORY)]
         # without FROM, a subquery of a query with sources reads their rows

@@ -44,6 +44,10 @@ class StatementWrites:
     def tables(self) -> list[str]:
         return list(self._effects)
 
+    def keys(self, table: str, effect: int | None = None) -> list[str]:
+        """Return the keys that the statement has written in a table, or only those with one effect."""
+        return [key for key, own in self._effects.get(table, {}).items() if effect in (None, own)]
+
     def add(self, table: str, key: str, effect: int) -> None:
         """Record a write. ``effect`` is what it does if it is the first one to this key."""
         if table == SYSTEM_NAMESPACE:

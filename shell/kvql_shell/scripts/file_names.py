@@ -17,6 +17,7 @@ _OF_WRITES: Final = ("old", "new", "excluded")
 _JOINS: Final = (pb.Source.INNER, pb.Source.LEFT, pb.Source.RIGHT, pb.Source.FULL)
 _WITH_TABLES: Final = (
     pb.SelectCommand, pb.Join, pb.UpdateRowsCommand, pb.DeleteRowsCommand, pb.InsertCommand, pb.MergeCommand,
+    pb.PurgeRowsCommand,
 )  # fmt: skip
 
 

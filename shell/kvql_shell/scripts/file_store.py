@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from kvql.values.date_texts import TimeForm
 
 _WITHOUT_ROWS: Final = frozenset({"use", "namespaces"})
-_WITH_QUERIES: Final = frozenset({"select", "update_rows", "delete_rows", "insert", "merge", "assertion"})
+_WITH_QUERIES: Final = frozenset({"select", "update_rows", "delete_rows", "purge_rows", "insert", "merge", "assertion"})
 _LOOK_S: Final = 0.05
 
 

@@ -144,6 +144,8 @@ def question(client: Client, statement: ast.Statement, source: str, host: Host) 
     To find out, count the pairs that it would change. If it has an error, raise it. ``host`` has the parameters.
     """
     write = statement.statement if isinstance(statement, ast.Explain) and statement.analyze else statement
+    if isinstance(write, ast.PurgeRows):
+        return _of_purge(client, write, source, dict(host.variables))
     change = Change(_IN_USE, _OVERWRITES, named=1) if isinstance(write, ast.UpdateKey) else change_of(write)
     is_uncounted = False
     if _may_hide_changes(client, write, change):
@@ -158,6 +160,15 @@ def question(client: Client, statement: ast.Statement, source: str, host: Host) 
     if is_uncounted and not isinstance(write, ast.Alter | ast.Truncate):
         asked.append("this may change referencing tables, whose pairs could not be counted")
     return "; ".join([text.removesuffix(_GO_ON) for text in asked]) + _GO_ON if asked else None
+
+
+def _of_purge(client: Client, purge: ast.PurgeRows, source: str, parameters: dict[str, Any]) -> str | None:
+    """Return the question before a PURGE that erases several pairs. Nothing brings them back, so two are enough."""
+    if client.foreign is not None or client.transaction_state in ("open", "failed"):  # the statement is refused
+        return None
+    count = client.run(ast.DryRun(purge), parameters or None, source=source).row_count
+    name = safe(purge.namespace.text)
+    return f"this erases {count:,} pairs of {name} with their history; that is final{_GO_ON}" if count > 1 else None
 
 
 def _may_hide_changes(client: Client, write: ast.Statement, change: Change | None) -> bool:

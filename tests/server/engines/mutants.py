@@ -48,6 +48,7 @@ from tests.server.engines.hashtable.test_shared import (
 )
 from tests.server.engines.powerloss import explore
 from tests.server.engines.workload import MODES
+from tests.server.statements.purging import test_files as purging
 from tests.server.system.test_clock import test_a_system_clock_that_is_years_ahead_for_a_moment_is_not_followed
 
 PACKAGE: Final = "kvql_server.engines"
@@ -102,6 +103,27 @@ MUTANTS: Final = (
         "the closing vouches for what goes with it", "hashtable.wal", "WriteAheadLog.close",
         "log.drain()", "log.stop(); log.synced_revision = revision",
         "tests",
+    ),
+    # ── erasing rows ──────────────────────────────────────────────────────────────────────────────────────────────
+    Mutant(
+        "the volumes keep purged rows", "hashtable.archive.editing", "Edit._erase_rows",
+        "self._rewrite(name, listed, erasures)", "pass", "purging",
+    ),
+    Mutant(
+        "the indexes in layers keep purged rows", "hashtable.layers.purging", "_has_entries",
+        "key_of(unescaped(entry)) in keys", "False", "purging",
+    ),
+    Mutant(
+        "no layer is overdue after a PURGE", "hashtable.layers.purging", "mark",
+        "draft.note(layer, name, AT_ONCE)", "pass", "purging",
+    ),
+    Mutant(
+        "a start does not finish the erasure of rows", "hashtable.saving.erasing", "is_overdue",
+        "if saver.is_erasing or saver.keeper.archive.erasures:", "if saver.is_erasing:", "purging",
+    ),
+    Mutant(
+        "the volumes show purged rows until they are rewritten", "hashtable.archive.hiding", "without",
+        "has_erased(volume, erasures)", "False", "purging",
     ),
     # ── large commits ─────────────────────────────────────────────────────────────────────────────────────────────
     Mutant(
@@ -565,6 +587,11 @@ def judges(seeds: int) -> dict[str, list[Callable[[], object]]]:
     found["served"] = [
         test_served.test_a_layer_lacks_the_commits_that_came_while_it_was_written,
         partial(explore, as_server, 1, "always", 21, busy=True),
+    ]
+    found["purging"] = [
+        partial(test_layers.with_tiny_layers, partial(purging.crash_at_each_call, 20)),
+        purging.test_no_read_shows_the_rows_while_the_files_cannot_be_written,
+        partial(test_layers.with_tiny_layers, partial(purging.tell, 1)),
     ]
     found["indexes"] = [partial(test_layers.with_tiny_layers, test_stored_indexes.compare_with_memory)]
     found["shared"] = [

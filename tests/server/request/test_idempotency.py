@@ -23,6 +23,7 @@ ONCE = [
     "UPDATE t SET value = value + 5", "UPDATE t SET value = value + 5 RETURNING key, OLD.value, NEW.value",
     "UPDATE t SET value = value + 5 BATCHES OF 1",
     "DELETE FROM t WHERE key = 'a' RETURNING *", "DELETE FROM t", "TRUNCATE NAMESPACE t",
+    "PURGE FROM t WHERE key = 'a'",
     "INSERT INTO t VALUES ('b', 1)", "INSERT INTO t VALUES ('b', 1), ('c', 2) RETURNING *", "PUT b 1", "PUT b 1, c 2",
     "PUT b 'x' TTL 60s", "UPDATE a 9", "UPSERT a 5", "DELETE a", "EXPIRE a 60s", "PERSIST a", "CREATE NAMESPACE u",
     "RENAME KEY a TO b", "INSERT INTO t SELECT key || 'b', value FROM t RETURNING *",

@@ -11,6 +11,8 @@ from collections.abc import Callable, Sequence
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
+from msgspec.structs import replace
+
 from kvql_server.engines import base
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import Files, Reader, cannot_open
@@ -38,9 +40,10 @@ if TYPE_CHECKING:
 Remedy = Callable[[Files, str], object]
 """Frees disk space in a folder that cannot be opened without it."""
 
-_SERVER = base.Abilities(renews_readers=True, has_layers=True, commits_bulk=True, waits_for_files=True)
-_LONE_PROGRAM = base.Abilities(renews_readers=True, has_layers=True, tends_in_caller=True)
-_PROGRAM = base.Abilities(renews_readers=True, has_layers=True, tends_in_caller=True, commits_bulk=True, is_shared=True)
+_FOLDER = base.Abilities(renews_readers=True, has_layers=True, erases_rows=True)
+_SERVER = replace(_FOLDER, commits_bulk=True, waits_for_files=True)
+_LONE_PROGRAM = replace(_FOLDER, tends_in_caller=True)
+_PROGRAM = replace(_LONE_PROGRAM, commits_bulk=True, is_shared=True)
 
 
 def for_server(

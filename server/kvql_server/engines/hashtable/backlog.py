@@ -55,7 +55,7 @@ class Backlog:
     Pass the writes to ``add``. Then call ``start``, and ``carry_out`` until it returns false.
     """
 
-    __slots__ = ("_expired", "_large", "_parts", "_store", "_waiters", "cleared", "meta", "revision")
+    __slots__ = ("_expired", "_large", "_marks", "_parts", "_store", "_waiters", "cleared", "meta", "revision")
 
     def __init__(self, store: Store, *, expired: bool = False, large: bool = False) -> None:
         """``large`` means that other requests may run before all writes are applied."""
@@ -66,6 +66,8 @@ class Backlog:
         """The namespaces of which the commit removes all old pairs."""
         self._waiters: list[asyncio.Future[None]] = []
         self._large = large
+        self._marks: Sequence[str] = ()
+        """The marks of a PURGE."""
         self.meta: Meta
         self.revision = 0
 
@@ -113,6 +115,8 @@ class Backlog:
             if namespace in self.cleared:
                 part.before, part.swept = store.clear(namespace, revision)
             part.table = store.table(namespace)
+            if namespace == base.SYSTEM_NAMESPACE:
+                self._marks = [key for key in part.keys if key.startswith(base.ERASURE_MARK)]
             part.keys.reverse()
             if self._large:
                 part.table.unapplied = part.unapplied
@@ -229,6 +233,9 @@ class Backlog:
             self._store.backlog = None
             self._store.indexes.claimed = {}
         self._parts = {}
+        if self._marks:
+            self._store.erase(self._marks, self.meta, self.revision)
+            self._marks = ()
         for waiter in self._waiters:
             if not waiter.done():
                 waiter.set_result(None)

@@ -246,6 +246,28 @@ class HashTableEngine:
         self._store.purged = False
         self.runner.erase_purged()
 
+    # ── erasing rows ──────────────────────────────────────────────────────────────────────────────────────────
+
+    def check_erasure(self) -> None:
+        if self.sharing is not None and self._folder.manifest.format < manifest.FORMAT:
+            raise base.Busy(
+                "rows cannot be erased, because the store still has the format of an older release; close all "
+                "programs that use the folder, and open it again"
+            )
+
+    def former(self, namespace: str, until: int, start: str, end: str | None) -> AsyncIterator[base.Page]:
+        from kvql_server.engines.hashtable import history
+
+        return history.former(self._store, namespace, until, start, end, self._clock.now())
+
+    async def erase_rows(self, pause: base.Pause) -> None:
+        await self.runner.erase_rows(pause)
+
+    def repair_copies(self) -> list[str]:
+        from kvql_server.engines.hashtable.saving import copies
+
+        return [] if self._saver is None else copies.of_repairs(self._folder)
+
     # ── figures ───────────────────────────────────────────────────────────────────────────────────────────────
 
     @property

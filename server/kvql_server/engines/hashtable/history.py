@@ -15,7 +15,7 @@ from kvql_server.engines.base import Change, Page, Removed, Summary
 from kvql_server.engines.hashtable.archive.searching import Volumes
 from kvql_server.engines.hashtable.steps import PAGE_CHANGES, Steps, merged
 from kvql_server.engines.hashtable.table import REVISION_MAX
-from kvql_server.engines.journal_records import LATER, Puts, Record, Step, Sweep
+from kvql_server.engines.journal_records import LATER, Erased, Puts, Record, Step, Sweep
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.store import Store
@@ -30,6 +30,15 @@ async def states(
     """Return the entries of a snapshot in [start, end), and those that were replaced after a revision."""
     scans = Steps(store, namespace, after, snapshot.revision, REVISION_MAX).scans(start, end, "key")
     async for page in merged([*map(_old_states, scans), snapshot.scan(namespace, start, end)]):
+        yield page
+
+
+async def former(
+    store: Store, namespace: str, until: int, start: str, end: str | None, now: int
+) -> AsyncIterator[Page]:
+    """See ``management.Erasing``."""
+    after = await store.reach(namespace, now)
+    async for page in merged(Steps(store, namespace, after, until, REVISION_MAX).scans(start, end, "key")):
         yield page
 
 
@@ -110,10 +119,15 @@ def _count(found: list[Summary], records: list[Record], after: int, until: int) 
             found.append(Summary(record.revision, record.meta))
         if type(record) is Step:
             found[-1].count(record.previous, record.entry, expired=record.expired)
+            found[-1].meta = record.meta  # that of an erased step lacks the comment
+        elif type(record) is Erased:
+            found[-1].erased += 1
+            found[-1].erased_rows += record.rows
 
 
 def _with_sweep(commit: Summary, sweeps: list[Sweep]) -> Summary:
     for sweep in sweeps:
         if sweep.revision == commit.revision:
-            commit.deleted = sweep.table.live - commit.updated
+            commit.deleted = sweep.table.live - len(sweep.erased) - commit.updated
+            commit.meta = sweep.meta
     return commit

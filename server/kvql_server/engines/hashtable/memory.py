@@ -69,6 +69,9 @@ class MemoryRunner:
     def erase_purged(self) -> None:
         self.rewrite()
 
+    async def erase_rows(self, pause: base.Pause) -> None:
+        self.rewrite()
+
     def before_commit(self, transactions: Sequence[base.Transaction]) -> Sequence[base.Transaction]:
         return transactions
 
@@ -95,4 +98,4 @@ def new_log(clock: Clock) -> WriteAheadLog:
 def in_memory(clock: Clock | None = None) -> HashTableEngine:
     """Return a new store whose pairs are lost when it is closed."""
     wal = new_log(clock or SystemClock())
-    return HashTableEngine(base.Abilities(renews_readers=True), wal, None, MemoryRunner(wal))
+    return HashTableEngine(base.Abilities(renews_readers=True, erases_rows=True), wal, None, MemoryRunner(wal))

@@ -9,6 +9,8 @@ from itertools import groupby
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
+from msgspec.structs import replace
+
 from kvql_server.engines import base
 from kvql_server.engines.base import Change, Commit, Summary
 from kvql_server.engines.hashtable import history
@@ -17,7 +19,7 @@ from kvql_server.engines.hashtable.checkpoint_history import linked
 from kvql_server.engines.hashtable.past import PastSnapshot
 from kvql_server.engines.hashtable.table import ALWAYS
 from kvql_server.engines.journal import WATCH_CHANGES
-from kvql_server.engines.journal_records import LATER, Step
+from kvql_server.engines.journal_records import LATER, Step, with_erased
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.store import Store
@@ -54,7 +56,8 @@ class Replay:
             return [], after
         found = await store.read_archive(journal, partial(_next, after, until))
         if isinstance(found, Summary):
-            return [_commit(found.revision, found.meta, self.large(found.revision))], found.revision
+            large = _commit(found.revision, found.meta, self.large(found.revision))
+            return [replace(large, erased_rows=found.erased_rows)], found.revision
         if not found:
             return [], until
         until = found[-1].revision
@@ -63,8 +66,8 @@ class Replay:
         commits = []
         for revision, same in groupby(linked(found, entries.get), key=attrgetter("revision")):
             steps = list(same)
-            changes = [Change(step.key, step.entry, step.previous, step.expired) for step in steps]
-            commits.append(_commit(revision, steps[0].meta, changes))
+            changes = [Change(step.key, step.entry, step.previous, step.expired) for step in steps if step.key]
+            commits.append(with_erased(_commit(revision, steps[0].meta, changes), steps))
         return commits, until
 
     async def _entries(self, revision: int, keys: Sequence[str]) -> list[Any]:
@@ -87,7 +90,7 @@ def _next(after: int, until: int, volumes: Volumes) -> list[Step] | Summary:
     last, count = after, 0
     beyond = volumes.history.between(after, until)[_VOLUMES:]
     for commit in volumes.commits(after, until):
-        count += commit.inserted + commit.updated + commit.deleted
+        count += commit.inserted + commit.updated + commit.deleted + commit.erased
         if count > WATCH_CHANGES or (beyond and commit.revision >= beyond[0].first):
             if last > after:
                 break

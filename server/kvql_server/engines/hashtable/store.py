@@ -334,6 +334,16 @@ class Store:
             journal.keep(0, 0)
             self.abandoned.add(namespace)
 
+    def erase(self, marks: Sequence[str], meta: Meta, revision: int) -> None:
+        """Take the states out of the history that a commit has marked. All its writes must be in the tables."""
+        from kvql_server.engines import erasures, journal_erasing
+
+        self.revision = max(self.revision, revision)
+        for some in erasures.of_commit(marks, revision):
+            journal_erasing.erase(self.journal(some.storage), some, meta)
+            if self.archive is not None:
+                self.archive.hide(some)
+
     def first_puts(self, namespace: str, after: int, until: int) -> Iterator[tuple[str, Entry]]:
         """Return the key and first state of each pair that was created after revision ``after``, up to ``until``.
 

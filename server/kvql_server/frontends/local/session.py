@@ -52,6 +52,7 @@ GROUP_S: Final = 0.05
 _RENEW_S: Final = 0.002
 """The interval at which prepared statements renew the write turn."""
 _MAY_PURGE: Final = frozenset({"drop_namespace", "transaction", "text"})
+_PURGED: Final = "the rows were purged, but their values"
 POLL_S: Final = 0.02
 """The interval, in seconds, at which a WATCH looks for commits of other programs."""
 _WRITES: Final = frozenset(name for name, command in COMMANDS.items() if command.writes)
@@ -170,6 +171,8 @@ class LocalSession:
                     shared.sync(work.revision)
                 if command in _MAY_PURGE:
                     self._finish_purge(was_purging)
+                elif command == "purge_rows":
+                    shared.erase(_PURGED)
         except errors.Error as e:
             _advised(e)
             raise
@@ -489,6 +492,8 @@ class LocalSession:
             self._shared.release()
             self._enter(single.request, single.request.WhichOneof("command"), work)
             results.append(step(text.carry_out(self._executor, single, self._lane, self._principal, work)))
+            if single.request.HasField("purge_rows"):
+                self._shared.erase(_PURGED)
         return results
 
     def _settle(self, results: list[Result], work: Work) -> list[Result]:

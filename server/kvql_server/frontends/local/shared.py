@@ -232,8 +232,8 @@ class Shared:
             message = "the values of a dropped namespace are still in the files: there is no space for the log"
             raise errors.error(errors.DISK_FULL, message, hint="free some space, then run: VACUUM")
 
-    def erase(self) -> None:
-        """Remove the values of purged namespaces from the files. The caller must hold the lock.
+    def erase(self, subject: str = "the namespace was dropped, but its values") -> None:
+        """Remove the values of purged namespaces and rows from the files. The caller must hold the lock.
 
         A server leaves this to its next checkpoint. A program may end before that, or run no further statement.
         """
@@ -244,7 +244,7 @@ class Shared:
                 self.engine.shorten_log()
             except base.EngineError as e:
                 sqlstate = {base.Busy: errors.LOCK_NOT_AVAILABLE, base.StoreFull: errors.DISK_FULL}.get(type(e))
-                message = f"the namespace was dropped, but its values are still in the files: {e}"
+                message = f"{subject} are still in the files: {e}"
                 raise errors.error(sqlstate or errors.CORRUPTED, message, hint="to remove them, run: VACUUM") from e
 
     def sync(self, revision: int) -> None:

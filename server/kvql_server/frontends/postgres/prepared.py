@@ -48,7 +48,7 @@ _TAGS: Final = {
     "Put": "INSERT 0 {}", "Upsert": "INSERT 0 {}", "UpdateKey": "UPDATE {}", "DeleteKeys": "DELETE {}",
     "Restore": "RESTORE {}", "Truncate": "TRUNCATE TABLE", "CommentOn": "COMMENT", "Explain": "EXPLAIN",
     "CreateUser": "CREATE ROLE", "AlterUser": "ALTER ROLE", "DropUser": "DROP ROLE", "DryRun": "SELECT {}",
-    "RestoreRevision": "RESTORE {}", "GrantSchema": "GRANT",
+    "RestoreRevision": "RESTORE {}", "GrantSchema": "GRANT", "PurgeRows": "PURGE {}",
 }  # fmt: skip
 
 

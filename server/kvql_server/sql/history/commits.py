@@ -11,12 +11,19 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator
-from typing import Any
+from itertools import chain
+from typing import Any, Final
 
-from kvql_server.engines.base import Commit
+from msgspec.structs import replace
+
+from kvql_server.engines.base import Commit, Compacted, WholeEntry
 from kvql_server.engines.interests import Interest
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.sql.expressions.access_path import Path
+
+_NULL: Any = None
+PURGED: Final = WholeEntry(_NULL, 0, 0, 0, 0, "", "", None)
+"""The old state in the changes that PURGE makes and erases."""
 
 
 class Commits:
@@ -29,6 +36,13 @@ class Commits:
         """Readers may share their commits only if they agree in this."""
         self._interest = None if self.keys is None else Interest(*self.keys)
         self._namespace = namespace
+        self._begun_at = engine.shown_revision(namespace)
+        self._unseen_rows = 0
+        """The number of erased pairs whose creation this reader has missed. It may miss their removal, too."""
+        self.missed_at = 0
+        """The revision of a commit that has removed a pair which the reader knew, but whose key is erased."""
+        self.has_met_erased = False
+        """Set by each commit that has erased rows. Readers get different results for it, and cannot share them."""
         self._begin(from_revision)
 
     def _begin(self, revision: int) -> None:
@@ -41,6 +55,9 @@ class Commits:
 
     def next(self) -> Commit | None:
         """Return the next commit, or None if there is none yet. Raise any error that the engine raises."""
+        if self.missed_at:
+            message = f"revision {self.missed_at} has deleted a pair of namespace {self._namespace} that is now erased"
+            raise Compacted(message, self.missed_at)
         while True:
             if self.waits_for is not None and not self.waits_for.done():
                 return None
@@ -52,12 +69,23 @@ class Commits:
                 self._step = self.waits_for = None
                 commit: Commit = done.value
                 self.revision = commit.revision
-                return commit
+                return self._with_erased(commit) if commit.erased_rows or commit.told else commit
             except BaseException:
                 self._step = self.waits_for = None
                 raise
             # the engine has only paused to let other requests run, and has not said that there are no more commits: ask
             # it again
+
+    def _with_erased(self, commit: Commit) -> Commit:
+        """Add the changes of a PURGE, if this reader was running then. No later one may learn their keys."""
+        told = commit.told if commit.revision > self._begun_at else ()
+        self.has_met_erased = True
+        self._unseen_rows += commit.erased_rows + len(told)
+        if self._unseen_rows < 0:
+            self.missed_at = commit.revision
+        if not told:
+            return commit
+        return replace(commit, changes=chain(commit.changes, [replace(one, previous=PURGED) for one in told]))
 
     async def loaded(self) -> Commit | None:
         """Return the next commit, or None. If the engine must load it first, a task does this meanwhile."""

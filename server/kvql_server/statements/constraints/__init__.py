@@ -19,7 +19,8 @@ async def finish(transaction: Transaction, call: Call) -> None:
     """End a statement in a transaction that ``has_checks``. One that defines tables checks its rows itself."""
     checks, request = transaction.checks, call.request
     command = request.WhichOneof("command") or "write"
-    if (checks.touched or checks.cleared) and (COMMANDS[command].right == "WRITE" or command == "writing_select"):
+    writes_rows = COMMANDS[command].right == "WRITE" or command in ("writing_select", "purge_rows")
+    if (checks.touched or checks.cleared) and writes_rows:
         from kvql_server.sql.expressions.library.environment import rules_of
         from kvql_server.statements.constraints.checking import check
 

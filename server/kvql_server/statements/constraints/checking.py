@@ -41,7 +41,7 @@ Change: TypeAlias = tuple[Row | None, Row | None]
 """The indexed columns of a row before and after a change."""
 Changes: TypeAlias = MutableMapping[str, Change]
 _SEEN_MAX: Final = 65_536
-_MOVING: Final = frozenset({"insert", "update_rows", "merge", "delete_rows", "writing_select"})
+_MOVING: Final = frozenset({"insert", "update_rows", "merge", "delete_rows", "purge_rows", "writing_select"})
 """The commands that can change a primary key."""
 
 

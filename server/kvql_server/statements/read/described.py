@@ -129,7 +129,7 @@ def _compiled(statement: ast.Statement, parameters: Parameters, call: Call) -> t
     while (part := getattr(inner, "statement", None) or getattr(inner, "query", None)) is not None:
         inner = part
     plain = _without_operands(inner, parameters) if count else inner
-    if isinstance(plain, ast.Watch | ast.Restore) and plain.namespace is not None and count:
+    if isinstance(plain, ast.Watch | ast.Restore | ast.PurgeRows) and plain.namespace is not None and count:
         inner, plain = None, ast.Delete(plain.namespace, plain.where)
     if isinstance(plain, ast.RestoreRevision) and plain.where is not None and count:
         plain = ast.ShowHistory(where=plain.where)

@@ -49,7 +49,7 @@ class Commit(NamedTuple):
 async def described(sight: Sight, parts: Mapping[str, Summary], of: str) -> Commit | None:
     """Return the commit that has these parts in its storages. Return None if the user sees nothing of it, or nothing
     in the namespace ``of``."""
-    first = next(iter(parts.values()))
+    first = max(parts.values(), key=lambda part: bool(part.meta.comment))  # an erased change lacks the comment
     changes: dict[str, dict[str, Any]] = {}
     for storage, summary in parts.items():
         if storage != SYSTEM_NAMESPACE:
@@ -74,7 +74,8 @@ async def described(sight: Sight, parts: Mapping[str, Summary], of: str) -> Comm
 async def _counts(sight: Sight, table: Table, summary: Summary) -> Mapping[str, int]:
     removed = "expired" if summary.expired else "deleted"
     if table.reach is None:
-        return {"inserted": summary.inserted, "updated": summary.updated, removed: summary.deleted}
+        erased = {"erased": summary.erased}
+        return {"inserted": summary.inserted, "updated": summary.updated, removed: summary.deleted} | erased
     counts = Counter[str]()
     async for page in sight.snapshot.changes(table.storage, summary.revision - 1, summary.revision):
         await sight.call.work.turn()

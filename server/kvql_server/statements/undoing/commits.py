@@ -9,17 +9,22 @@ from typing import Final
 from kvql import errors
 from kvql.errors import Error
 from kvql.full_names import is_temporary
+from kvql.names import counted, listed
+from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.catalog.auth import Subject, rights_on
+from kvql_server.catalog.auth import Subject, is_of_catalog, rights_on
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Change, Snapshot
 from kvql_server.model import statement_lines
 from kvql_server.request.context import Call
-from kvql_server.statements.undoing import catalogs
+from kvql_server.sql.history import erased, retention
+from kvql_server.statements.undoing import catalogs, lost
 from kvql_server.statements.undoing.catalogs import Definitions, Id, Relation, Sides
 from kvql_server.statements.undoing.labels import Renamings
 from kvql_server.transaction import Transaction
 
 _LIST: Final = "SHOW HISTORY lists the commits that can be undone"
+_SKIP: Final = "to undo the changes in the other tables, add ON CONFLICT DO NOTHING"
+_KEY_BYTES: Final = 100
 
 
 class Commits:
@@ -43,6 +48,14 @@ class Commits:
         """The labels from after the commits that have other texts now."""
         self.began_at = transaction.time
         """The time of the first commit."""
+        self.notices: list[Notice] = []
+        """They describe the changes that cannot be undone, because the history lacks them."""
+        self.staying: dict[str, set[str]] = {}
+        """For some storages, the keys of inserted rows that may have come out of a table without history. They may be
+        the last copies, so they stay."""
+        self._skips = command.on_conflict in (command.DO_NOTHING, command.KEEP_LATER)
+        self._traces = lost.Traces()
+        self._erased = 0
         self._found = bytearray()
         """For each of the revisions, whether the history of any namespace has it."""
         self._storages: set[str] = set()
@@ -65,23 +78,91 @@ class Commits:
         self.catalogs = Sides(await self._catalog_at(self.before), await self._catalog_at(self.last), now)
         self.call.work.take(self.last - self.before)
         self._found = bytearray(self.last - self.before)
-        await self._search(SYSTEM_NAMESPACE)
+        defines = await self._search(SYSTEM_NAMESPACE)
         relations = [*now.live.values(), *now.dropped.values()]
         existed = {one.storage: one for one in relations if one.record.view is None and one.record.since < self.last}
         self.written = [one.id for storage, one in existed.items() if await self._search(storage)]
         if self.lacks_definitions:
             await self._check_same_definitions()
-        if not all(map(is_temporary, self._storages - {SYSTEM_NAMESPACE, *existed})):
-            raise self.missing("a namespace was removed permanently")
         if 1 not in self._found:
             raise self.unknown()
-        # a revision that no history has may be a login, or a write whose history has ended
-        has_gaps = 0 in self._found
+        await self._leave_out_lost(existed, defines=defines)
+        await erased.last(transaction)
+        if self._erased:
+            self.notices.append(erased.skipped(self._erased))
+
+    async def _leave_out_lost(self, existed: dict[str, Relation], *, defines: bool) -> None:
+        """Raise 72000 if the commits have written a table whose history lacks them, unless conflicts are skipped."""
+        # a revision that no history has may be a login, or a write to such a table
+        gaps = {revision for revision, is_found in enumerate(self._found, self.before + 1) if not is_found}
+        reasons = []
+        movers: set[int] = set()
+        for storage in sorted(self._storages - {SYSTEM_NAMESPACE, *existed}):
+            if not is_temporary(storage):
+                reasons.append("a namespace was removed permanently")
+                movers |= self._movers(storage, {lost.first_name(storage)}, has_gaps=bool(gaps))
+        # the copy of a purged table's rows is its only trace if a commit of its own has deleted them
+        for name in sorted(self._traces.sources(max(gaps)) if gaps and not reasons else ()):
+            if not self._is_known(name):
+                reasons.append("a namespace was removed permanently")
+                movers |= self._traces.readers({name})
+        doubtful = []
         for storage, relation in existed.items():
-            if storage in self._storages:
-                await self.check_kept(relation)
-            elif has_gaps:
-                await self.check_kept(relation, "if these commits did not change it, undo them one by one")
+            if not (storage in self._storages or gaps) or await self._is_kept(relation):
+                continue
+            names = {one.name for catalog in self.catalogs if (one := catalog.stored(relation.id))}
+            if storage in self._storages or await self._may_have_written(relation, names, gaps):
+                reasons.append(f"the history of {self.title_of(relation)} does not reach back so far")
+                movers |= self._movers(storage, names, has_gaps=bool(gaps))
+                self.written = [id for id in self.written if id != relation.id]
+            else:
+                doubtful.append(self.title_of(relation))
+        has_rest = defines or bool(self.written)
+        if reasons and not (self._skips and has_rest):
+            raise self.missing(reasons[0], _SKIP if has_rest else _LIST)
+        self.notices += [Notice(f"skipped the changes of one table: {reason}") for reason in reasons]
+        if doubtful:
+            message = f"no history has {counted(len(gaps), 'revision')} of this range, as for a login"
+            self.notices.append(Notice(message, f"changes of {listed(sorted({*doubtful}))} among them are not undone"))
+        await self._keep_inserted(movers)
+
+    def _is_known(self, name: str) -> bool:
+        """Return whether a name in a statement of the commits is that of a table which was not purged."""
+        relations = [one for catalog in self.catalogs for one in (*catalog.live.values(), *catalog.dropped.values())]
+        is_table = not (is_temporary(name) or is_of_catalog(name) or name == statement_lines.UNNAMED)
+        return not is_table or any(name in (one.name, lost.first_name(one.storage)) for one in relations)
+
+    async def _may_have_written(self, relation: Relation, names: set[str], gaps: set[int]) -> bool:
+        """Return whether there is a sign that one of the ``gaps`` has written a table whose history lacks them."""
+        engine = self.call.engine
+        oldest, _ = await engine.find_oldest(relation.storage)
+        if oldest in gaps and all(retention.of(relation.record, engine.history_defaults)):
+            return True  # this is the last commit whose history has ended
+        if min(self._traces.readers(names), default=self.last) < max(gaps):
+            return True  # its rows were copied, and then perhaps deleted
+        snapshot = self.transaction.snapshot
+        return await lost.has_written(snapshot, relation.storage, self.before, gaps, self.call.work.turn)
+
+    def _movers(self, storage: str, names: set[str], *, has_gaps: bool) -> set[int]:
+        """Return the commits that may have inserted rows which have left a lost table."""
+        removers = self._traces.removers(storage, names)
+        return removers | self._traces.readers(names) if removers or has_gaps else set()
+
+    async def _keep_inserted(self, revisions: set[int]) -> None:
+        work = self.call.work
+        for storage, _ in self.written if revisions else ():
+            keys = set()
+            for revision in sorted(revisions):
+                async for page in self.transaction.snapshot.changes(storage, revision - 1, revision):
+                    await work.turn()
+                    inserted = [one.key for one in page if one.entry is not None and one.entry.version == 1]
+                    work.take(sum([_KEY_BYTES + len(key) for key in inserted]))
+                    keys.update(inserted)
+            if keys:
+                self.staying[storage] = keys
+        if count := sum(map(len, self.staying.values())):
+            message = f"kept {counted(count, 'inserted row')}, which may have been moved out of a skipped table"
+            self.notices.append(Notice(message, "if the rows are no last copies, remove them with DELETE"))
 
     def _check_numbers(self) -> None:
         newest = self.transaction.revision
@@ -120,16 +201,16 @@ class Commits:
                 self.began_at = min(self.began_at, commit.meta.time)
                 if not commit.expired:
                     is_written = True
+                    self._erased += commit.erased
+                    self._traces.add(commit.revision, commit.meta.statements)
                     if commit.meta.statements and commit.revision <= self._defined_from:
                         self._has_lost_definitions = True
                     self._storages.update([storage], statement_lines.storages_in(commit.meta.statements))
         return is_written
 
-    async def check_kept(self, relation: Relation, hint: str = _LIST) -> None:
-        """Raise 72000 unless the history of a namespace has the state before."""
+    async def _is_kept(self, relation: Relation) -> bool:
         oldest, _ = await self.call.engine.find_oldest(relation.storage)
-        if oldest > max(self.before, relation.record.since):
-            raise self.missing(f"the history of {self.title_of(relation)} does not reach back so far", hint)
+        return oldest <= max(self.before, relation.record.since)
 
     def missing(self, reason: str, hint: str = _LIST) -> Error:
         return errors.error(errors.COMPACTED, f"cannot undo {self.title}: {reason}", hint=hint)
@@ -150,5 +231,7 @@ class Commits:
         """Yield the net changes of the commits in the order of their keys, and take a turn before each page."""
         async for page in self.transaction.snapshot.changes(storage, self.before, self.last):
             await self.call.work.turn()
+            if storage in self.staying:
+                page = [change for change in page if change.key not in self.staying[storage]]
             async for piece in self.call.work.pieces(page):
                 yield piece

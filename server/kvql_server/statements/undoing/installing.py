@@ -64,6 +64,8 @@ class Installation:
         if table.record.view is not None or (target is not None and not fields):
             return
         commits, transaction = self._commits, self._transaction
+        if target is None and table.storage in commits.staying:
+            self._report.withdraw(table.id, Conflict(table.name, "its rows may be the last copies"))
         open_table(transaction, table.name, table.record)
         past = await layouts.of(transaction, table.record)
         shape = cells.Shape(past, commits.last, past.fields_at(commits.last), table.record.fields)

@@ -101,6 +101,7 @@ class Undo:
                 await self._take_back(mark)
             else:
                 report.finish()
+                report.notices += self.commits.notices
                 if self.commits.lacks_definitions:
                     message = "an earlier release kept no history of definitions: only its changes of rows are undone"
                     report.notices.append(Notice(message))

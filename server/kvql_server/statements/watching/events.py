@@ -30,6 +30,7 @@ from kvql_server.sql.expressions.access_path import FULL, Path
 from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.runtime import time_of
+from kvql_server.sql.history.commits import PURGED
 
 COLUMNS: Final = (
     ResultColumn("event", Type.TEXT), ResultColumn("revision", Type.INTEGER), ResultColumn("key", Type.TEXT),
@@ -224,7 +225,7 @@ async def rows(changes: Sequence[CommitChange], where: Condition, work: Work) ->
     out: list[Row] = []
     for commit, change in asked:
         old, new = change.previous, change.entry
-        was = old is not None and next(answers)
+        was = old is PURGED or (old is not None and next(answers))  # nobody knows whether it has matched
         now = new is not None and next(answers)
         if not (was or now):
             continue
@@ -256,7 +257,7 @@ def _states(changes: Sequence[CommitChange]) -> Page:
     entries: list[Any] = []
     for _, change in changes:
         for state in (change.previous, change.entry):
-            if state is not None:
+            if state is not None and state is not PURGED:
                 keys.append(change.key)
                 entries.append(state)
     return Page(keys, entries)

@@ -272,10 +272,13 @@ class Watcher:
             commits.skip(shared.changes[-1][0].revision)
             return shared
         changes: list[events.CommitChange] = []
+        commits.has_met_erased = False
         while len(changes) < EVENTS and not commits.has_more and (commit := commits.next()) is not None:
             changes += await commits.first_part(commit, self._call.work)
+            if commits.missed_at and changes:  # the error comes after these
+                break
         batch = Batch(changes)
-        if self._call.work.yields and not commits.has_more:
+        if self._call.work.yields and not commits.has_more and not commits.has_met_erased:
             watches.keep(position, batch)
         return batch
 

@@ -37,7 +37,7 @@ from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.access_path import FULL, Path, point
 from kvql_server.sql.expressions.generated import PageFunction
 from kvql_server.sql.expressions.misspelt_names import TRUE, Program
-from kvql_server.sql.history import as_of
+from kvql_server.sql.history import as_of, erased
 from kvql_server.sql.history.deletions import Deletions, names_deletions
 from kvql_server.sql.reading import pairs
 from kvql_server.sql.reading.explain import Stage, described, explained, with_totals
@@ -105,6 +105,7 @@ async def restore(transaction: Transaction, call: Call, some: batches.Batches | 
         if call.request.mode == pb.MODE_EXPLAIN:
             return explained(stages)
         started = time.perf_counter()
+        await restoring.count_erased(before.revision)
         if command.keys:
             await restoring.named(before, padded(record, command.keys))
         else:
@@ -160,6 +161,8 @@ class _Restoring:
         self.count = 0
         self.figures = Counter[str]()
         self.last_deleted = ""
+        self._erased_after: int | None = None
+        """The revision of the earlier state, if PURGE may have erased changes after it."""
         self.is_conforming = False
         """Whether the definition is that of the earlier state, whose rows then need no conversion."""
         self.added: dict[str, int] = {}
@@ -185,6 +188,31 @@ class _Restoring:
             some.fixed = some.fixed or (before.revision, before.time, transaction.revision)
         return before
 
+    async def count_erased(self, revision: int) -> None:
+        transaction = self.transaction
+        if await erased.last(transaction) <= revision:
+            return
+        self._erased_after = revision
+        if self.batches is None or not self.batches.counted["is_erased_counted"]:
+            storage = transaction.storage(self.namespace)
+            self.figures["erased"] = await erased.count(transaction, storage, revision, self.call.work)
+            self.figures["is_erased_counted"] = 1
+
+    async def _without_erased(self, found: list[Difference]) -> list[Difference]:
+        """Leave out the rows that only seem new, because PURGE has erased their earlier states."""
+        if (after := self._erased_after) is None:
+            return found
+        transaction = self.transaction
+        storage = transaction.storage(self.namespace)
+        kept = []
+        for one in found:
+            await self.call.work.turn()
+            if one.then or not (
+                one.now and await erased.lacks_beginning(transaction, storage, one.key, one.now, after)
+            ):
+                kept.append(one)
+        return kept
+
     def stages(self, before: as_of.AsOf) -> list[Stage]:
         stages = [Stage("read", described(self.path, self.namespace + as_of.suffix(before) + " and now", "key"))]
         if self.condition:
@@ -202,6 +230,8 @@ class _Restoring:
         if renewed:
             pairs = "1 pair has" if renewed == 1 else f"{renewed:,} pairs have"
             out.append(Notice(f"{pairs} expired since: the time to live starts again", "to keep a pair, run PERSIST k"))
+        if figures["erased"]:
+            out.append(erased.skipped(figures["erased"]))
         return out
 
     # ── finding the pairs ─────────────────────────────────────────────────────────────────────────────────────
@@ -215,7 +245,7 @@ class _Restoring:
         wanted = list(positions)
         then = await before.get_many(self.namespace, wanted)
         now = await self.transaction.get_many(self.namespace, wanted)
-        for difference in map(Difference, wanted, then, now):
+        for difference in await self._without_erased(list(map(Difference, wanted, then, now))):
             await self.call.work.turn()
             if difference.then is None and difference.now is None:
                 raise missing(difference.key, positions[difference.key], RESTORE_HINT)
@@ -253,6 +283,7 @@ class _Restoring:
             await self.call.work.turn()
             wanted = await self._matching(found)
             found = found if wanted is None else [one for one in found if one.key in wanted]
+            found = await self._without_erased(found)
             if some is None and self.record.fields:
                 async for piece in self.call.work.pieces(found, _PIECE):
                     await transaction.writing.spill_ahead(len(piece), self.call.work)

@@ -60,8 +60,11 @@ class Search:
         self.give(builder)
 
     @classmethod
-    async def of(cls, transaction: Transaction, call: Call, command: Command, closing: ExitStack) -> Search:
-        """Check the user's rights, and plan the search. ``closing`` closes what is opened."""
+    async def of(
+        cls, transaction: Transaction, call: Call, command: Command, closing: ExitStack, *, of_history: bool = False
+    ) -> Search:
+        """Check the user's rights, and plan the search. ``closing`` closes what is opened. A search ``of_history`` only
+        filters the earlier states that the caller puts into ``scan.given``."""
         namespace, has_batches = call.namespace(command.namespace), command.HasField("batch_size")
         record = await call.access.existing(transaction, call.principal, namespace, WRITE)
         if has_batches and (call.request.queries or command.sources):
@@ -87,7 +90,8 @@ class Search:
             clauses = [one for one in clauses if one.is_after or not defaults.is_word(one.expression)]
         if call.request.queries or command.sources:
             clauses += [Clause(index, 0) for one in assigned for index in targets.computed(one)]
-        query = pb.SelectCommand(sources=[pb.Source(kind=pb.Source.NAMESPACE, name=namespace, alias=command.alias)])
+        kind = pb.Source.HISTORY if of_history else pb.Source.NAMESPACE
+        query = pb.SelectCommand(sources=[pb.Source(kind=kind, name=namespace, alias=command.alias)])
         if command.sources:
             query.sources.extend([*command.sources, pb.Source(kind=pb.Source.INNER)])
         steps = range(base, base + total_steps([one for source in command.sources for one in source.expressions]))
@@ -97,7 +101,7 @@ class Search:
             builder = planner.context.builder
             builder.writes, builder.clause = True, "WHERE"
             builder.defers = None if call.request.queries or command.sources else False
-            found = operands(planner, clauses, condition, is_given=has_batches)
+            found = operands(planner, clauses, condition, is_given=has_batches or of_history)
             builder.defers = None
             return found
 

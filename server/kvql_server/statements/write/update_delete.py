@@ -168,7 +168,7 @@ async def change(transaction: Transaction, call: Call, some: Batches | None = No
         if some is not None and made.assignments is not None:
             some.new_fields = made.assignments.new_fields = some.new_fields or made.assignments.new_fields
         started = time.perf_counter()
-        count = await _checked(made, some)
+        count = await write_checked(made, some)
     if request.mode == pb.MODE_EXPLAIN_ANALYZE:
         return with_totals([*search.plan.last.stages(), made.stage()], count, started)
     if some is not None:
@@ -181,7 +181,7 @@ async def change(transaction: Transaction, call: Call, some: Batches | None = No
     return result
 
 
-async def _checked(made: Change, some: Batches | None) -> int:
+async def write_checked(made: Change, some: Batches | None) -> int:
     """Change the pairs, and return their number. Raise 42703 if the statement depends on a field that no pair has."""
     search = made.search
     if some is not None and some.pairs:  # an earlier commit of the same statement has checked the names

@@ -64,7 +64,9 @@ def test_missing_history_fails_the_whole_undo(store: Store, before: str, acciden
     store.clock.advance(600)
     store.engine.tick()
     state = store.state()
-    assert store.first.refusal(f"{undo} ON CONFLICT DO NOTHING").sqlstate == "72000"
+    # ``test_lost_tables`` has what DO NOTHING does if the commit has also changed tables that have their history
+    skips = "" if accident.startswith("DELETE") or later else " ON CONFLICT DO NOTHING"
+    assert store.first.refusal(undo + skips).sqlstate == "72000"
     assert store.state() == state
 
 

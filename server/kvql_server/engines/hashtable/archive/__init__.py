@@ -12,6 +12,7 @@ and returns its old value. When the history has ended, the volume is removed, an
 - ``reading`` has the list of the volumes, and ``searching`` finds steps and commits in those of a namespace.
 - ``draft`` writes new volumes to files, and ``space`` gives files up when the disk is full.
 - ``keeper`` decides what is saved and what has ended, and ``editing`` changes the volumes.
+- ``hiding`` leaves out the states that PURGE has erased, until a save has rewritten their volumes.
 - ``conversion`` reads the history that layers had before format 11.
 """
 

@@ -7,7 +7,7 @@ first steps of a volume have ended, its rest is split into several. So a step is
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from itertools import chain, repeat
 from typing import TYPE_CHECKING, Any, Final
 
@@ -34,6 +34,7 @@ from kvql_server.engines.row_layouts import Scrub
 from kvql_server.system.logs import logger
 
 if TYPE_CHECKING:
+    from kvql_server.engines.erasures import Erasures
     from kvql_server.engines.hashtable.archive.keeper import Keeper, Unsaved
 
 MERGE_BYTES = 2 << 20
@@ -111,11 +112,15 @@ class Edit:
         if (old := self._archive.old) is not None:
             for name in old.floors():
                 if keep_us := self._keeper.limits(name)[0]:
-                    self._write(name, old.steps(self._of(name), self._now - keep_us), pair_bytes)
+                    converted = old.steps(self._of(name), self._now - keep_us)
+                    self._write(name, _cleaned(converted, name, unsaved.erasures), pair_bytes)
                 else:
                     self.raise_floor(name, old.stack.revision, self._now)
         if unsaved.purges:
             self._purge(unsaved.purges)
+        for name in sorted({one.storage for one in unsaved.erasures}):
+            self._erase_rows(name, [one for one in unsaved.erasures if one.storage == name])
+        if unsaved.purges or unsaved.erasures:
             self._merged = MERGE_BYTES  # the draft has volumes that lie between the others
         changed = [name for name, records in unsaved.records.items() if records]
         for name in sorted(changed, key=lambda name: -len(self._of(name).volumes)):
@@ -171,6 +176,18 @@ class Edit:
                 self._remove(DEFINITIONS, [listed])
                 self._write(DEFINITIONS, kept, listed.pair_bytes)
 
+    def _erase_rows(self, name: str, erasures: list[Erasures]) -> None:
+        """Rewrite the volumes that contain states which PURGE has erased."""
+        from kvql_server.engines.hashtable.archive.hiding import has_erased
+
+        for listed in self._of(name).volumes:
+            if listed.last <= self._of(name).floor:  # an earlier volume of its commit was damaged
+                continue
+            with suppress(*_UNREADABLE):  # the rewrite handles these
+                if not has_erased(self._archive.volume(self._of(name), listed), erasures):
+                    continue
+            self._rewrite(name, listed, erasures)
+
     def add_system(self, steps: list[Step]) -> None:
         """Add the definitions among the changes that a bulk commit has made in the system namespace."""
         kept = [step for step in steps if definitions.is_kept(step.key, step.entry)]
@@ -202,7 +219,7 @@ class Edit:
                 elif listed.last > self._of(name).floor and self._draft.bytes < size:
                     self._rewrite(name, listed)
 
-    def _rewrite(self, name: str, listed: manifest.Volume) -> None:
+    def _rewrite(self, name: str, listed: manifest.Volume, erasures: Sequence[Erasures] = ()) -> None:
         try:
             steps = self._read(name, listed)
         except _UNREADABLE as e:
@@ -211,7 +228,7 @@ class Edit:
         self._remove(name, [listed])
         is_ending = listed.first_time <= self._now - self._keeper.limits(name)[0]
         size = max(listed.length // _PARTS, 2 * SMALL_BYTES) if is_ending else VOLUME_BYTES
-        self._write(name, steps, listed.pair_bytes, size)
+        self._write(name, _cleaned(steps, name, erasures), listed.pair_bytes, size)
 
     # ── the result ────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -260,6 +277,14 @@ class Edit:
             else:
                 self._draft.add(name, [(listed, data)])
         return bool(moving)
+
+
+def _cleaned(steps: Iterable[Step], name: str, erasures: Sequence[Erasures]) -> Iterable[Step]:
+    if not erasures:
+        return steps
+    from kvql_server.engines.erasures import cleaned
+
+    return cleaned(steps, [one for one in erasures if one.storage == name])
 
 
 def _scrubbed(steps: Iterable[Step], scrubs: list[Scrub]) -> Iterable[Step]:

@@ -15,9 +15,19 @@ from msgspec.structs import replace
 
 from kvql_server.engines import threads
 from kvql_server.engines.disk import manifest
-from kvql_server.engines.hashtable.archive.volume import DELETED, INSERTED, NO_STATE, UPDATED, Block, Directory, Page
+from kvql_server.engines.hashtable.archive.volume import (
+    DELETED,
+    ERASED,
+    INSERTED,
+    NO_BLOCK,
+    NO_STATE,
+    UPDATED,
+    Block,
+    Directory,
+    Page,
+)
 from kvql_server.engines.hashtable.checkpoint_columns import encode_metas, encode_states, numbers_bytes
-from kvql_server.engines.journal_records import Step
+from kvql_server.engines.journal_records import Erased, Step
 from kvql_server.engines.sizes import value_bytes
 
 BLOCK_BYTES = 12 << 10
@@ -39,10 +49,13 @@ def sizes_of(steps: list[Step]) -> list[int]:
 def encode(steps: list[Step], sizes: list[int], now: int) -> tuple[manifest.Volume, bytes]:
     """Return a volume with steps whose revisions ascend, and its entry for MANIFEST, which lacks the file."""
     keys = [step.key for step in steps]
-    order = threads.sort(list(range(len(steps))), keys.__getitem__)
+    order = threads.sort(list(compress(range(len(steps)), keys)), keys.__getitem__)  # an erased step has no key
     kinds, revisions = _kinds(steps), array("q", [step.revision for step in steps])
     pieces, firsts, oldest = [], [], array("q")
-    numbers = array("H", bytes(2 * len(steps)))
+    numbers = array("H", [NO_BLOCK]) * len(steps)
+    if len(order) < len(steps):
+        pairs = zip(steps, kinds, strict=True)
+        kinds = bytes([ERASED + step.rows if type(step) is Erased else kind for step, kind in pairs])
     for number, chosen in enumerate(_blocks(order, sizes)):
         threads.pace()
         pick: Any = itemgetter(*chosen) if len(chosen) > 1 else itemgetter(slice(chosen[0], chosen[0] + 1))
@@ -58,7 +71,7 @@ def encode(steps: list[Step], sizes: list[int], now: int) -> tuple[manifest.Volu
         part = slice(start, start + PAGE_STEPS)
         pieces.append(_page(steps[part], revisions[part], kinds[part], numbers[part]))
     pages = [(steps[at].revision, steps[at].meta.time) for at in starts]
-    listed, data = _joined(pieces, firsts, keys[order[-1]], oldest, pages)
+    listed, data = _joined(pieces, firsts, keys[order[-1]] if order else "", oldest, pages)
     first, last = steps[0], steps[-1]
     times = {"first_time": first.meta.time, "last_time": last.meta.time, "written": now}
     return replace(listed, steps=len(steps), first=first.revision, last=last.revision, **times), data

@@ -5,7 +5,7 @@ The methods that return histories write files. Call them while nobody else chang
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import closing
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -21,6 +21,7 @@ from kvql_server.engines.journal_records import Record
 from kvql_server.system.logs import logger
 
 if TYPE_CHECKING:
+    from kvql_server.engines.erasures import Erasures
     from kvql_server.engines.hashtable.archive.editing import BulkHistory, Edit
     from kvql_server.engines.hashtable.store import Store
     from kvql_server.engines.row_layouts import Scrub
@@ -42,6 +43,7 @@ class Unsaved(NamedTuple):
     records: dict[str, list[Record]]
     floors: dict[str, tuple[int, int | None]]
     purges: list[Purge]
+    erasures: Sequence[Erasures]
 
 
 class Keeper:
@@ -80,7 +82,7 @@ class Keeper:
         stack = store.resident.stack if store.resident else Stack()
         before = sum(stack.totals(name).bytes for name in stack.namespaces)
         swept = sum(sweep.bytes for journal in store.journals.values() for sweep in journal.sweeps)
-        found = Unsaved(store.revision, now, max(before, store.pair_bytes + swept), {}, {}, [])
+        found = Unsaved(store.revision, now, max(before, store.pair_bytes + swept), {}, {}, [], self.archive.erasures)
         for name, journal in store.journals.items():
             if type(journal) is SystemJournal:
                 found.purges.extend(purge for purge in journal.purges if purge.revision > after)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
@@ -20,6 +20,7 @@ from kvql_server.engines.hashtable.archive import MAGIC
 from kvql_server.engines.hashtable.layers.file import Damaged
 
 if TYPE_CHECKING:
+    from kvql_server.engines.erasures import Erasures
     from kvql_server.engines.hashtable.archive.conversion import OldHistory
     from kvql_server.engines.hashtable.archive.searching import Volumes
     from kvql_server.engines.hashtable.archive.volume import Volume
@@ -41,6 +42,8 @@ class Archive:
         """The histories of the newest MANIFEST that is known, without the volumes that were given up since."""
         self.old: OldHistory | None = None
         """The history in the layers, if the store is not converted yet."""
+        self.erasures: Sequence[Erasures] = ()
+        """The states that PURGE has erased since the last save. The volumes still have them, but no read shows them."""
         self._manifest: manifest.Manifest | None = None
         self._volumes: dict[manifest.Volume, Volume] = {}
         self._probed: set[str] = set()
@@ -64,7 +67,13 @@ class Archive:
 
                 self.old = OldHistory(stack)
                 self.histories = self.old.floors()
+            self.erasures = [one for one in self.erasures if one.revision > found.revision]
             return self.histories
+
+    def hide(self, erasures: Erasures) -> None:
+        with self._lock:
+            if self._manifest is None or erasures.revision > self._manifest.revision:
+                self.erasures = [*self.erasures, erasures]
 
     def of(self, namespace: str) -> History:
         return self.histories.get(namespace) or History(namespace)
@@ -105,10 +114,11 @@ class Archive:
         from kvql_server.engines.hashtable.archive.volume import GivenUp
 
         self.probe(namespace)
+        hidden = [one for one in self.erasures if one.storage == namespace]  # a save may end before the read does
         while (old := self.old) is None:
             history = self.of(namespace)
             try:
-                return function(Volumes(history, partial(self.volume, history)))
+                return function(Volumes(history, partial(self.volume, history), hidden))
             except GivenUp as e:
                 self.give_up(e.listed.file)
             except FileNotFoundError as e:
@@ -119,4 +129,4 @@ class Archive:
                 if self.of(namespace) == history:
                     raise Damaged(e.filename, 0, "it is missing, though MANIFEST names it") from None
         history, volumes = old.in_memory(namespace)
-        return function(Volumes(history, volumes.__getitem__))
+        return function(Volumes(history, volumes.__getitem__, hidden))

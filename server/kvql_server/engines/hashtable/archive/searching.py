@@ -7,8 +7,8 @@ next one goes on from a key or a revision.
 from __future__ import annotations
 
 import heapq
-from bisect import bisect_left, bisect_right
-from collections.abc import AsyncIterator, Callable, Container, Iterator
+from bisect import bisect_right
+from collections.abc import AsyncIterator, Callable, Container, Iterator, Sequence
 from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final, TypeVar
@@ -17,11 +17,12 @@ from kvql_server.engines import base, threads
 from kvql_server.engines.base import Order, Page, Summary
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.manifest import History
-from kvql_server.engines.hashtable.archive.volume import NO_STATE, Volume
+from kvql_server.engines.hashtable.archive.volume import NO_STATE, Volume, among
 from kvql_server.engines.hashtable.layers.file import span
 from kvql_server.engines.journal_records import Step, page_of, replacing
 
 if TYPE_CHECKING:
+    from kvql_server.engines.erasures import Erasures
     from kvql_server.engines.hashtable.archive.reading import Archive
 
 T = TypeVar("T")
@@ -35,9 +36,15 @@ _PAGE_STEPS: Final = 1024
 class Volumes:
     """The volumes of one namespace at one moment."""
 
-    def __init__(self, history: History, volume: Callable[[manifest.Volume], Volume]) -> None:
+    def __init__(
+        self, history: History, volume: Callable[[manifest.Volume], Volume], hidden: Sequence[Erasures] = ()
+    ) -> None:
         self.history = history
         self._volume = volume
+        if hidden:
+            from kvql_server.engines.hashtable.archive.hiding import without
+
+            self._volume = lambda listed: without(volume(listed), hidden)
 
     def check_kept(self, after: int) -> None:
         if after < (floor := self.history.floor):
@@ -70,6 +77,10 @@ class Volumes:
                     part.inserted += commit.inserted
                     part.updated += commit.updated
                     part.deleted += commit.deleted
+                    part.erased += commit.erased
+                    part.erased_rows += commit.erased_rows
+                    if not part.meta.comment:  # an erased step lacks it
+                        part.meta = commit.meta
                 elif commit is not None:
                     yield commit
                 commit = part
@@ -129,14 +140,12 @@ class Archived:
                 return steps, reached
             reached = volume.listed.last
             asked: dict[int, list[str]] = {}
-            for key in keys[slice(*span(keys, volume.firsts[0], volume.last + "\0"))]:
+            for key in volume.spanned(keys):
                 for number in volume.blocks(key, key + "\0"):
                     asked.setdefault(number, []).append(key)
             for number, some in asked.items():
                 if volume.oldest[number] <= self._newest:
-                    steps += replacing(
-                        volume.steps(number, partial(_among, some), after, self._until), self._written_by
-                    )
+                    steps += replacing(volume.steps(number, partial(among, some), after, self._until), self._written_by)
         return steps, self._until
 
     async def scan(self, start: str, end: str | None, order: Order) -> AsyncIterator[Page]:
@@ -194,10 +203,6 @@ class Archived:
                 return (first, end) if reverse else (start, max(first, start + "\0"))
             left -= length
         return start, end
-
-
-def _among(asked: list[str], keys: list[str]) -> list[int]:
-    return [at for key in asked for at in range(bisect_left(keys, key), bisect_right(keys, key))]
 
 
 def _pages(steps: list[Step]) -> Iterator[Page]:

@@ -26,13 +26,16 @@ from kvql_server.engines.hashtable.archive import MAGIC
 from kvql_server.engines.hashtable.checkpoint_columns import UNREADABLE, decode_state, decode_states, numbers_of
 from kvql_server.engines.hashtable.checkpoint_history import StateColumns
 from kvql_server.engines.hashtable.layers.file import Damaged, span
-from kvql_server.engines.journal_records import LATER, Step
+from kvql_server.engines.journal_records import LATER, Erased, Step
 from kvql_server.engines.threads import pace
 
 T = TypeVar("T")
 
 INSERTED, UPDATED, DELETED, EXPIRED = range(4)
 """The kinds of steps."""
+ERASED: Final = 5
+"""The kind of an erased step, to which its ``rows`` are added. Only the pages have it."""
+NO_BLOCK: Final = 0xFFFF
 NO_STATE: Final = 2**63 - 1
 """Stands for the oldest replaced revision in a block whose steps have only created pairs."""
 _FEW: Final = 4
@@ -99,6 +102,11 @@ _decode_states: Final = msgspec.msgpack.Decoder(States).decode
 _decode_page: Final = msgspec.msgpack.Decoder(Page).decode
 _HAS_STATE: Final = bytes(kind != INSERTED for kind in range(256))
 _IS_REMOVAL: Final = bytes(kind >= DELETED for kind in range(256))
+
+
+def among(asked: list[str], keys: list[str]) -> list[int]:
+    """Return the indexes of some keys among those of a block."""
+    return [at for key in asked for at in range(bisect_left(keys, key), bisect_right(keys, key))]
 
 
 def read_bytes(files: Reader, folder: str, listed: manifest.Volume, offset: int, length: int) -> bytes:
@@ -180,6 +188,10 @@ class Volume:
         low, high = span(self.firsts, start, end)
         return range(max(0, low - 1), high if start <= self.last else 0)
 
+    def spanned(self, keys: list[str]) -> list[str]:
+        """Return those of some sorted keys that the blocks may have."""
+        return keys[slice(*span(keys, self.firsts[0], self.last + "\0"))] if self.firsts else []
+
     def steps(
         self,
         number: int,
@@ -258,9 +270,15 @@ class Volume:
                 kinds = page.kinds[start:end]
                 inserted, updated = kinds.count(INSERTED), kinds.count(UPDATED)
                 deleted = len(kinds) - inserted - updated
-                yield base.Summary(
+                commit = base.Summary(
                     revision, self._meta(page, which[start]), inserted, updated, deleted, EXPIRED in kinds
                 )
+                if kinds[-1] > EXPIRED:
+                    rows = [kind - ERASED for kind in kinds if kind > EXPIRED]
+                    commit.erased = len(rows)
+                    commit.erased_rows = sum(rows)
+                    commit.deleted -= len(rows)
+                yield commit
                 low, high = (low, start) if reverse else (end, high)
 
     def last_until(self, time: int) -> tuple[int, int]:
@@ -277,14 +295,21 @@ class Volume:
         """Return the steps between two revisions in the order of these, with their commits."""
         blocks: set[int] = set()
         metas: dict[int, Meta] = {}
+        erased: list[Step] = []
         for page in self._pages_between(after, until):
             revisions = self._revisions(page)
             chosen = slice(bisect_right(revisions, after), bisect_right(revisions, until))
             blocks.update(numbers_of("H", page.blocks)[chosen])
             which = numbers_of("H", page.which)[chosen]
             distinct = {number: self._meta(page, number) for number in set(which)}
-            metas.update(zip(revisions[chosen], map(distinct.__getitem__, which), strict=True))
+            commits: Iterable[tuple[int, Meta]] = zip(revisions[chosen], map(distinct.__getitem__, which), strict=True)
+            if NO_BLOCK in blocks:
+                blocks.remove(NO_BLOCK)
+                rows = list(zip(commits, page.kinds[chosen], strict=True))
+                erased += [Erased(*one, "", None, None, rows=kind - ERASED) for one, kind in rows if kind > EXPIRED]
+                commits = [one for one, kind in rows if kind <= EXPIRED]
+            metas.update(commits)
         steps: list[Step] = []
         for number in sorted(blocks):
             steps += self.steps(number, lambda keys: range(len(keys)), after, until, metas)
-        return sorted(steps, key=attrgetter("revision"))
+        return sorted(steps + erased, key=attrgetter("revision"))

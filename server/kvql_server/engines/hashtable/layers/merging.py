@@ -5,7 +5,7 @@ Each step is complete. The map no longer has the rows that it has read, and a la
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from itertools import compress, groupby
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -18,6 +18,7 @@ from kvql_server.engines.hashtable.layers.output import Output
 from kvql_server.engines.hashtable.layers.stack import LOG, Stack, merged, sources_of
 
 if TYPE_CHECKING:
+    from kvql_server.engines.erasures import Erasures
     from kvql_server.engines.hashtable.store import Store
 
 STEP_KEYS = 1 << 17
@@ -37,6 +38,8 @@ class Job(NamedTuple):
     """For some sections, successive levels that should become one."""
     erases_at: int | None = None
     """If the job belongs to an erasure, the time at which this began. The spare log files go with each step."""
+    marks: Sequence[Erasures] = ()
+    """The rows that PURGE has erased in the last save. The layers that contain them become overdue."""
 
 
 class _Copy(NamedTuple):
@@ -68,6 +71,10 @@ class Merge:
         """Return the layers for MANIFEST. They are on the disk."""
         draft, store = self.draft, self._store
         draft.count_replaced()
+        if job.marks:
+            from kvql_server.engines.hashtable.layers.purging import mark
+
+            mark(draft, store, job.marks)
         for name, chosen in sorted(job.levels.items()):
             self._drain(name, chosen)
         for name in sorted({name for layer in job.layers for name in layer.sections} & draft.levels.keys()):
@@ -76,7 +83,9 @@ class Merge:
                 self._move(name, at, job)
         self._place_copies()
         if job.erases_at is not None:
-            draft.outdated.pop(LOG, None)
+            # after a PURGE, one more step follows, which also removes the files that a killed program has left
+            if draft.stack.purged <= {LOG}:
+                draft.outdated.pop(LOG, None)
             if draft.layers.isdisjoint(job.layers):
                 draft.erased_at = max(draft.erased_at, job.erases_at)
         unused = {name for name in draft.stack.namespaces if name in store.abandoned or name not in store.journals}

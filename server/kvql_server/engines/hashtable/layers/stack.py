@@ -51,6 +51,8 @@ _IMPORT_HASHES = 1_000_000
 BEFORE_ALL: Final[Expiry] = (-(2**63), "", "")
 LOG: Final = "log"
 """In ``Stack.outdated``: the log files that stay for idle programs after a save."""
+AT_ONCE: Final = -(2**62)
+"""The time in ``Stack.outdated`` for a file with a row that PURGE has erased. It is overdue with any period."""
 
 Source: TypeAlias = Callable[[str, str | None, bool, int], Run]
 """A function like ``Level.run``."""
@@ -213,6 +215,11 @@ class Stack:
 
     def outdated_layers(self, namespace: str) -> list[Layer]:
         return [layer for layer in self.layers if namespace in self.outdated.get(layer.name, ())]
+
+    @cached_property
+    def purged(self) -> set[str]:
+        """The names of the files that may contain rows which PURGE has erased. ``LOG`` is the last one to go."""
+        return {file for file, times in self.outdated.items() if AT_ONCE in times.values()}
 
     @property
     def is_mostly_dead(self) -> bool:

@@ -33,6 +33,8 @@ class Changes:
         self.store, self.stack, self.now, self.budget = store, stack, now, budget
         self.revision = store.revision
         self._expired = store.expired(now)
+        if store.archive is not None and store.archive.erasures:  # its key may be an erased one
+            self._expired = *self._expired[:2], ""
         tables = (_TableChanges(self, table) for _, table in sorted(store.tables.items()))
         self._tables = [table for table in tables if table.is_needed]
         self._snapshot, store.keep_unused = store.newest(now), True

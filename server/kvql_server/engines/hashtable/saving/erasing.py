@@ -25,8 +25,12 @@ def _deadlines(saver: LayerSaver, ago_us: int = 0) -> Deadlines:
 def is_overdue(saver: LayerSaver) -> bool:
     """Return whether values must leave the disk now."""
     stack = saver.stack
-    if saver.is_erasing:
+    if saver.is_erasing or saver.keeper.archive.erasures:
         return True
+    if stack.purged and not saver.merger.damaged:
+        purged = [layer for layer in stack.layers if layer.name in stack.purged]
+        if not saver.room.erasure_waits or saver.merger.lack(stack, purged) is None:
+            return True
     if saver.owes_erasure and saver.merger.purge_lack(stack) is None:
         return True
     erased_at = stack.erased_at if stack.layers else saver.began
@@ -39,11 +43,11 @@ def is_overdue(saver: LayerSaver) -> bool:
 
 def is_late(saver: LayerSaver) -> bool:
     """Return whether values are so long overdue that no budget may delay them."""
-    return saver.owes_erasure or _deadlines(saver, 2 * saver.interval_us).any_file()
+    return saver.owes_erasure or saver.has_purged_rows or _deadlines(saver, 2 * saver.interval_us).any_file()
 
 
 def needs_save(saver: LayerSaver) -> bool:
-    return not saver.is_converted or _deadlines(saver).needs_save()
+    return not saver.is_converted or bool(saver.keeper.archive.erasures) or _deadlines(saver).needs_save()
 
 
 def needs_expiry(saver: LayerSaver) -> bool:
@@ -58,9 +62,10 @@ def begin(saver: LayerSaver, *, saves: bool, with_catalog: bool, everything: boo
     saver.room.forget_failure()
     if saves:
         saver.save(erases=True)
-    if had_layers:
+    if had_layers or saver.stack.purged:
         merges.keep_room(saver)
         now = max(saver.history_time(), saver.stack.time)
+        with_catalog = with_catalog or bool(saver.stack.purged)
         saver.merger.begin_erasure(saver.stack, now, with_catalog=with_catalog, everything=everything)
 
 

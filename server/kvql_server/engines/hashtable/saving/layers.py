@@ -107,6 +107,11 @@ class LayerSaver:
         return self._merger is not None and self._merger.is_erasing
 
     @property
+    def has_purged_rows(self) -> bool:
+        """Whether the files may contain rows that PURGE has erased."""
+        return bool(self.keeper.archive.erasures or self.stack.purged)
+
+    @property
     def open_layers(self) -> list[Layer]:
         return [*self.resident.stack.layers, *self.stack.layers]
 
@@ -189,6 +194,7 @@ class LayerSaver:
     def _save_changes(self, *, erases: bool) -> None:
         self.check_whole()
         changes, unsaved = self._rotate_and_take() if self.is_served else self._take_changes()
+        erases = erases or bool(unsaved.erasures)
         try:
             with self.merger.output(self.stack, changes.revision, changes.now) as output:
                 output.reserve = self._reserve_layer
@@ -200,9 +206,21 @@ class LayerSaver:
         current = self.wal.log.segment
         segments = tuple(segment for segment in found.segments if segment.number >= current.number)
         new = replace(found, checkpoint=None, layers=layers, segments=segments, history=history)
+        if unsaved.erasures:
+            new = self._with_marks(new, unsaved)
         # the first save counts as an erasure, so older log files must not outlive it
         self.publish(new, keeps_log=not erases and bool(found.layers))
         self.attempts.saved_at = changes.now
+
+    def _with_marks(self, new: manifest.Manifest, unsaved: Unsaved) -> manifest.Manifest:
+        """Add a map in which the layers with purged rows are overdue. Only the log, which ends now, has their keys."""
+        from kvql_server.engines.hashtable.layers.merging import Job
+        from kvql_server.engines.hashtable.saving import copies
+
+        copies.remove_broken(self.folder, unsaved.erasures)
+        stack = Stack.open(self.folder.files, self.folder.path, new, self.stack.layers)
+        layers, _ = self.merger.step(stack, Job(marks=unsaved.erasures), unsaved.now, 1)
+        return replace(new, layers=layers)
 
     def _take_changes(self) -> tuple[Changes, Unsaved]:
         now = self.history_time()

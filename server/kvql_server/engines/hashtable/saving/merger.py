@@ -15,7 +15,7 @@ from kvql_server.engines.hashtable.layers.file import Damaged, Layer
 from kvql_server.engines.hashtable.layers.levels import slices_of
 from kvql_server.engines.hashtable.layers.merging import Job, Merge
 from kvql_server.engines.hashtable.layers.output import Output
-from kvql_server.engines.hashtable.layers.stack import Stack
+from kvql_server.engines.hashtable.layers.stack import LOG, Stack
 from kvql_server.engines.hashtable.saving.room import NoRoom, Room
 
 if TYPE_CHECKING:
@@ -120,7 +120,7 @@ class Merger:
             overdue = Deadlines(stack, self._store, erasure.began, with_catalog=erasure.with_catalog).layers()
             erasure.names = {layer.name for layer in overdue}
         elif stack.erased_at >= erasure.began and not self._possible(stack) and stack.layers[-1].directory.map:
-            return None
+            return Job(erases_at=erasure.began) if stack.purged == {LOG} else None
         if stack.needs_map and self.lack(stack, self._left(stack)):
             return Job()  # their dead rows need no room
         return (self._possible(stack) or Job())._replace(erases_at=erasure.began)
@@ -130,7 +130,8 @@ class Merger:
         return [layer for layer in stack.usage if layer.name in (names or ())]
 
     def _possible(self, stack: Stack) -> Job | None:
-        return self._choice(stack).rewrite(self._left(stack))
+        job = self._choice(stack).rewrite(self._left(stack))
+        return job._replace(absorbs=False) if job and stack.purged else job  # PURGE leaves the other layers alone
 
     def end_erasure(self, stack: Stack) -> Damaged | NoRoom | None:
         """Return why layers had to be left out, or None."""

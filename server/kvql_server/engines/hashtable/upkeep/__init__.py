@@ -50,6 +50,9 @@ class Runner(Protocol):
     def erase_purged(self) -> None:
         """Remove the values of purged namespaces from the files now."""
 
+    async def erase_rows(self, pause: base.Pause) -> None:
+        """See ``management.Erasing``."""
+
     def check_purge(self) -> None:
         """See ``management.Rewriting``."""
 

@@ -68,6 +68,9 @@ class CheckpointRunner:
         with suppress(base.EngineError):  # the reason was logged, and the next checkpoint erases them
             self.rewrite()
 
+    async def erase_rows(self, pause: base.Pause) -> None:
+        raise base.EngineError("etcd keeps old copies of the files, so single rows cannot be erased")
+
     def before_commit(self, transactions: Sequence[base.Transaction]) -> Sequence[base.Transaction]:
         return transactions
 

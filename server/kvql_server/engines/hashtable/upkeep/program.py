@@ -362,5 +362,9 @@ class ProgramRunner:
         self._saver.owes_erasure = True
         self.rewrite(everything=False)
 
+    async def erase_rows(self, pause: base.Pause) -> None:
+        """Leave it to the end of the statement, when other programs can write again."""
+        self._saver.store.purged = True
+
     def check_purge(self) -> None:
         """Do nothing: a program erases at the end of the statement, and reports a failure then."""

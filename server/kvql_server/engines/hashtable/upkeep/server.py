@@ -29,6 +29,9 @@ REST: Final = 3
 BULK_REST: Final = 0.25
 """The same during a bulk commit, for which the writers of its tables wait."""
 _HISTORY_JOB_BYTES: Final = 16 << 20
+_ERASURES_MAX: Final = 3
+"""A merge between two steps of an erasure can copy a purged key as a removed one, which needs a further erasure. If
+layers are still left after so many, they belong to later statements."""
 
 
 class ServerRunner:
@@ -56,6 +59,8 @@ class ServerRunner:
         self._is_erasing = saver.merger.is_erasing  # this loads the merger before two threads use it
         self._is_overrun = False
         self._has_excess_history = False
+        self._wants_all = False
+        """Whether VACUUM has asked for the next rewrite. PURGE needs only the overdue layers."""
         self._vacuumed_revision = -1
         self._vacuumed_until = 0
         """Until this steady time, a VACUUM at the same revision need not repeat the work of the last one."""
@@ -199,7 +204,9 @@ class ServerRunner:
         if job is Job.VACUUM:
             # PostgreSQL's tools send one VACUUM for each table
             is_repeat = self._store.revision == self._vacuumed_revision and steady < self._vacuumed_until
-            return self._erasure(everything=not is_repeat)
+            everything = self._wants_all and not is_repeat
+            self._wants_all = False
+            return self._erasure(everything=everything)
         if job is Job.TEND_HISTORY:
             return partial(saver.tend_history, _HISTORY_JOB_BYTES)
         if job is Job.ERASE:
@@ -246,11 +253,19 @@ class ServerRunner:
 
     async def vacuum(self, pause: base.Pause) -> None:
         revision = self._store.revision
+        self._wants_all = True
         await self._worker.vacuum(self._drive, pause)
         self._note_vacuum(revision)
 
+    async def erase_rows(self, pause: base.Pause) -> None:
+        for _ in range(_ERASURES_MAX):
+            await self._worker.vacuum(self._drive, pause)
+            if not self._saver.stack.purged:
+                return
+
     def rewrite(self) -> None:
         revision = self._store.revision
+        self._wants_all = True
         self._worker.rewrite(self._drive)
         self._note_vacuum(revision)
 

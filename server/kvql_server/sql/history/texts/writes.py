@@ -40,6 +40,9 @@ def _statement(out: Printer, request: pb.Request) -> str:
         case "delete_rows":
             delete = request.delete_rows
             return words("DELETE FROM", out.table(delete.namespace, delete.alias), _search(out, "USING", delete))
+        case "purge_rows":
+            purge = request.purge_rows
+            return words("PURGE FROM", out.table(purge.namespace), clause("WHERE", out.expression(purge.where)))
         case "merge":
             return _merge(out, request.merge)
         case "writing_select":

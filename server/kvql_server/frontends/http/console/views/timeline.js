@@ -13,7 +13,7 @@ const PAGE = 50;
 const UNDONE_MAX = 100_000;
 const TABLES_MAX = 10;
 const TYPING_MS = 200;
-const COLOURS = { inserted: "added", updated: "changed", deleted: "removed", expired: "removed" };
+const COLOURS = { inserted: "added", updated: "changed", deleted: "removed", expired: "removed", erased: "removed" };
 /** The kinds of commits that the filter offers, each with its condition. */
 const KINDS = {
   "All changes": "expired = 0",

@@ -1,0 +1,38 @@
+"""Commit a PURGE FROM, and then wait until its rows have left the files."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from kvql import errors
+from kvql.result import Notice, Result
+from kvql_server.engines import base, management
+from kvql_server.request.context import Call, Statement
+from kvql_server.request.idempotency import Key, Remembered
+from kvql_server.transaction import Transaction
+
+Autocommit = Callable[[Call, Statement, Remembered | None], Awaitable[Result]]
+
+
+async def carry_out(call: Call, statement: Statement, autocommit: Autocommit) -> Result:
+    notices: list[Notice] = []
+
+    async def without_notices(transaction: Transaction, call: Call) -> Result:
+        """Keep the notices out of the stored result, because they can quote the condition."""
+        result = await statement(transaction, call)
+        notices[:] = result.notices
+        result.notices = []
+        return result
+
+    engine = management.erasing(call.engine)
+    while engine is not None and call.engine.expire_due():  # an expired pair is found as a deleted one
+        await call.work.turn()
+    result = await autocommit(call, without_notices, Key.of(call))
+    assert engine is not None  # otherwise the statement has refused
+    try:
+        await engine.erase_rows(call.work.pause)
+    except (base.DiskFailed, base.StoreFull) as e:
+        message = f"the rows were purged, but their values are still in the files: {e}"
+        raise errors.error(errors.DISK_FULL, message, hint="remove the cause; the server then erases them") from e
+    result.notices = notices
+    return result

@@ -1,0 +1,141 @@
+"""Collect all that a statement erases in one table."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from kvql_server.engines.erasures import OWN_COMMIT, Erasure
+from kvql_server.statements.purging import moves
+from kvql_server.statements.purging.lives import NOW, Cells, Life, Past, State
+
+
+class Plan:
+    """The lives that go, and the states of other rows that must lose a reference to them."""
+
+    def __init__(self, past: Past) -> None:
+        self.past = past
+        self.lives: dict[Life, None] = {}
+        self.rows: list[Life] = []
+        """The last life of each erased row."""
+        self._arrivals: dict[str, set[int]] = {}
+        """For some keys, the revisions at which an erased life has gone on under them."""
+        self._blanks: dict[Life, dict[int, set[str]]] = {}
+        self._beginnings: dict[Life, State] = {}
+        """For some lives that stay, the last state that goes."""
+
+    @property
+    def changed_rows(self) -> int:
+        """The number of rows that stay, but whose history changes."""
+        return len({life.key for life in (*self._blanks, *self._beginnings) if life not in self.lives})
+
+    def __bool__(self) -> bool:
+        return bool(self.lives or self._blanks or self._beginnings)
+
+    # ── rows that go ──────────────────────────────────────────────────────────────────────────────────────────
+
+    async def erase(self, lives: Iterable[Life]) -> list[Life]:
+        """Erase the rows that end with these lives. Return all lives that were not erased yet."""
+        last = found = [life for life in dict.fromkeys(lives) if life not in self.lives]
+        new: list[Life] = []
+        continued: set[Life] = set()
+        while found:
+            self.lives |= dict.fromkeys(found)
+            new += found
+            earlier = [*await self._restored(found), *await self._moved(found)]
+            continued.update(earlier)
+            found = [life for life in dict.fromkeys(earlier) if life not in self.lives]
+        last = [life for life in last if life not in continued]
+        self.rows += last
+        await self._note_arrivals([life for life in last if life.end != NOW])
+        return new
+
+    async def _restored(self, lives: list[Life]) -> list[Life]:
+        """Return the earlier lives of the same keys that have come back as these, as by an undo."""
+        past = self.past
+        found = []
+        for life in lives:
+            await past.work.turn()
+            earlier = [one for one in past.lives(life.key) if one.last.revision < life.first]
+            first = past.cells(life.states[0].entry) if earlier else {}
+            for other in reversed(earlier):
+                await past.work.turn()
+                if any(self._is_same(first, past.cells(state.entry)) for state in reversed(other.states)):
+                    found.append(other)
+                    break
+        return found
+
+    def _is_same(self, row: Cells, other: Cells) -> bool:
+        if not self.past.record.fields:
+            return row == other
+        return all(row[name] == other[name] for name in row.keys() & other.keys())  # columns may have come and gone
+
+    async def _moved(self, lives: list[Life]) -> list[Life]:
+        """Return the lives that have ended when these began, and that belong to the same rows."""
+        past = self.past
+        origins = []
+        for revision, keys in _by_revision((life.created, life.key) for life in lives if life.created):
+            origins += await moves.partners(past, revision, keys, have_arrived=True)
+        await past.load([key for key, _ in origins])
+        return [life for key, entry in origins if (life := past.life_with(key, entry.revision))]
+
+    async def _note_arrivals(self, deleted: list[Life]) -> None:
+        """Find the rows that have only moved. They stay, so an undo of the move must not take them for insertions."""
+        past = self.past
+        for revision, keys in _by_revision((life.end, life.key) for life in deleted):
+            arrivals = [key for key, _ in await moves.partners(past, revision, keys, have_arrived=False)]
+            await past.load(arrivals)
+            for key in arrivals:
+                if all(life.end != revision or life in self.lives for life in past.lives(key)):
+                    self._arrivals.setdefault(key, set()).add(revision)
+
+    # ── rows that stay ────────────────────────────────────────────────────────────────────────────────────────
+
+    def blank(self, life: Life, state: State, columns: Iterable[str]) -> None:
+        """Set some columns to NULL in an earlier state."""
+        mapping = self.past.conversion.mapping(state.entry.revision)
+        members = self._blanks.setdefault(life, {}).setdefault(state.entry.revision, set())
+        members.update(filter(None, map(mapping.stored_name, columns)))
+
+    def erase_until(self, life: Life, state: State) -> None:
+        """Erase an earlier state and those before it. The history cannot have a gap within a life."""
+        if life not in self._beginnings or self._beginnings[life].end < state.end:
+            self._beginnings[life] = state
+
+    # ── the result ────────────────────────────────────────────────────────────────────────────────────────────
+
+    def erasures(self) -> list[Erasure]:
+        found: dict[str, Erasure] = {}
+
+        def of(key: str) -> Erasure:
+            return found.setdefault(key, Erasure(self.past.storage, key))
+
+        for life in self.lives:
+            of(life.key).states.append((life.first, life.last.revision))
+        for key, revisions in self._arrivals.items():
+            of(key).steps.extend(sorted(revisions))
+        for life, state in self._beginnings.items():
+            if life not in self.lives:
+                of(life.key).states.append((life.first, state.entry.revision))
+                is_continued = state.end == NOW or state is not life.states[-1]
+                if is_continued:
+                    of(life.key).steps.append(OWN_COMMIT if state.end == NOW else state.end)
+        for life, blanks in self._blanks.items():
+            if life not in self.lives:
+                of(life.key).blanks.update({revision: sorted(members) for revision, members in blanks.items()})
+        return list(found.values())
+
+    def states(self) -> Iterator[tuple[str, State]]:
+        """Yield the states that go or change, with their keys."""
+        for life in self.lives:
+            yield from ((life.key, state) for state in life.states)
+        for life in (self._blanks.keys() | self._beginnings.keys()) - self.lives.keys():
+            until = self._beginnings[life].end if life in self._beginnings else 0
+            blanked = self._blanks.get(life, ())
+            yield from ((life.key, one) for one in life.states if one.end <= until or one.entry.revision in blanked)
+
+
+def _by_revision(pairs: Iterable[tuple[int, str]]) -> Iterable[tuple[int, set[str]]]:
+    keys: dict[int, set[str]] = {}
+    for revision, key in pairs:
+        keys.setdefault(revision, set()).add(key)
+    return keys.items()

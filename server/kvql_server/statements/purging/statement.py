@@ -1,0 +1,214 @@
+"""Run the phases of PURGE FROM, also for DRY RUN and EXPLAIN."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack
+
+from kvql import errors
+from kvql.names import counted, listed
+from kvql.result import Notice, Result, WarningNotice
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server.catalog import layouts
+from kvql_server.catalog.auth import ADMIN, of_view
+from kvql_server.engines import management
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Page
+from kvql_server.engines.erasures import Erasure
+from kvql_server.engines.journal_records import LATER, Step
+from kvql_server.request.context import Call
+from kvql_server.sql import expressions
+from kvql_server.sql.history import erased, retention
+from kvql_server.sql.reading.explain import Stage, explained, with_totals
+from kvql_server.statements import constraints
+from kvql_server.statements.constraints.rows import Table, table_of
+from kvql_server.statements.purging import outcomes, references
+from kvql_server.statements.purging.lives import NOW, Life, Past
+from kvql_server.statements.purging.plan import Plan
+from kvql_server.statements.write import update_delete
+from kvql_server.statements.write.search import Search
+from kvql_server.transaction import Transaction
+from kvql_server.transaction.statement_writes import DELETED
+
+
+async def purge(transaction: Transaction, call: Call) -> Result:
+    """Carry out ``PURGE FROM ns WHERE e`` up to its commit. For DRY RUN, the result has the rows that were deleted
+    before; the caller adds those that the statement deletes."""
+    request = call.request
+    if not request.purge_rows.HasField("where"):
+        raise errors.error(errors.INVALID, "PURGE needs a WHERE", hint="to erase all rows, run: DROP TABLE name PURGE")
+    name = call.namespace(request.purge_rows.namespace)
+    if (await call.access.existing(transaction, call.principal, name, ADMIN)).view is not None:
+        raise of_view(name)
+    started = time.perf_counter()
+    statement = _Purge(transaction, call, name, _engine(transaction, call))
+    # a bulk commit has no record in the log, where the marks must be
+    with ExitStack() as closing, transaction.writes.without_spills():
+        stages = await statement.prepare(closing)
+        if request.mode == pb.MODE_EXPLAIN:
+            return explained(stages)
+        result = await statement.run()
+    if request.mode == pb.MODE_EXPLAIN_ANALYZE:
+        return with_totals(stages, result.row_count, started)
+    return result
+
+
+def _engine(transaction: Transaction, call: Call) -> management.Erasing:
+    engine = management.erasing(call.engine)
+    if engine is None:
+        message = "PURGE FROM is not supported: another database has the files of this store, and keeps old copies"
+        raise errors.error(errors.NOT_SUPPORTED, message, hint="use DELETE, and let the history of the table end")
+    if call.request.mode in (pb.MODE_RUN, pb.MODE_EXPLAIN_ANALYZE):
+        if transaction.is_block:
+            hint = "it cannot be rolled back; end the transaction first, or connect with autocommit"
+            raise errors.error(errors.ACTIVE_TRANSACTION, "PURGE cannot run inside a transaction block", hint=hint)
+        engine.check_erasure()
+    return engine
+
+
+class _Purge:
+    _present: update_delete.Change
+    _former: Search
+
+    def __init__(self, transaction: Transaction, call: Call, name: str, engine: management.Erasing) -> None:
+        self._transaction = transaction
+        self._call = call
+        self._name = name
+        self._engine = engine
+        self._plans: dict[str, Plan] = {}
+
+    async def prepare(self, closing: ExitStack) -> list[Stage]:
+        """Plan the search among the present rows, and that among the deleted ones."""
+        transaction, call = self._transaction, self._call
+        command = pb.DeleteRowsCommand(namespace=self._name, where=call.request.purge_rows.where)
+        search = await Search.of(transaction, call, command, closing)
+        self._present = update_delete.Change(search, command)
+        self._former = await Search.of(transaction, call, command, closing, of_history=True)
+        return [*search.plan.last.stages(), Stage("purge", f"from namespace {self._name}, and from its history")]
+
+    async def run(self) -> Result:
+        transaction, call = self._transaction, self._call
+        plan = await self._plan(self._name)
+        deleted = await self._deleted_rows(plan.past)
+        if deleted:  # they may have had the only fields with these names
+            await self._present.write(None)
+        else:
+            await update_delete.write_checked(self._present, None)
+        if transaction.has_checks:
+            await constraints.finish(transaction, call)
+        await self._follow(deleted)
+        plans = [one for one in self._plans.values() if one is plan or one]
+        for one in plans:
+            await self._check_right(one.past.name)
+        result = Result(row_count=len(plan.rows), notices=await self._notices(plans))
+        if call.request.mode == pb.MODE_DRY_RUN:
+            gone = sorted([life for life in plan.rows if life.end != NOW], key=lambda life: life.key)
+            result.rows = [("ERASE", life.key, plan.past.value(life.last), None) for life in gone]
+        else:
+            await self._mark(plans)
+        return result
+
+    async def _table(self, name: str) -> Table | None:
+        return await table_of(self._transaction, name)
+
+    async def _plan(self, name: str) -> Plan:
+        if name not in self._plans:
+            table = await self._table(name)
+            record = self._present.search.record if name == self._name or table is None else table.record
+            known = await layouts.of(self._transaction, record)
+            self._plans[name] = Plan(Past(self._transaction, self._call, self._engine, name, record, known))
+        return self._plans[name]
+
+    async def _check_right(self, name: str) -> None:
+        if await self._call.access.find(self._transaction, self._call.principal, name, ADMIN) is None:
+            message = f"permission denied: rows of another table reference those of {self._name}, or have done so"
+            raise errors.error(
+                errors.PERMISSION_DENIED, message, hint="PURGE needs ADMIN on each table that it reaches"
+            )
+
+    # ── finding the rows ──────────────────────────────────────────────────────────────────────────────────────
+
+    async def _deleted_rows(self, past: Past) -> list[Life]:
+        """Return the lives that have ended, and whose last state matches."""
+        search = self._former
+        keep_us, _ = retention.of(past.record, self._call.engine.history_defaults)
+        conversion = past.layouts.conversion_of_history(self._transaction.time - keep_us)
+        matches: set[tuple[str, int]] = set()
+        async for page in past.former(search.path):
+            states = [(step.key, conversion.state(step.previous)) for step in _maybe_last(list(page.entries))]
+            async for piece in past.work.pieces(states):
+                search.scan.given = Page.of(piece)
+                async for found in search.pages():
+                    matches.update([(key, entry.revision) for key, entry in found])
+        keys = sorted({key for key, _ in matches})
+        await past.load(keys)
+        lives = [life for key in keys for life in past.lives(key)]
+        return [life for life in lives if life.end != NOW and (life.key, life.last.revision) in matches]
+
+    async def _follow(self, deleted: list[Life]) -> None:
+        """Erase these lives, the rows that the statement has deleted, and all references to them."""
+        writes = self._transaction.statement_writes
+        assert writes is not None
+        waiting: list[tuple[Plan, list[Life]]] = []
+        for name in dict.fromkeys([self._name, *writes.tables]):
+            plan = await self._plan(name)
+            keys = writes.keys(name, DELETED)
+            await plan.past.load(keys)
+            lives = [life for key in keys for life in plan.past.lives(key) if life.end == NOW]
+            waiting.append((plan, await plan.erase(lives + deleted if name == self._name else lives)))
+        while waiting:
+            plan, lives = waiting.pop()
+            if not lives or (parent := await self._table(plan.past.name)) is None:
+                continue
+            for child in filter(None, [await self._table(name) for name in parent.record.children]):
+                for key in [key for key in child.foreign_keys if key.parent == parent.name]:
+                    referenced = references.Referenced(key)
+                    await referenced.add(plan.past, parent, lives)
+                    own = await self._plan(child.name)
+                    waiting.append((own, await references.follow(referenced, own, child, writes.keys(child.name))))
+
+    # ── the result ────────────────────────────────────────────────────────────────────────────────────────────
+
+    async def _mark(self, plans: list[Plan]) -> None:
+        transaction = self._transaction
+        for plan in plans:
+            erasures = plan.erasures() or [Erasure(plan.past.storage, "")]
+            async for piece in self._call.work.pieces(erasures):
+                # the commit fails if a row has changed or come back meanwhile
+                await transaction.get_many(plan.past.name, [one.key for one in piece if one.key])
+                for erasure in piece:
+                    transaction.delete(SYSTEM_NAMESPACE, erasure.mark)
+        await outcomes.erase(transaction, self._call, plans)
+        await erased.note(transaction)
+
+    async def _notices(self, plans: list[Plan]) -> list[Notice]:
+        transaction, call = self._transaction, self._call
+        notices = expressions.notices(self._present.search.builder) if not plans[0].rows else []
+        is_dry = call.request.mode == pb.MODE_DRY_RUN
+        for plan in plans:
+            name = plan.past.name
+            if count := sum(life.end != NOW for life in plan.rows):
+                verb = "would be" if is_dry else "is" if count == 1 else "are"
+                notices.append(Notice(f"{counted(count, 'deleted row')} of {name} {verb} erased from the history"))
+            if count := plan.changed_rows:
+                verb = "would lose" if is_dry else "loses"
+                notices.append(Notice(f"the history of {counted(count, 'row')} of {name} {verb} a reference"))
+        names = {plan.past.name for plan in plans}
+        dropped = {key.split("/")[1] async for key, _ in call.access.dropped(transaction, call.principal)}
+        for name in sorted(names & dropped):
+            message = f"a dropped table with the name {name} may still contain these rows"
+            notices.append(WarningNotice(message, f"to reach it, run: RESTORE NAMESPACE {name} AS another_name"))
+        if copies := self._engine.repair_copies():
+            message = f"the copies that a repair has left may still contain these rows: {listed(copies)}"
+            notices.append(WarningNotice(message, "remove them from the folder"))
+        return notices
+
+
+def _maybe_last(steps: list[Step]) -> Iterator[Step]:
+    """Leave out the steps after which the same row is known to have gone on."""
+    for step, following in zip(steps, [*steps[1:], None], strict=True):
+        new = step.entry
+        if new is LATER:
+            new = following.previous if following is not None and following.key == step.key else None
+        if new is None or new.version == 1:
+            yield step

@@ -1,0 +1,74 @@
+"""Find out what some commits have done to a *lost* table: one whose history lacks them, or that was purged.
+
+Only the other histories have traces of this: the storages and the statements of the commits that wrote several tables.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from typing import Final
+
+from kvql_server.engines.base import Pause, Snapshot
+from kvql_server.model import statement_lines
+
+_REMOVING_NOTHING: Final = ("INSERT ", "PUT ", "UPSERT ", "UPDATE ", "CREATE ", "EXPIRE ", "PERSIST ", "COMMENT ")
+_RANDOM_PART: Final = re.compile(r"\.[0-9a-f]{16}$")
+
+
+def first_name(storage: str) -> str:
+    """Return the name under which a table was created."""
+    return _RANDOM_PART.sub("", storage)
+
+
+class Traces:
+    """The statements of the commits that an undo has found."""
+
+    def __init__(self) -> None:
+        self._revisions: dict[str, set[int]] = {}
+
+    def add(self, revision: int, statements: str) -> None:
+        self._revisions.setdefault(statements, set()).add(revision)
+
+    def readers(self, names: Collection[str]) -> set[int]:
+        """Return the commits with a statement that names a table beside another one, as a copy of its rows does."""
+        return {
+            revision
+            for statements, revisions in self._revisions.items()
+            if any(len(line.names) > 1 and _has_name(line, names) for line in statement_lines.parsed(statements))
+            for revision in revisions
+        }
+
+    def sources(self, before: int) -> set[str]:
+        """Return the names in the statements with several tables, of the commits before a revision."""
+        texts = [statements for statements, revisions in self._revisions.items() if min(revisions) < before]
+        lines = [line for statements in texts for line in statement_lines.parsed(statements)]
+        return {name for line in lines if len(line.names) > 1 for name in line.names}
+
+    def removers(self, storage: str, names: Collection[str]) -> set[int]:
+        """Return the commits that have written a table, unless their statements show that they removed no row of it."""
+        found: set[int] = set()
+        for statements, revisions in self._revisions.items():
+            if storage in statement_lines.storages_in(statements):
+                lines = statement_lines.parsed(statements)
+                # without a statement of its own, the table was reached by a foreign key
+                own = [line for line in lines if _has_name(line, names) or line.text == statement_lines.CUT] or lines
+                if not own or not all(line.text.startswith(_REMOVING_NOTHING) for line in own):
+                    found |= revisions
+        return found
+
+
+def _has_name(line: statement_lines.Line, names: Collection[str]) -> bool:
+    return any(name in names for name in line.names)
+
+
+async def has_written(snapshot: Snapshot, storage: str, after: int, gaps: Collection[int], turn: Pause) -> bool:
+    """Return whether a table itself shows that one of some revisions, which no history has, has written it."""
+    changed = snapshot.changed(storage)
+    if changed is not None and (changed <= after or changed in gaps):
+        return changed > after
+    async for page in snapshot.scan(storage, order="entries"):
+        await turn()
+        if any(entry.revision in gaps for entry in page.entries):
+            return True
+    return False

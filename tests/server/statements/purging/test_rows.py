@@ -1,0 +1,225 @@
+"""PURGE FROM erases all versions of the matching rows, and nothing else."""
+
+from __future__ import annotations
+
+import pytest
+
+import kvql
+
+PEOPLE = """
+    CREATE TABLE people (id text PRIMARY KEY, name text UNIQUE, plan text);
+    INSERT INTO people VALUES ('secret-key', 'secret-name', 'free'), ('bob', 'Bob', 'free')
+"""
+PURGE = "PURGE FROM people WHERE name LIKE 'secret%'"
+
+
+def history(store, table="people"):
+    return store(f"SELECT key.revision, key.event, key, value FROM HISTORY OF {table}")
+
+
+def refusal(store, script):
+    with pytest.raises(kvql.Error) as caught:
+        store(script)
+    return caught.value
+
+
+@pytest.mark.quick(8)
+@pytest.mark.parametrize(
+    "story",
+    [
+        "SELECT 1",
+        "UPDATE people SET name = 'secret-new' WHERE id > 'c'",
+        "DELETE FROM people WHERE id > 'c'",
+        "UPDATE people SET id = 'other', name = 'secret-new', plan = 'paid' WHERE id > 'c'",
+        "UPDATE people SET id = id || '2'; UPDATE people SET id = id || '3'",
+        "BEGIN; INSERT INTO people SELECT 'new', name || '!', plan FROM people WHERE id > 'c'; DELETE FROM people "
+        "WHERE id = 'secret-key'; COMMIT",
+        "DELETE FROM people; RESTORE REVISION 3; UPDATE people SET name = 'secret-new' WHERE id > 'c'",
+        "TRUNCATE people",
+        "DELETE FROM people WHERE id > 'c'; ALTER TABLE people RENAME name TO x; ALTER TABLE people RENAME x TO name",
+        "UPDATE people SET plan = 'paid' WHERE id > 'c' COMMENT 'asked by secret-name'",
+        "CREATE INDEX ON people (lower(name)); VACUUM; DROP INDEX people_lower_idx",
+        "UPDATE people SET key.ttl = INTERVAL '1 ms' WHERE id > 'c'; SELECT count(*) FROM generate_series(1, 9999)",
+    ],
+)
+def test_no_version_is_left(store, story):
+    store(PEOPLE)
+    store.save()
+    store(story)
+    store.save()
+    others = [row for row in history(store) if row[2].startswith("bob")]
+    store(PURGE)
+    assert store.count >= 1
+    assert not store.holders("secret")
+    assert history(store) == others
+    store.reopen()
+    assert history(store) == others
+    assert "secret" not in str([store("SHOW HISTORY"), store("SELECT * FROM people AS OF REVISION 2")])
+
+
+def test_other_rows_can_be_undone(store):
+    store(PEOPLE)
+    accident = store.revision_of("UPDATE people SET plan = 'wrong'")
+    only_hers = store.revision_of("UPDATE people SET plan = 'paid' WHERE id > 'c'")
+    store(PURGE)
+    for statement, count in ((only_hers, 0), (accident, 1)):
+        store(f"RESTORE REVISION {statement}")
+        assert (store.count, store.notices) == (count, ["skipped 1 change of rows that PURGE has erased"])
+    store("RESTORE FROM people AS OF REVISION 2")
+    assert "PURGE has erased" in store.notices[0]
+    assert store("SELECT * FROM people") == [("bob", "Bob", "free")]
+
+
+def test_other_rows_with_the_same_key_keep_their_history(store):
+    store("CREATE TABLE t (id int PRIMARY KEY, name text); INSERT INTO t VALUES (1, 'earlier')")
+    first_gone = store.revision_of("DELETE FROM t")
+    store("INSERT INTO t VALUES (1, 'secret'); DELETE FROM t; INSERT INTO t VALUES (1, 'later')")
+    accident = store.revision_of("UPDATE t SET name = 'wrong'")
+    store.save()
+    store("PURGE FROM t WHERE name = 'secret'")
+    assert not store.holders("secret")
+    assert store(f"RESTORE REVISION {accident}; SELECT name FROM t") == [("later",)]
+    assert store(f"DELETE FROM t; RESTORE REVISION {first_gone}; SELECT name FROM t") == [("earlier",)]
+    store("PURGE FROM t WHERE id = 1; INSERT INTO t VALUES (1, 'new')")
+    store.reopen()
+    assert store("SELECT name FROM HISTORY OF t") == [("new",)]
+
+
+def test_only_the_last_version_must_match(store):
+    store(f"{PEOPLE}; UPDATE people SET name = 'Ann' WHERE id > 'c'")
+    before = history(store)
+    assert store(PURGE) is None and store.count == 0
+    assert history(store) == before
+
+
+def test_rows_that_exchange_their_keys(store):
+    store("CREATE TABLE t (id int PRIMARY KEY, name text); INSERT INTO t VALUES (1, 'secret'), (2, 'Bob')")
+    store.save()
+    store("UPDATE t SET id = 3 - id; PURGE FROM t WHERE name = 'secret'")
+    assert not store.holders("secret")
+    store.reopen()
+    assert store("SELECT * FROM t AS OF REVISION 2") == [(2, "Bob")]
+    assert store("RESTORE REVISION 3; SELECT * FROM t") == [(2, "Bob")]
+
+
+def test_equal_rows_that_move_together_stay_apart(store):
+    store(
+        "CREATE TABLE t (id int PRIMARY KEY, plan text); INSERT INTO t SELECT i, 'free' FROM generate_series(1, 50) i"
+    )
+    store("UPDATE t SET id = id + 100; PURGE FROM t WHERE id = 107")
+    assert store("SELECT id FROM t AS OF REVISION 2") == [(id,) for id in range(1, 51) if id != 7]
+
+
+def test_a_row_that_has_moved_away_survives_the_undo_of_its_move(store):
+    store(PEOPLE)
+    move = store.revision_of("UPDATE people SET id = 'ann' WHERE id > 'c'")
+    store(f"PURGE FROM people WHERE id = 'secret-key'; RESTORE REVISION {move}")
+    assert store("SELECT id FROM people") == [("ann",), ("bob",)]
+    assert not store.holders("secret-key")
+
+
+def test_documents(store):
+    store("""PUT a {"mail": "secret@example.com"}, b {"n": 1}; RENAME KEY a TO c; PUT d 'secret text'""")
+    store.save()
+    store("DELETE c; PURGE FROM main WHERE mail = 'secret@example.com' OR key = 'd'")
+    assert store.count == 2
+    assert not store.holders("secret")
+    assert store("SELECT key FROM HISTORY OF main") == [("b",)]
+
+
+def test_a_table_without_history(folder):
+    folder(f"{PEOPLE}; ALTER NAMESPACE people SET (history = '0s'); VACUUM; DELETE FROM people WHERE id > 'c'")
+    assert folder.holders("secret")
+    folder(PURGE)
+    assert not folder.holders("secret")
+
+
+# ── foreign keys ──────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def test_cascades_reach_children_that_were_deleted_before(store):
+    store(f"""{PEOPLE};
+        CREATE TABLE orders (id int PRIMARY KEY, buyer text REFERENCES people ON DELETE CASCADE, note text);
+        CREATE TABLE lines (id int PRIMARY KEY, "order" int REFERENCES orders, note text);
+        INSERT INTO orders VALUES (1, 'secret-key', 'secret 1'), (2, 'secret-key', 'secret 2'), (3, 'bob', 'his');
+        INSERT INTO lines VALUES (1, 2, 'secret line'), (2, 3, 'his line')""")
+    store.save()
+    deletion = store.revision_of("BEGIN; DELETE FROM lines; DELETE FROM orders WHERE id > 1; COMMIT")
+    store(PURGE)
+    assert not store.holders("secret")
+    store(f"RESTORE REVISION {deletion}")
+    assert store("SELECT o.note, l.note FROM orders o FULL JOIN lines l ON l.order = o.id") == [("his", "his line")]
+
+
+def test_a_child_without_a_cascade_stops_the_statement(store):
+    store(f"{PEOPLE}; CREATE TABLE orders (buyer text REFERENCES people); INSERT INTO orders VALUES ('secret-key')")
+    before = history(store)
+    assert refusal(store, PURGE).sqlstate == "23503"
+    assert history(store) == before
+
+
+def test_set_null_keeps_the_history_of_the_child(store):
+    store(f"""{PEOPLE};
+        CREATE TABLE posts (id int PRIMARY KEY, author text REFERENCES people ON DELETE SET NULL, n int);
+        INSERT INTO posts VALUES (1, 'secret-key', 1), (2, 'secret-key', 1)""")
+    store.save()
+    accident = store.revision_of("BEGIN; UPDATE posts SET n = 0; DELETE FROM posts WHERE id = 2; COMMIT")
+    store(f"ALTER TABLE posts RENAME author TO writer; {PURGE}")
+    assert not store.holders("secret")
+    store.reopen()
+    assert store(f"RESTORE REVISION {accident}; SELECT * FROM posts") == [(1, None, 1), (2, None, 1)]
+
+
+@pytest.mark.parametrize("action", ["UPDATE posts SET author = 'bob'", "SELECT 1"])
+def test_a_reference_that_cannot_be_null_takes_the_earlier_states_along(store, action):
+    store(f"""{PEOPLE};
+        CREATE TABLE posts (id int PRIMARY KEY,
+            author text NOT NULL DEFAULT 'bob' REFERENCES people ON DELETE SET DEFAULT)""")
+    insertion = store.revision_of("INSERT INTO posts VALUES (1, 'secret-key')")
+    store.save()
+    purge = store.revision_of(f"{action}; {PURGE}")
+    assert not store.holders("secret")
+    store.reopen()
+    store(f"RESTORE REVISION {insertion} TO {purge}; RESTORE FROM posts AS OF REVISION {insertion}")
+    assert store("SELECT * FROM posts") == [(1, "bob")]
+
+
+def test_the_children_of_an_earlier_owner_of_the_key_stay(store):
+    store("""CREATE TABLE t (id int PRIMARY KEY, name text);
+        CREATE TABLE c (id int PRIMARY KEY, t int REFERENCES t ON DELETE CASCADE, note text);
+        INSERT INTO t VALUES (1, 'earlier'); INSERT INTO c VALUES (1, 1, 'his')""")
+    deletion = store.revision_of("DELETE FROM t")
+    store(
+        "INSERT INTO t VALUES (1, 'secret'); INSERT INTO c VALUES (2, 1, 'secret'); PURGE FROM t WHERE name = 'secret'"
+    )
+    assert not store.holders("secret")
+    assert store(f"RESTORE REVISION {deletion}; SELECT * FROM c") == [(1, 1, "his")]
+
+
+# ── other transactions ────────────────────────────────────────────────────────────────────────────────────────────
+
+
+@pytest.mark.parametrize(
+    "work", ["RESTORE REVISION 3", "RESTORE FROM people AS OF REVISION 2", "SELECT count(*) FROM people; PUT a 1"]
+)
+def test_an_open_transaction_cannot_bring_a_row_back(folder, work):
+    folder(f"{PEOPLE}; DELETE FROM people WHERE id > 'c'; INSERT INTO people VALUES ('ann', 'secret-too', '')")
+    with kvql.connect(folder.folder, autocommit=True) as other:
+        other.executescript(f"BEGIN; {work}")
+        folder(PURGE)
+        assert not folder.holders("secret")
+        with pytest.raises(kvql.Error) as caught:
+            other.execute("COMMIT")
+    assert caught.value.sqlstate == "40001"
+    assert not folder("VACUUM") and not folder.holders("secret")
+
+
+def test_an_open_reader_keeps_its_snapshot_but_no_file(folder):
+    folder(f"{PEOPLE}; VACUUM")
+    with kvql.connect(folder.folder, autocommit=True) as other:
+        other.executescript("BEGIN READ ONLY; SELECT 1 FROM people")
+        folder(PURGE)
+        assert not folder.holders("secret")
+        assert other.execute("SELECT count(*) FROM people").fetchall() == [(2,)]
+        assert other.execute("SELECT count(*) FROM people AS OF REVISION 2").fetchall() == [(1,)]
+    assert not folder("VACUUM") and not folder.holders("secret")
