@@ -64,8 +64,13 @@ class Script:
         printed = printed.replace("restored for 7 days", "restored for 1 hour")  # only a new folder keeps a week
         if not self.revisions:
             return printed
-        number = r"(?:(?<=revision )|(?<=with AS OF REVISION ))\d+(?= |$)"
-        return re.sub(number, lambda n: _named(int(n[0]) - before, n[0]), printed, flags=re.MULTILINE)
+        numbers = r"(?:(?<=revision )|(?<=revisions )|(?<=with AS OF REVISION )|(?<=RESTORE REVISION ))"
+        numbers += r"\d+(?:(?:, | to | TO )\d+)*(?=[ :]|$)"
+
+        def named(found: re.Match[str]) -> str:
+            return re.sub(r"\d+", lambda n: _named(int(n[0]) - before, n[0]), found[0])
+
+        return re.sub(numbers, named, printed, flags=re.MULTILINE)
 
     @property
     def transcript(self) -> Path:

@@ -94,11 +94,13 @@ class Session:
         self.store = store
         self.principal = principal
         self.lane = Lane(namespace)
+        self.application = ""
 
     def result(self, statements: str, parameters: Sequence[Any] = ()) -> Result:
         """Return the result of the last statement, with its rows."""
         store = self.store
         request = pb.Request(text=pb.TextCommand(text=statements, parameters=encode_values(list(parameters))))
+        request.application = self.application
         work = store.executor.work()
         result = Result()
         for one in text.requests(request):

@@ -30,9 +30,10 @@ class Layouts:
         """Return the changes after a revision, oldest first."""
         return [change for change in self.changes if change.step.revision > revision]
 
-    def is_computed_since(self, field: Field, revision: int) -> bool:
-        """Return whether the values that a column had at a revision need more than a cast to get today's meaning."""
-        return self._computations(field, revision) != self._computations(field, UNCOMMITTED)
+    def is_computed_since(self, field: Field, revision: int, until: int = UNCOMMITTED) -> bool:
+        """Return whether the values that a column had at a revision need more than a cast to get the meaning of a later
+        one, by default today's."""
+        return self._computations(field, revision) != self._computations(field, until)
 
     def _computations(self, field: Field, revision: int) -> list[ColumnChange]:
         """Return the changes that had computed the values of a column at a revision, without those that were undone."""

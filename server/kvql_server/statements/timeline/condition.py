@@ -31,7 +31,7 @@ from kvql_server.sql.expressions.access_path import FULL, Path, intersect, point
 from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.items import NEGATED
 from kvql_server.sql.expressions.library.types import class_of
-from kvql_server.sql.expressions.trees import Node, terms_of
+from kvql_server.sql.expressions.trees import STARS, Node, terms_of
 from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements.read.history_columns import FIELDS, KEY, TOTALS
 from kvql_server.statements.timeline.commits import Commit
@@ -164,6 +164,27 @@ def _range(builder: Builder, terms: list[Node], column: str) -> range:
         if value is not None and op in _UPPER:
             stop = min(stop, value if op == pb.OP_LT else value + 1)
     return range(start, stop)
+
+
+def inputs_of(call: Call, where: pb.Expression, now: int) -> set[str]:
+    """Return the columns on which a condition depends within its ``revisions`` and ``times``. An empty name stands for
+    anything else that can differ between two commits, such as ``random()``."""
+    constants = Builder.of(call, Scope(), now, places=False)
+    found = set()
+    for term in terms_of(tree_of(where)):
+        bounds = [(one, column) for column in ("revision", "time") for _, one in _comparisons([term], column)]
+        is_plain = all(one.op == pb.OP_CONSTANT or column == "time" for one, column in bounds)
+        if bounds and is_plain and all(_constant(constants, *bound) is not None for bound in bounds):
+            continue
+        waiting = [term]
+        while waiting:
+            node = waiting.pop()
+            waiting += node.children
+            if node.op == pb.OP_COLUMN:
+                found.add(node.parts[0].strip('"').lower())
+            elif node.op == pb.OP_CALL or node.op in STARS:
+                found.add("")
+    return found
 
 
 def _comparisons(terms: list[Node], column: str) -> Iterator[tuple[int, Node]]:

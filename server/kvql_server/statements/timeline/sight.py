@@ -48,10 +48,13 @@ class Sight:
         """Whether the user may use a schema."""
 
     @classmethod
-    async def read(cls, transaction: Transaction, call: Call) -> Self:
-        sight = cls(transaction, call, await call.access.subject(transaction, call.principal))
+    async def read(cls, transaction: Transaction, call: Call, subject: Subject | None = None) -> Self:
+        """By default, the ``subject`` is the user of the call. CHECK ACCESS can name another."""
+        sight = cls(transaction, call, subject or await call.access.subject(transaction, call.principal))
         async for key, dropped in call.access.dropped(transaction, call.principal):
             await call.work.turn()
+            if not (sight.subject.is_admin or sight.subject.owns(dropped.namespace)):
+                continue
             table = Table(key.partition("/")[2].rpartition("/")[0], dropped.namespace, dropped.namespace.since)
             sight.tables[table.storage] = table
         for name, record in await call.access.catalog.namespaces(transaction):

@@ -3,15 +3,19 @@
 An undo is a three-way merge of the store *before* the first commit, *after* the last one, and *now*. A value that the
 commits changed goes back if it is still as they left it. The result of the merge is the *target*.
 
-``statement`` runs these phases in one transaction:
+With a WHERE, ``selection`` chooses the commits and divides them into parts. ``statement`` undoes the parts from the
+newest one on, in one transaction. ``part`` runs these phases for each:
 
-1. ``commits`` and ``catalogs`` find what the commits changed, and ``rights`` checks that the user may change it.
+1. ``commits``, ``lost`` and ``catalogs`` find what the commits changed, and ``rights`` checks the user's rights.
 2. ``definitions`` merges the catalog, with ``tables`` and ``sequences``. ``installing`` writes the result.
-3. ``rows`` merges and writes the pairs, with ``values`` and ``cells``. ``moves`` keeps moved rows together.
-4. ``dependencies`` checks the restored rows against other rows, and ``validating`` the restored definitions.
+3. ``rows`` reads and writes the pairs. ``pairs`` merges each, with ``values``, ``cells`` and ``counters``. ``trails``,
+   ``later`` and ``epochs`` supply what other commits have done to it.
+4. ``dependencies`` checks the restored rows against other rows, with ``identities``. ``validating`` checks the restored
+   definitions.
 
 ``schemas`` surrounds the last three, for schemas and enums.
 
-Each phase adds its conflicts to the ``report``. If DO NOTHING must skip something that was merged already, the writes
-are taken back, and the phases begin again without it.
+Each phase adds its conflicts to the ``report``, from which ``advice`` writes the error. If something must be skipped
+that was merged already, it is *withdrawn*: the writes are taken back, and the phases begin again without it.
+``together`` and ``moves`` withdraw what is safe only together with it.
 """

@@ -31,6 +31,7 @@ Cell: TypeAlias = msgspec.Raw | None
 Cells: TypeAlias = dict[str, Cell]
 Cast: TypeAlias = Callable[[Cell], Cell]
 _NULL: Final = msgspec.Raw(b"null")
+_EMPTY: Final = (None, _NULL, msgspec.Raw(b'""'))
 
 
 def is_document(value: Any) -> bool:
@@ -43,6 +44,11 @@ def of_document(value: Any) -> Cells:
 
 def of_row(value: Any) -> Cells:
     return {name: cell for name, cell in rows.members_of(value.text).items() if cell != _NULL}
+
+
+def cleared(old: Mapping[str, Any], new: Mapping[str, Any]) -> list[str]:
+    """Return the cells that have lost their values."""
+    return [name for name, cell in old.items() if cell not in _EMPTY and new.get(name) in _EMPTY]
 
 
 def of_member(member: Any) -> Cell:

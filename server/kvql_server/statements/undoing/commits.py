@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Collection
 from contextlib import AbstractContextManager, closing
 from typing import Final
 
@@ -20,6 +20,7 @@ from kvql_server.sql.history import erased, retention
 from kvql_server.statements.undoing import catalogs, lost
 from kvql_server.statements.undoing.catalogs import Definitions, Id, Relation, Sides
 from kvql_server.statements.undoing.labels import Renamings
+from kvql_server.statements.undoing.selection import Part
 from kvql_server.transaction import Transaction
 
 _LIST: Final = "SHOW HISTORY lists the commits that can be undone"
@@ -28,18 +29,29 @@ _KEY_BYTES: Final = 100
 
 
 class Commits:
-    """The commits that a statement undoes: those after the revision ``before``, up to ``last``."""
+    """The commits that one merge undoes: those after the revision ``before``, up to ``last``. With a WHERE, these are
+    only the ``chosen`` ones, and if it ``is_mixed``, others lie between them."""
 
     catalogs: Sides[Definitions]
 
-    def __init__(self, transaction: Transaction, call: Call, command: pb.RestoreRevisionCommand, user: Subject) -> None:
+    def __init__(
+        self,
+        transaction: Transaction,
+        call: Call,
+        command: pb.RestoreRevisionCommand,
+        user: Subject,
+        part: Part | None = None,
+        chosen: Collection[int] | None = None,
+    ) -> None:
         self.transaction = transaction
         self.call = call
         self.user = user
-        self.before: int = command.first - 1
-        self.last: int = command.last if command.HasField("last") else command.first
-        is_one = command.first == self.last
-        self.title = f"revision {self.last}" if is_one else f"revisions {command.first} to {self.last}"
+        whole = Part(command.first, command.last if command.HasField("last") else command.first)
+        first, self.last, self.is_mixed = part or whole
+        self.before = first - 1
+        self.chosen = chosen
+        is_one = whole.first == whole.last
+        self.title = f"revision {whole.last}" if is_one else f"revisions {whole.first} to {whole.last}"
         self.written: list[Id] = []
         """The namespaces whose pairs the commits changed."""
         self.renamed_before: Renamings = {}
@@ -71,11 +83,13 @@ class Commits:
 
     async def read(self) -> None:
         """Raise 22023 for revisions that do not exist, and 72000 if a part of their history is missing."""
-        self._check_numbers()
+        self.check_numbers()
         transaction, turn = self.transaction, self.call.work.turn
         self._defined_from, _ = await self.call.engine.find_oldest(SYSTEM_NAMESPACE)
         now = await catalogs.read(transaction.look, transaction.time, turn)
-        self.catalogs = Sides(await self._catalog_at(self.before), await self._catalog_at(self.last), now)
+        after = await self.catalog_at(self.last)
+        # the chosen commits of a mixed part change no definitions
+        self.catalogs = Sides(after if self.is_mixed else await self.catalog_at(self.before), after, now)
         self.call.work.take(self.last - self.before)
         self._found = bytearray(self.last - self.before)
         defines = await self._search(SYSTEM_NAMESPACE)
@@ -94,28 +108,33 @@ class Commits:
     async def _leave_out_lost(self, existed: dict[str, Relation], *, defines: bool) -> None:
         """Raise 72000 if the commits have written a table whose history lacks them, unless conflicts are skipped."""
         # a revision that no history has may be a login, or a write to such a table
-        gaps = {revision for revision, is_found in enumerate(self._found, self.before + 1) if not is_found}
+        found = self._found if self.chosen is None else b""  # a WHERE chooses only commits that a history has
+        gaps = {revision for revision, is_found in enumerate(found, self.before + 1) if not is_found}
+        # with a WHERE, the deletion after a copy can be anywhere in the range, where it is not listed
+        may_have_gaps = bool(gaps) or self.chosen is not None
         reasons = []
         movers: set[int] = set()
         for storage in sorted(self._storages - {SYSTEM_NAMESPACE, *existed}):
             if not is_temporary(storage):
                 reasons.append("a namespace was removed permanently")
-                movers |= self._movers(storage, {lost.first_name(storage)}, has_gaps=bool(gaps))
+                movers |= self._movers(storage, {lost.first_name(storage)}, has_gaps=may_have_gaps)
         # the copy of a purged table's rows is its only trace if a commit of its own has deleted them
-        for name in sorted(self._traces.sources(max(gaps)) if gaps and not reasons else ()):
+        for name in sorted(
+            self._traces.sources(max(gaps, default=self.last + 1)) if may_have_gaps and not reasons else ()
+        ):
             if not self._is_known(name):
                 reasons.append("a namespace was removed permanently")
                 movers |= self._traces.readers({name})
         doubtful = []
         for storage, relation in existed.items():
-            if not (storage in self._storages or gaps) or await self._is_kept(relation):
+            if not (storage in self._storages or may_have_gaps) or await self._is_kept(relation):
                 continue
             names = {one.name for catalog in self.catalogs if (one := catalog.stored(relation.id))}
             if storage in self._storages or await self._may_have_written(relation, names, gaps):
                 reasons.append(f"the history of {self.title_of(relation)} does not reach back so far")
-                movers |= self._movers(storage, names, has_gaps=bool(gaps))
+                movers |= self._movers(storage, names, has_gaps=may_have_gaps)
                 self.written = [id for id in self.written if id != relation.id]
-            else:
+            elif gaps:
                 doubtful.append(self.title_of(relation))
         has_rest = defines or bool(self.written)
         if reasons and not (self._skips and has_rest):
@@ -135,6 +154,10 @@ class Commits:
     async def _may_have_written(self, relation: Relation, names: set[str], gaps: set[int]) -> bool:
         """Return whether there is a sign that one of the ``gaps`` has written a table whose history lacks them."""
         engine = self.call.engine
+        if self.chosen is not None:
+            copies = self._traces.readers(names)
+            changed = self.transaction.snapshot.changed(relation.storage)
+            return bool(copies) and (changed is None or changed > min(copies))
         oldest, _ = await engine.find_oldest(relation.storage)
         if oldest in gaps and all(retention.of(relation.record, engine.history_defaults)):
             return True  # this is the last commit whose history has ended
@@ -164,7 +187,7 @@ class Commits:
             message = f"kept {counted(count, 'inserted row')}, which may have been moved out of a skipped table"
             self.notices.append(Notice(message, "if the rows are no last copies, remove them with DELETE"))
 
-    def _check_numbers(self) -> None:
+    def check_numbers(self) -> None:
         newest = self.transaction.revision
         if self.before < 0:
             raise errors.error(errors.INVALID, "revision 0 is not a commit", hint=_LIST)
@@ -176,7 +199,7 @@ class Commits:
             message = f"revision {self.last} is in the future"
             raise errors.error(errors.INVALID, message, hint=f"{whose} revision {newest}")
 
-    async def _catalog_at(self, revision: int) -> Definitions:
+    async def catalog_at(self, revision: int) -> Definitions:
         with self.snapshot(max(revision, self._defined_from)) as snapshot:
             return await catalogs.read(snapshot.scan, 0, self.call.work.turn)
 
@@ -197,6 +220,8 @@ class Commits:
         async for page in self.transaction.snapshot.commits(storage, self.before, self.last):
             await self.call.work.turn()
             for commit in page:
+                if self.chosen is not None and commit.revision not in self.chosen:
+                    continue
                 self._found[commit.revision - self.before - 1] = 1
                 self.began_at = min(self.began_at, commit.meta.time)
                 if not commit.expired:
@@ -228,7 +253,8 @@ class Commits:
         return closing(self.call.engine.snapshot(revision, pause=self.call.work.turn))
 
     async def changes(self, storage: str) -> AsyncIterator[list[Change]]:
-        """Yield the net changes of the commits in the order of their keys, and take a turn before each page."""
+        """Yield the net changes of the commits in the order of their keys, and take a turn before each page.
+        A mixed part has ``Trails.episodes`` instead."""
         async for page in self.transaction.snapshot.changes(storage, self.before, self.last):
             await self.call.work.turn()
             if storage in self.staying:

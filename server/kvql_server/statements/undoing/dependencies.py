@@ -7,7 +7,7 @@ finds a reference that is valid, but would lead to another row than the one for 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from typing import Any
+from typing import Any, NamedTuple
 
 from kvql.names import short
 from kvql_server.catalog.auth import rights_on
@@ -15,10 +15,18 @@ from kvql_server.catalog.records import Constraint, Index
 from kvql_server.statements.constraints.rows import Table, Values, row_of, table_of, values_of
 from kvql_server.statements.undoing import cells
 from kvql_server.statements.undoing.commits import Commits
+from kvql_server.statements.undoing.identities import Moment, unguarded
 from kvql_server.statements.undoing.links import Written
 from kvql_server.statements.undoing.report import Conflict, Report
 from kvql_server.statements.undoing.rows import PairUndo, Undos
 from kvql_server.transaction.index_use import pages_of
+
+
+class _Other(NamedTuple):
+    """A row that is in the way, with the revision that has written it, or 0."""
+
+    title: str
+    revision: int = 0
 
 
 class Dependencies:
@@ -44,6 +52,7 @@ class Dependencies:
             if (parent := await self._undos.named(key.parent)) is not None:
                 async for page in self._pages():
                     await self._check_parents(parent, key, page)
+                    await self._check_parts(parent, key, page)
                 if self._own.id not in self._commits.catalogs.now.live:
                     await self._check_restored_table(parent, key)
         for child in filter(None, [await self._undos.named(name) for name in table.record.children]):
@@ -60,21 +69,23 @@ class Dependencies:
     def _pages(self) -> AsyncIterator[list[tuple[str, Written]]]:
         return pages_of(self._own.written.items(), self._turn)
 
-    def _withdraw(self, key: str, reason: str) -> None:
+    def _withdraw(self, key: str, reason: str, revision: int = 0) -> None:
         own = self._own
         old, new, _ = own.written[key]
         row = cells.row_title(own.target, cells.of_row(old if new is None else new)) if own.target.fields else ""
         # a row that was skipped is written only for its columns
         part = own.id if (own.id, key) in self._report.withdrawn else (own.id, key)
-        self._report.withdraw(part, Conflict(own.name, reason, key, row))
+        self._report.withdraw(part, Conflict(own.name, reason, key, row, revisions=[revision]))
 
-    async def _title(self, undo: PairUndo, key: str) -> str:
+    async def _other(self, undo: PairUndo, key: str) -> _Other:
         """Name a row, unless the user may not read it."""
         reach = rights_on(self._commits.user, undo.target).reach
         if reach is not None and reach.hides(key):
-            return "another row"
-        row = undo.values.title(await self._transaction.get(undo.name, key), None)
-        return f"{undo.name} {row or f'key {short(key)}'}"
+            return _Other("another row")
+        with unguarded(self._transaction):
+            entry = await self._transaction.get(undo.name, key)
+        revision = entry.revision if entry is not None and entry.revision > self._commits.before else 0
+        return _Other(f"{undo.name} {undo.values.title(entry, None) or f'key {short(key)}'}", revision)
 
     async def _check_unique(self, index: Index) -> None:
         table = self._table
@@ -83,8 +94,8 @@ class Dependencies:
         async for key, holders in self._transaction.indexes.duplicates(table.storage, known, pairs, self._turn):
             old, new, _ = self._own.written[key]
             if old is None or known.term(key, old) != known.term(key, new):
-                other = await self._title(self._own, next(one for one in holders if one != key))
-                self._withdraw(key, f"{other} now has its value in the unique index {index.name}")
+                other = await self._other(self._own, next(one for one in holders if one != key))
+                self._withdraw(key, f"{other.title} now has its value in the unique index {index.name}", other.revision)
 
     def _changes(self, page: list[tuple[str, Written]], columns: tuple[str, ...]) -> list[tuple[str, Values, Values]]:
         """Return the old and new values of the rows that get others in these columns, or that pass their keys on."""
@@ -98,35 +109,73 @@ class Dependencies:
     async def _check_parents(self, parent: PairUndo, key: Constraint, page: list[tuple[str, Written]]) -> None:
         """Check that restored references lead to the rows to which they led before."""
         changes = self._changes(page, key.columns)
-        strangers = await self._strangers(parent, key, [new for _, _, new in changes])
-        for row, _, new in changes:
-            if new in strangers:
-                self._withdraw(row, strangers[new] or f"the row that it references by {key.name} no longer exists")
-            elif key.match_full and 0 < new.count(None) < len(new):
-                self._withdraw(row, f"{key.name} would be partly NULL")
+        references = [(new, self._own.identities.moment(row, key.columns)) for row, _, new in changes]
+        strangers = await self._strangers(parent, key, references)
+        for (row, _, new), reference in zip(changes, references, strict=True):
+            if reference not in strangers:
+                if key.match_full and 0 < new.count(None) < len(new):
+                    self._withdraw(row, f"{key.name} would be partly NULL")
+            elif (other := strangers[reference]) is None:
+                self._withdraw(row, f"the row that it references by {key.name} no longer exists")
+            else:
+                self._withdraw(row, f"{other.title} is not the row that it referenced", other.revision)
+
+    async def _check_parts(self, parent: PairUndo, key: Constraint, page: list[tuple[str, Written]]) -> None:
+        """Keep the rows that one commit has inserted together with a parent that stays, such as an order's lines."""
+        if not (parent.skipped or parent.is_held):
+            return
+        deleted = [one for one in page if one[1][1] is None]
+        changes = [(row, old) for row, old, _ in self._changes(deleted, key.columns) if None not in old]
+        holders = await self._holders(parent, key.parent_columns, list({old for _, old in changes}))
+        for row, old in changes:
+            await self._turn()
+            holder = holders.get(old)
+            if holder is None or not (parent.is_held or holder in parent.skipped):
+                continue
+            own = await self._transaction.snapshot.get(self._own.id[0], row)
+            other = await self._transaction.snapshot.get(parent.id[0], holder)
+            if own is None or other is None or own.created_at != other.created_at:
+                continue
+            named = await self._other(parent, holder)
+            self._withdraw(row, f"it was inserted together with {named.title}, which stays")
+            if not self._report.has_withdrawn(part := (parent.id, holder)) and parent.has_counters:
+                row_title = parent.values.title(other, None)  # its counters still count these rows
+                self._report.withdraw(part, Conflict(parent.name, "it was changed later", holder, row_title))
 
     async def _check_restored_table(self, parent: PairUndo, key: Constraint) -> None:
         """Check that no parent was replaced while the table was dropped. ``validating`` finds the missing ones."""
         own = self._own
+        moment = Moment(self._commits.before, self._commits.began_at)
         async for whole in self._transaction.scan(own.name):
             async for page in pages_of(whole.entries, self._turn):
                 found = values_of(self._table.rows([entry.value for entry in page]), key.columns)
-                for reason in filter(None, (await self._strangers(parent, key, found)).values()):
-                    self._report.withdraw(own.id, Conflict(own.name, reason))
+                strangers = await self._strangers(parent, key, [(values, moment) for values in found])
+                for other in filter(None, strangers.values()):
+                    reason = f"{other.title} is not the row that it referenced"
+                    self._report.withdraw(own.id, Conflict(own.name, reason, revisions=[other.revision]))
 
-    async def _strangers(self, parent: PairUndo, key: Constraint, references: list[Values]) -> dict[Values, str]:
-        """Return the references that do not lead to their earlier rows: with the reason, or "" if they lead to none."""
-        wanted = [values for values in dict.fromkeys(references) if None not in values]
-        holders = await self._holders(parent, key.parent_columns, wanted)
-        entries = await self._transaction.get_many(parent.name, list(holders.values()))
-        reasons = dict.fromkeys(wanted, "")
-        for (values, holder), entry in zip(holders.items(), entries, strict=True):
-            if entry is not None and await parent.is_as_before(holder, entry, key.parent_columns):
-                del reasons[values]
-            elif entry is not None:
-                reasons[values] = f"{await self._title(parent, holder)} is not the row that it referenced"
-        self._transaction.writing.widen_guards()
-        return reasons
+    async def _strangers(
+        self, parent: PairUndo, key: Constraint, references: list[tuple[Values, Moment]]
+    ) -> dict[tuple[Values, Moment], _Other | None]:
+        """Return the references that do not lead to the rows of their moments: each with the row to which it leads."""
+        transaction, columns = self._transaction, key.parent_columns
+        wanted = [one for one in dict.fromkeys(references) if None not in one[0]]
+        values = list(dict.fromkeys([one for one, _ in wanted]))
+        holders = await self._holders(parent, columns, values)
+        with unguarded(transaction):
+            entries = dict(zip(holders, await transaction.get_many(parent.name, list(holders.values())), strict=True))
+        if transaction.reads_committed:  # as for an INSERT, the parents are locked, and their other columns may change
+            await (await self._table_of(parent)).lacking(transaction, columns, values, self._turn)
+        found: dict[tuple[Values, Moment], _Other | None] = {}
+        for reference, moment in wanted:
+            if (entry := entries.get(reference)) is None:
+                found[reference, moment] = None
+                continue
+            holder = holders[reference]
+            if not await parent.identities.is_as_then(holder, entry, columns, moment, parent.written):
+                found[reference, moment] = await self._other(parent, holder)
+        transaction.writing.widen_guards()
+        return found
 
     async def _holders(self, undo: PairUndo, columns: tuple[str, ...], wanted: list[Values]) -> dict[Values, str]:
         """Return the key that a row must have to hold each of these values in some unique columns."""
@@ -137,11 +186,12 @@ class Dependencies:
             return dict(zip(wanted, table.keys(rows), strict=True))
         if index is None:
             return {}
-        return {
-            values: key
-            for values in wanted
-            for key in await table.holders(self._transaction, index, "", row_of(columns, values), self._turn)
-        }
+        with unguarded(self._transaction):
+            return {
+                values: key
+                for values in wanted
+                for key in await table.holders(self._transaction, index, "", row_of(columns, values), self._turn)
+            }
 
     async def _check_children(self, child: PairUndo, key: Constraint, page: list[tuple[str, Written]]) -> None:
         """Check that only restored rows reference the values that vanish, or that pass to another row."""
@@ -152,6 +202,8 @@ class Dependencies:
             is_gone = bool(found and await self._table.lacking(transaction, key.parent_columns, [old], self._turn))
             for one in found:
                 await self._turn()
-                if is_gone or not await child.had(one, key.columns):
-                    self._withdraw(row, f"{await self._title(child, one)} depends on it")
+                moment = self._own.identities.moment(row, key.parent_columns)
+                if is_gone or not await child.identities.had(one, key.columns, moment):
+                    other = await self._other(child, one)
+                    self._withdraw(row, f"{other.title} depends on it", other.revision)
                     break

@@ -95,7 +95,7 @@ class Installation:
                     if reason := later_write(after, now):
                         row = cells.row_title(table.record, cells.of_row(now.value)) if table.record.fields else ""
                         record = self._report.withdraw if target is None else self._report.overwrite_or_withdraw
-                        record(table.id, Conflict(table.name, reason, key, row))
+                        record(table.id, Conflict(table.name, reason, key, row, revisions=(now.revision,)))
 
     async def _remove(self, relation: Relation) -> None:
         """Drop a namespace with its rows, as DROP does."""
@@ -166,7 +166,7 @@ class Installation:
     async def note_values(self, installed: list[Id]) -> None:
         """Record the undo of a USING that kept the type, and so changed only the rows of its table."""
         commits = self._commits
-        for id in commits.written:
+        for id in () if commits.is_mixed else commits.written:
             now = None if id in installed or id not in self._target.relations else self._now.live.get(id)
             if now and any(
                 one.is_retyped and commits.before < one.revision <= commits.last for one in now.record.changes
@@ -178,7 +178,10 @@ class Installation:
         commits = self._commits
         past = await layouts.of(self._transaction, now.record)
         undone = [one for one in past.since(commits.before) if one.is_retyped and one.step.revision <= commits.last]
-        retyped = [] if id in self._report.withdrawn else [one.step.number for one in undone]
+        # a column whose type stays, because that was changed again, keeps its values too
+        earlier = {field.number: field for field in past.fields_at(commits.before)}
+        back = {one.number for one in record.fields if cells.has_type_of(one, earlier.get(one.number, one))}
+        retyped = [] if id in self._report.withdrawn else [one.step.number for one in undone if one.step.number in back]
         open_table(self._transaction, name, record)
         await column_changes.follow(self._schema, name, now.record.fields, retyped, restores=commits.before)
         if self._transaction.statement_writes is not None:  # only some engines rewrite rows for this, so none count

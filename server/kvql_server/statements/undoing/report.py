@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable
+from collections import Counter
+from collections.abc import Hashable, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
 
-from kvql import errors
-from kvql.errors import Error
-from kvql.names import counted, short
+from kvql.names import counted, listed, short
 from kvql.result import Notice, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
@@ -21,6 +20,9 @@ COLUMNS: Final = (
 NAMED_MAX: Final = 10
 """The number of conflicts that an error or a notice names."""
 _CONFLICT_BYTES: Final = 400
+_COLUMNS_MAX: Final = 100
+"""The number of columns whose conflicts are counted. Documents can have any number of members."""
+_REVISIONS_MAX: Final = 1_000
 _ON: Final = pb.RestoreRevisionCommand
 T = TypeVar("T")
 
@@ -33,63 +35,129 @@ class Conflict(NamedTuple):
     key: str | None = None
     row: str = ""
     """The row as users know it, such as ``(id)=(7)``."""
+    columns: Sequence[str] = ()
+    """The cells that were changed later."""
+    revisions: Sequence[int] = ()
+    """The later commits, as far as they are known."""
+    span: tuple[int, int] = (0, 0)
+    """With ``columns``: the revisions before and after the change that should be undone."""
+
+    @property
+    def place(self) -> str:
+        return self.namespace if self.key is None else f"{self.namespace} {self.row or f'key {short(self.key)}'}"
 
     def __str__(self) -> str:
-        place = self.namespace if self.key is None else f"{self.namespace} {self.row or f'key {short(self.key)}'}"
-        return f"{place}: {self.reason}"
+        return f"{self.place}: {self.reason}"
 
 
 class Again(Exception):
     """Makes the undo begin again, without the parts that were withdrawn."""
 
 
-class _Tally:
+class Refused(Exception):
+    """Makes the statement fail for the conflicts in its report."""
+
+
+class Tally:
+    """Counts conflicts, and keeps the first ones."""
+
     def __init__(self) -> None:
         self.count = 0
         self.first: list[Conflict] = []
+        self.columns = Counter[tuple[str, str]]()
+        self.samples: dict[tuple[str, str], Conflict] = {}
+        """The first conflict of each column, by the names of its table and itself."""
+        self.revisions: set[int] = set()
 
     def add(self, conflict: Conflict) -> None:
         self.count += 1
         if len(self.first) < NAMED_MAX:
             self.first.append(conflict)
+        if len(self.revisions) < _REVISIONS_MAX:
+            self.revisions.update(filter(None, conflict.revisions))
+        for name in conflict.columns:
+            column = conflict.namespace, name
+            if column in self.columns or len(self.columns) < _COLUMNS_MAX:
+                self.columns[column] += 1
+                self.samples.setdefault(column, conflict)
+
+    def absorb(self, other: Tally) -> None:
+        self.count += other.count
+        self.first += other.first[: NAMED_MAX - len(self.first)]
+        self.columns.update(other.columns)
+
+    @property
+    def by_column(self) -> str:
+        named = [f"{count:,} in {table}.{short(name)}" for (table, name), count in self.columns.most_common(NAMED_MAX)]
+        if len(self.columns) > NAMED_MAX:
+            named.append("…")
+        return f" ({', '.join(named)})" if named else ""
 
     def __str__(self) -> str:
         rest = self.count - len(self.first)
         return "; ".join(map(str, self.first)) + (f"; and {rest:,} more" if rest else "")
 
 
-class Report:
-    """The findings of one attempt. ``withdrawn`` has the parts that earlier attempts could not undo."""
+class Withdrawn(dict[Hashable, Conflict]):
+    """The parts that earlier attempts could not undo, each with its first conflict."""
 
-    def __init__(self, call: Call, title: str, withdrawn: dict[Hashable, Conflict]) -> None:
+    def __init__(self) -> None:
+        self.further = Tally()
+        """The other rows because of which a table was withdrawn."""
+
+
+class Report:
+    """The findings of one attempt."""
+
+    def __init__(self, call: Call, withdrawn: Withdrawn) -> None:
         self._work = call.work
-        self._title = title
         self._action = call.request.restore_revision.on_conflict
-        self.skips = self._action == _ON.DO_NOTHING
+        self.keeps = self._action == _ON.KEEP_LATER
+        self.skips = self.keeps or self._action == _ON.DO_NOTHING
+        self.fails = not self.skips and self._action != _ON.DO_UPDATE
+        """Whether each conflict fails the statement."""
         self.withdrawn = withdrawn
         self._newly_withdrawn: dict[Hashable, Conflict] = {}
-        self._skipped = _Tally()
-        self._overwritten = _Tally()
-        self._can_overwrite = True
-        self._is_stuck = False
+        self._further = Tally()
+        self.held: set[Hashable] = set()
+        """The tables whose rows stay as they are, because a definition that belongs with them does."""
+        self.left = Counter[str]()
+        """For each table, the number of pairs that are not undone for this reason, or because it stays dropped."""
+        self.skipped = Tally()
+        self.overwritten = Tally()
+        self._kept = Tally()
+        self.written_later = Tally()
+        """The pairs that were undone without a conflict, although another commit has written them since."""
+        self.is_stuck = False
+        """Whether skipping cannot resolve the conflicts."""
+        self.has_merged_rows = False
         self.lists = call.request.mode == pb.MODE_DRY_RUN
         self.rows: list[tuple[Any, ...]] = []
         """The result of DRY RUN."""
         self.notices: list[Notice] = []
+        self.hint = ""
+        """What to do about the skipped conflicts."""
         self.pairs = 0
         self.expired = 0
         for conflict in withdrawn.values():
             self.skip(conflict)
+        self.skipped.absorb(withdrawn.further)
+        for conflict in withdrawn.further.first:
+            self.show("SKIP", conflict.namespace, conflict.key, None, None, conflict.reason)
 
     # ── conflicts ─────────────────────────────────────────────────────────────────────────────────────────────
 
     def overwrites(self, conflict: Conflict, now: Any = None) -> bool:
         """Record a later change of the same value, and return whether to overwrite it."""
         if self._action == _ON.DO_UPDATE:
-            self._overwritten.add(conflict)
+            self.overwritten.add(conflict)
             return True
-        self._add_skipped(conflict, now)
+        self.skip(conflict, now)
         return False
+
+    def keep(self, conflict: Conflict) -> None:
+        """Record that KEEP LATER leaves some cells of a pair."""
+        self._kept.add(conflict)
 
     def merged(self, before: T, after: T, now: T, namespace: str, what: str) -> T:
         """Return the target for one part of a definition."""
@@ -100,23 +168,25 @@ class Report:
         return now
 
     def skip(self, conflict: Conflict, now: Any = None) -> None:
-        """Record a conflict that DO UPDATE cannot resolve. The caller must leave the part as it is."""
-        self._can_overwrite = False
-        self._add_skipped(conflict, now)
-
-    def _add_skipped(self, conflict: Conflict, now: Any) -> None:
-        self._skipped.add(conflict)
+        """Record a conflict. The caller must leave the part as it is."""
+        self.skipped.add(conflict)
         self.show("SKIP", conflict.namespace, conflict.key, now, now, conflict.reason)
 
     def withdraw(self, part: Hashable, conflict: Conflict) -> None:
         """Do the same as ``skip`` for a part that this attempt has merged already."""
-        if part in self._newly_withdrawn:
+        if (first := self._newly_withdrawn.get(part)) is not None:
+            if conflict.key not in (None, first.key):  # each row that keeps a table from going back counts
+                self.skipped.add(conflict)
+                self._further.add(conflict)
             return
         self.skip(conflict)
-        self._is_stuck |= part in self.withdrawn
-        if self.skips or len(self._newly_withdrawn) < NAMED_MAX:
+        self.is_stuck |= part in self.withdrawn
+        if self.skips or len(self._newly_withdrawn) < NAMED_MAX or conflict.key is None:
             self._work.take(_CONFLICT_BYTES)
             self._newly_withdrawn[part] = conflict
+
+    def has_withdrawn(self, part: Hashable) -> bool:
+        return part in self.withdrawn or part in self._newly_withdrawn
 
     def overwrite_or_withdraw(self, part: Hashable, conflict: Conflict) -> None:
         if self.skips:
@@ -125,21 +195,13 @@ class Report:
             self.overwrites(conflict)
 
     def settle(self) -> None:
-        """End a phase. Raise 55000 for conflicts that fail the statement, or ``Again``."""
-        if self._is_stuck or (self._skipped.count and not self.skips):
-            raise self._error()
+        """End a phase. Raise ``Refused`` for conflicts that fail the statement, or ``Again``."""
+        if self.is_stuck or (self.skipped.count and not self.skips):
+            raise Refused
         if self._newly_withdrawn:
             self.withdrawn.update(self._newly_withdrawn)
+            self.withdrawn.further.absorb(self._further)
             raise Again
-
-    def _error(self) -> Error:
-        message = f"cannot undo {self._title} because of {counted(self._skipped.count, 'conflict')}: {self._skipped}"
-        hint = "undo the later commits first"
-        if not self._is_stuck:
-            hint += ", or add ON CONFLICT DO NOTHING to skip the conflicts"
-        if self._can_overwrite:
-            hint += ", or ON CONFLICT DO UPDATE to overwrite them"
-        return errors.error(errors.NOT_READY, message, hint=hint)
 
     # ── the result ────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -154,11 +216,39 @@ class Report:
         if not self.lists:
             self.notices.append(Notice(description))
 
-    def finish(self) -> None:
-        """Add the notices about all that was not simply undone."""
-        for tally, verb in ((self._skipped, "skipped"), (self._overwritten, "overwritten")):
-            if tally.count:
-                self.notices.append(Notice(f"{counted(tally.count, 'conflict')} {verb}: {tally}"))
+    def absorb(self, older: Report) -> None:
+        """Add the findings for an older part of the statement."""
+        self.skipped.absorb(older.skipped)
+        self.overwritten.absorb(older.overwritten)
+        self._kept.absorb(older._kept)
+        self.written_later.absorb(older.written_later)
+        self.left.update(older.left)
+        self.rows += older.rows
+        self.notices += older.notices
+        self.hint = "; ".join(filter(None, [self.hint, older.hint]))
+        self.pairs += older.pairs
+        self.expired += older.expired
+
+    def finish(self, of_commits: Sequence[Notice]) -> None:
+        """Add the notices about all that was not simply undone, after some about the commits."""
+        notices = self.notices
         if self.expired:
             message = f"not restored, because the time to live has passed: {counted(self.expired, 'pair')}"
-            self.notices.append(Notice(message, "RESTORE FROM … AS OF starts the time to live again"))
+            notices.append(Notice(message, "RESTORE FROM … AS OF starts the time to live again"))
+        notices += of_commits
+        if (tally := self.written_later).count:
+            named = ", ".join([conflict.place for conflict in tally.first])
+            rest = ", …" if tally.count > len(tally.first) else ""
+            message = f"undone, although written later: {counted(tally.count, 'pair')}: {named}{rest}"
+            notices.append(Notice(message, "check them: a later commit may have meant the same values, or used them"))
+        if self._kept.count:
+            pairs = counted(self._kept.count, "pair")
+            notices.append(Notice(f"later changes kept in {pairs}{self._kept.by_column}: {self._kept}"))
+        if self.left:
+            tables = listed([f"{counted(count, 'pair')} of {name}" for name, count in self.left.items()])
+            notices.append(Notice(f"not undone, because they belong to a skipped definition: {tables}"))
+        if self.skipped.count:
+            message = f"{counted(self.skipped.count, 'conflict')} skipped: {self.skipped}"
+            notices.append(Notice(message, self.hint or None))
+        if self.overwritten.count:
+            notices.append(Notice(f"{counted(self.overwritten.count, 'conflict')} overwritten: {self.overwritten}"))

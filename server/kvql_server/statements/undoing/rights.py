@@ -10,6 +10,7 @@ from kvql_server.catalog.auth import ADMIN, NAMES, WRITE, Rights, lacking, refus
 from kvql_server.statements.undoing import sequences
 from kvql_server.statements.undoing.catalogs import Id, Relation
 from kvql_server.statements.undoing.commits import Commits
+from kvql_server.statements.undoing.trails import Trails
 
 
 class Need(NamedTuple):
@@ -53,8 +54,8 @@ async def _check_need(commits: Commits, need: Need) -> None:
     if rights.right < need.right:
         raise lacking(name, record, commits.user.name, need.right)
     if rights.reach is not None:
-        async for page in commits.changes(relation.storage):
-            if not all(rights.reach.may_write(change.key) for change in page):
+        async for page in Trails(commits, relation.storage).episodes():
+            if not all(rights.reach.may_write(key) for key, _ in page):
                 raise refused(name, f"the undo needs {NAMES[WRITE]} on keys that your grants do not cover")
 
 

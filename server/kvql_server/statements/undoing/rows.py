@@ -2,47 +2,44 @@
 
 from __future__ import annotations
 
-from bisect import bisect_right
-from collections.abc import AsyncIterator, MutableMapping, Sequence
+from bisect import bisect_left, bisect_right
+from collections.abc import AsyncIterator, Collection, MutableMapping, Sequence
 from operator import attrgetter, itemgetter
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from kvql import errors
 from kvql.errors import Error
 from kvql.names import counted, listed
 from kvql.result import Notice
 from kvql_server.catalog import layouts
-from kvql_server.engines.base import Change, Entry, Removed
+from kvql_server.catalog.records import Namespace
+from kvql_server.engines.base import Change, Entry
 from kvql_server.model import rules
 from kvql_server.model.sameness import is_same_value
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.key_rule import rule_of, words_only
+from kvql_server.statements.undoing import cells
 from kvql_server.statements.undoing.catalogs import Relation, Sides, open_table
 from kvql_server.statements.undoing.commits import Commits
+from kvql_server.statements.undoing.counters import Counters
+from kvql_server.statements.undoing.epochs import Epochs
+from kvql_server.statements.undoing.identities import Identities, unguarded
+from kvql_server.statements.undoing.later import Later, Rules
 from kvql_server.statements.undoing.links import Links, Written
-from kvql_server.statements.undoing.report import Conflict, Report
-from kvql_server.statements.undoing.values import Documents, Merged, Rows
+from kvql_server.statements.undoing.pairs import GONE, Outcome, PairMerge
+from kvql_server.statements.undoing.report import NAMED_MAX, Conflict, Report
+from kvql_server.statements.undoing.trails import Episode, Trails, is_successor
+from kvql_server.statements.undoing.values import Documents, Rows, Span
 from kvql_server.transaction import scratch
 from kvql_server.transaction.spilled_reading import stored_entries
 from kvql_server.transaction.statement_writes import INSERTED, UPDATED
 
 States: TypeAlias = tuple[str, Entry | None, Entry | None, Entry | None]
 """A key, with its entries before the commits, after them, and now."""
-_REUSED: Final = "its key is in use again"
-_NEW_EXPIRY: Final = "its time to live was changed later"
-_GONE: Final = object()
-"""The value of a pair that is deleted."""
 _KEY_BYTES: Final = 100
 _GUARDED_KEYS: Final = 2_000
-"""A larger undo guards the whole namespace, and reads its pairs by ranges."""
+"""A larger undo reads its pairs by ranges. Unless it runs at READ COMMITTED, it guards the whole namespace."""
 _key: Final = attrgetter("key")
-
-
-class _Outcome(NamedTuple):
-    value: Any
-    expires_at: int | None = None
-    conflict: str = ""
-    replaces: bool = False
 
 
 def is_of_data(error: Error) -> bool:
@@ -50,18 +47,15 @@ def is_of_data(error: Error) -> bool:
     return error.sqlstate[:2] in ("22", "23", "42", "0A") and error.sqlstate != "42501"
 
 
-def is_successor(earlier: Entry, later: Entry) -> bool:
-    """Return whether a pair was not deleted between two of its states."""
-    if earlier.created_at != later.created_at:
-        return False
-    return later.version > earlier.version or later.revision == earlier.revision
-
-
 class PairUndo:
     """Undoes the pairs of one namespace. Call ``open`` first. The user's rights must have been checked."""
 
+    identities: Identities
+    _rules: Rules
+    _merge: PairMerge
+
     def __init__(self, schema: Schema, commits: Commits, report: Report, relation: Relation) -> None:
-        name, target, _ = relation
+        name, target, _ = self._relation = relation
         self._schema = schema
         self._transaction = schema.transaction
         self._commits = commits
@@ -73,10 +67,17 @@ class PairUndo:
         self.written: MutableMapping[str, Written] = {}
         """The writes that may break a unique index or a foreign key."""
         self.skipped: set[str] = set()
-        """The keys that DO NOTHING leaves to their present rows, for ``moves``."""
+        """The skipped keys whose data may have moved, or may belong with other rows."""
+        self.is_held = self.id in report.held
+        self.has_counters = False
+        self.removes = False
+        """Whether the undo has removed a row."""
+        self._trails = Trails(commits, self.id[0])
         self._key_rule = rule_of(schema.transaction, name, target)
         self._words_only = words_only(schema.call, target)
         self._is_verbatim = False
+        self._is_unwritten = False
+        self._read_count = 0
         self._revived: list[str] = []
         self._newcomers = 0
         """The number of rows that have no earlier values for the columns that come back."""
@@ -84,49 +85,108 @@ class PairUndo:
         """The writes of the current page."""
         self._links = Links(name, target)
 
-    async def open(self) -> None:
+    async def open(self, counters: Collection[int | str]) -> None:
+        commits = self._commits
         open_table(self._transaction, self.name, self.target)
-        before, after, now = [catalog.stored(self.id) for catalog in self._commits.catalogs]
+        before, after, now = [catalog.stored(self.id) for catalog in commits.catalogs]
         assert now is not None
         records = Sides((before or after or now).record, (after or now).record, now.record)
-        if self.target.fields:
-            past = await layouts.of(self._transaction, now.record)
-            self.values = Rows(self._schema, self._commits, self.name, records, self.target, past)
-            await self.values.prepare()
-            present = {field.number for field in now.record.fields}
-            self._revived = [one.name for one in self.target.fields if one.number not in present and not one.generated]
+        first = commits.last if commits.is_mixed else commits.before
+        span = Span(first, commits.last, commits.renamed_before, commits.renamed_after)
+        self.values = await self._merger(span, records, is_draft=False)
+        present = {field.number for field in now.record.fields}
+        self._revived = [one.name for one in self.target.fields if one.number not in present and not one.generated]
         self._is_verbatim = self.values.is_verbatim and records.before.options == self.target.options
+        names = {field.name for field in self.target.fields if field.number in counters}
+        names.update([one for one in counters if isinstance(one, str)])
+        self.has_counters = bool(names)
+        self._rules = Rules(self._trails, self.values, names, self._schema.call.work.turn, self._report.keeps)
+        self._merge = PairMerge(self._rules, self._transaction.time)
+        self.identities = Identities(commits, self._relation, self.values, self._merge)
 
-    async def run(self) -> None:
+    async def _merger(self, span: Span, records: Sides[Namespace], *, is_draft: bool) -> Documents:
+        if not self.target.fields:
+            return Documents()
+        past = await layouts.of(self._transaction, records.now)
+        is_withdrawn = self.id in self._report.withdrawn
+        made = Rows(self._schema, span, self._relation, records, past, keeps_columns=is_withdrawn, is_draft=is_draft)
+        await made.prepare()
+        return made
+
+    async def run(self, epochs: Epochs) -> None:
         if self.id not in self._commits.written and not self.values.changes_all:
             return
-        async for page in self._all_rows() if self.values.changes_all else self._changed_rows():
-            for key, before, after, now in self._write_plain(page):
-                await self._schema.call.work.turn()
-                await self._undo(key, before, after, now)
-            self.written.update(self._links.affected(self._recent))
-            self.written = scratch.lightened(self._transaction.writes, self.written)
-            self._recent = {}
+        writes = self._transaction.writes
+        self._is_unwritten = not writes.of(self.id[0]) and self.id[0] not in writes.cleared
+        await (self._run_mixed(epochs) if self._commits.is_mixed else self._run_whole())
         if self._newcomers and self._revived:
             message = f"table {self.name}: {counted(self._newcomers, 'row')} got the default of {listed(self._revived)}"
             hint = "such a row is newer than the drop, or its primary key has changed since; AS OF reads the old rows"
             self._report.notices.append(Notice(message, hint))
 
+    async def _run_whole(self) -> None:
+        commits = self._commits
+        async for page in self._all_rows() if self.values.changes_all else self._changed_rows():
+            for key, before, after, now in self._write_plain(page):
+                await self._schema.call.work.turn()
+                episode = Episode(before, after, commits.before, commits.last, commits.began_at)
+                is_written = before is not after and await self._undo(key, [(episode, self.values)], now)
+                if not is_written and now is not None and self.values.changes_all:
+                    await self._keep(key, before, now)
+            self._end_page()
+
+    async def _run_mixed(self, epochs: Epochs) -> None:
+        boundaries = await epochs.boundaries(self.id)
+        starts = [self._commits.before, *boundaries]
+        mergers: dict[int, Documents] = {}
+
+        async def merger(episode: Episode) -> Documents:
+            start = starts[bisect_left(boundaries, episode.until)]
+            if start not in mergers:
+                span, then = await epochs.at(self.id, start)
+                records = Sides(then or self.target, then or self.target, self.target)
+                mergers[start] = await self._merger(span, records, is_draft=True)
+            return mergers[start]
+
+        async for page in self._trails.episodes(boundaries):
+            found = dict(page)
+            plain: list[States] = []
+            others: list[States] = []
+            for (key, episodes), now in zip(page, await self._present(list(found)), strict=True):
+                first = episodes[0]
+                is_last = (await self._trails.of(key))[-1].revision == first.until
+                is_plain = is_last and first.since >= starts[-1]  # ``values`` has the columns of the last epoch
+                (plain if is_plain else others).append((key, first.before, first.after, now))
+            for key, _, _, now in self._write_plain(plain) + others:
+                await self._undo(key, [(one, await merger(one)) for one in found[key]], now)
+            for key in self._end_page():
+                self.identities.note(key, found[key])
+
+    def _end_page(self) -> Collection[str]:
+        """Return the keys of the page that ``dependencies`` must check."""
+        affected = self._links.affected(self._recent)
+        self.written.update(affected)
+        self.written = scratch.lightened(self._transaction.writes, self.written)
+        self._recent = {}
+        return affected
+
     # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────
 
     async def _changed_rows(self) -> AsyncIterator[list[States]]:
-        transaction, storage = self._transaction, self.id[0]
-        is_unwritten = not transaction.writes.of(storage) and storage not in transaction.writes.cleared
-        count = 0
-        async for page in self._commits.changes(storage):
-            keys = list(map(_key, page))
-            count += len(keys)
-            if count > _GUARDED_KEYS and is_unwritten:
-                transaction.guard(self.name)
-                present = await stored_entries(transaction.snapshot, storage, keys)
-            else:
-                present = await transaction.get_many(self.name, keys)
+        async for page in self._commits.changes(self.id[0]):
+            present = await self._present(list(map(_key, page)))
             yield [(one.key, one.previous, one.entry, now) for one, now in zip(page, present, strict=True)]
+
+    async def _present(self, keys: list[str]) -> list[Entry | None]:
+        """Read the next pairs. At READ COMMITTED, the executor locks and guards only the written ones."""
+        transaction = self._transaction
+        self._read_count += len(keys)
+        if keys and self._read_count > _GUARDED_KEYS and self._is_unwritten:
+            if not transaction.reads_committed:
+                transaction.guard(self.name)
+            return await stored_entries(transaction.snapshot, self.id[0], keys)
+        with unguarded(transaction):
+            return await transaction.get_many(self.name, keys)
 
     async def _all_rows(self) -> AsyncIterator[list[States]]:
         """Yield the rows that exist now, and the others that the commits have changed."""
@@ -148,159 +208,119 @@ class PairUndo:
         async for some in changes.until(None):
             yield [(one.key, one.previous, one.entry, None) for one in some]
 
-    async def _later_states(self, key: str, revision: int) -> AsyncIterator[Any]:
-        async for page in self._transaction.snapshot.history(self.id[0], key, key + "\0", after=revision):
-            await self._schema.call.work.turn()
-            for state in page.entries:
-                if state.revision > revision:
-                    yield state
-
-    async def is_same_row(self, key: str, then: Entry, revision: int, now: Entry) -> bool:
-        """Return whether a key still belongs to the row that had it at a revision. A deleted row is the same again if
-        it came back as it was, as by an undo."""
-        content = self.values.content
-        if is_successor(then, now) or content(then, is_stored=True) == content(now, is_stored=False):
-            return True
-        last, own = then, then
-        async for state in self._later_states(key, revision):
-            if type(state) is Removed:
-                continue
-            if is_successor(last, state):
-                own = state if own is last else own
-            elif content(own, is_stored=True) == content(state, is_stored=True):
-                own = state
-            last = state
-        return is_successor(own, now) or content(own, is_stored=True) == content(now, is_stored=False)
-
-    async def _earlier(self, key: str) -> Entry | None:
-        with self._commits.snapshot(self._commits.before) as earlier:
-            return await earlier.get(self.id[0], key)
-
-    async def is_as_before(self, key: str, entry: Entry, columns: Sequence[str]) -> bool:
-        """Return whether the same row had its values in these unique columns before the commits."""
-        commits, primary = self._commits, self.target.enforced_by_keys
-        is_key = primary is not None and {*columns} == {*primary.columns}
-        if 0 < entry.revision <= commits.before or (is_key and entry.created_at < commits.began_at):
-            return True
-        if key in self.written:
-            old, _, replaces = self.written[key]
-            if old is None or replaces:
-                return True
-        if self.id not in commits.catalogs.before.live:  # a later table has taken the place of the earlier one
-            return True
-        before = await self._earlier(key)
-        if before is None or not self.values.agree(before, entry, columns):
-            return False
-        return await self.is_same_row(key, before, commits.before, entry)
-
-    async def had(self, key: str, columns: Sequence[str]) -> bool:
-        """Return whether a row had its values in these columns before the commits, too."""
-        entry = await self._transaction.get(self.name, key)
-        if entry is None or 0 < entry.revision <= self._commits.before:
-            return True
-        before = await self._earlier(key)
-        return before is not None and self.values.agree(before, entry, columns)
-
-    async def _has_expired(self, key: str, after: Entry) -> bool:
-        """Return whether a pair has expired as the commits left it."""
-        if not self._has_passed(after.expires_at):
-            return False
-        first = await anext(self._later_states(key, self._commits.last), None)
-        return first is None or (type(first) is Removed and first.expired)
-
     # ── merging ───────────────────────────────────────────────────────────────────────────────────────────────
 
-    async def _undo(self, key: str, before: Entry | None, after: Entry | None, now: Entry | None) -> None:
-        outcome = None
-        if (self.id, key) in self._report.withdrawn:
-            self.skipped.add(key)
-        elif before is not after:
-            outcome = await self._resolved(key, before, after, now)
-        if outcome is not None:
-            self._write(key, now, outcome)
-        elif now is not None and self.values.changes_all:
-            await self._keep(key, before, now)
-
-    async def _resolved(
-        self, key: str, before: Entry | None, after: Entry | None, now: Entry | None
-    ) -> _Outcome | None:
-        """Return what becomes of a pair, or None if it stays. Report its conflict."""
+    async def _undo(self, key: str, merges: Sequence[tuple[Episode, Documents]], now: Entry | None) -> bool:
+        """Undo the episodes of a pair, and report its conflict. Return False if the pair stays as it is."""
         report = self._report
+        episodes = [episode for episode, _ in merges]
+        if self.is_held or (self.id, key) in report.withdrawn:
+            if self.is_held:
+                report.left[self.name] += 1
+            if not self.is_held or episodes[0].before is not None:
+                self._note_skip(key, episodes)
+            return False
+        later = Later(self._rules, key, episodes, now)
         current = None if now is None else now.value
         try:
-            outcome = await self._outcome(key, before, after, now)
-            if outcome is not None and outcome.value is not _GONE:
-                self._admit(key, outcome.value, is_new=now is None)
-                if outcome.expires_at is not None and self.target.children:
-                    raise errors.error(
-                        errors.NOT_SUPPORTED, "it cannot expire, because a foreign key references its table"
-                    )
+            if (outcome := await self._merge.outcome(key, merges, now, later)) is None:
+                return False
+            if outcome.value is not GONE and outcome.value is not current:
+                outcome = self._admitted(key, outcome, now)
+            elif outcome.expires_at != (now and now.expires_at):
+                self._check_expiry(outcome)
         except Error as e:
             if not is_of_data(e):
                 raise
-            report.skip(self._conflict(key, e.message, now, before or after), current)
-        else:
-            if outcome is None or not outcome.conflict:
-                return outcome
-            if report.overwrites(self._conflict(key, outcome.conflict, now, before or after), current):
-                return outcome
-        if report.skips and not (before and after and is_successor(before, after)):
+            revisions = await later.revisions(()) if report.fails else ()
+            report.skip(self._conflict(key, e.message, now, episodes)._replace(revisions=revisions), current)
+            self._note_skip(key, episodes)
+            return False
+        if outcome.conflict:
+            return await self._resolve(key, outcome, episodes, now, later)
+        if outcome.other_unit and now is not None:
+            self._report_unit(key, outcome.other_unit, now)
+        if self._write(key, now, outcome) and await later.is_written():
+            is_named = report.written_later.count < NAMED_MAX
+            report.written_later.add(self._conflict(key, "", now, episodes) if is_named else Conflict(self.name, ""))
+        return True
+
+    async def _resolve(
+        self, key: str, outcome: Outcome, episodes: Sequence[Episode], now: Entry | None, later: Later
+    ) -> bool:
+        """Do with a conflicting pair what ON CONFLICT says."""
+        report = self._report
+        current = None if now is None else now.value
+        conflict = self._conflict(key, outcome.conflict, now, episodes)._replace(
+            columns=outcome.columns,
+            revisions=await later.revisions(outcome.columns) if report.fails else (),
+            span=(episodes[-1].since, episodes[-1].until),
+        )
+        if not report.keeps and not report.overwrites(conflict, current):
+            self._note_skip(key, episodes)
+            return False
+        if outcome.other_unit and now is not None:
+            self._report_unit(key, outcome.other_unit, now)
+        is_written = not (outcome.stays and self.values.changes_all) and self._write(key, now, outcome)
+        if report.keeps and outcome.stays:
+            report.skipped.add(conflict)
+            self._note_skip(key, episodes)
+        elif report.keeps:
+            report.keep(conflict)
+        if report.keeps and not is_written:
+            report.show("SKIP", self.name, key, current, current, conflict.reason)
+        return not (outcome.stays and self.values.changes_all)
+
+    def _note_skip(self, key: str, episodes: Sequence[Episode]) -> None:
+        """Remember a key for ``moves``, unless the commits have only replaced values of its row with others."""
+        if self._report.skips and not all(map(self._only_overwrites, episodes)):
             self._schema.call.work.take(_KEY_BYTES + len(key))
             self.skipped.add(key)
-        return None
+
+    def _only_overwrites(self, episode: Episode) -> bool:
+        if episode.before is None or episode.after is None or not episode.is_update:
+            return False
+        return not cells.cleared(self.values.stored_cells(episode.before), self.values.stored_cells(episode.after))
 
     async def _keep(self, key: str, before: Entry | None, now: Entry) -> None:
         """Give a row that is not undone the columns of the target."""
-        is_old = before is not None and await self.is_same_row(key, before, self._commits.before, now)
+        is_old = before is not None and await self._merge.is_same_row(key, before, self._commits.before, now)
         self._newcomers += not is_old
         try:
-            value = (await self.values.kept(now, before if is_old else None)).value
-            self._admit(key, value, is_new=False)
+            kept = await self.values.kept(now, before if is_old else None)
+            self._admit(key, kept.value, is_new=False)
         except Error as e:
             if not is_of_data(e):
                 raise
-            self._report.withdraw(self.id, self._conflict(key, e.message, now, None))
+            conflict = self._conflict(key, e.message, now, ())
+            self._report.withdraw(self.id, conflict._replace(revisions=self._later_revision(now)))
         else:
-            self._write(key, now, _Outcome(value, now.expires_at))
+            if kept.other_unit:
+                self._report_unit(key, kept.other_unit, now)
+            self._write(key, now, Outcome(kept.value, now.expires_at))
 
-    def _conflict(self, key: str, reason: str, now: Entry | None, earlier: Entry | None) -> Conflict:
+    def _report_unit(self, key: str, column: str, now: Entry) -> None:
+        reason = f"column {column} was written after USING had converted it"
+        conflict = self._conflict(key, reason, now, ())._replace(columns=[column], revisions=self._later_revision(now))
+        self._report.overwrite_or_withdraw(self.id, conflict)
+
+    def _later_revision(self, now: Entry) -> list[int]:
+        return [now.revision] if now.revision > self._commits.last else []
+
+    def _conflict(self, key: str, reason: str, now: Entry | None, episodes: Sequence[Episode]) -> Conflict:
+        earlier = episodes[-1].before or episodes[-1].after if episodes else None
         return Conflict(self.name, reason, key, self.values.title(now, earlier))
 
-    async def _outcome(self, key: str, before: Entry | None, after: Entry | None, now: Entry | None) -> _Outcome | None:
-        """Return what becomes of a pair, or None if there is nothing to undo."""
-        values = self.values
-        if before is not None and after is not None:
-            is_changed = before.expires_at != after.expires_at or values.differ(before, after)
-            if now is not None and await self.is_same_row(key, after, self._commits.last, now):
-                if is_successor(before, after) or not is_changed:
-                    return _with_expiry(await values.merged(before, after, now), before, after, now)
-            elif not is_changed:
-                return None
-        conflict = await self._later_change(key, after, now)
-        if before is None:
-            return _Outcome(_GONE, conflict=conflict)
-        if after is None and now is not None and self._has_passed(before.expires_at):
-            return None  # the key would be free by now anyway
-        restored = await values.restored(before)
-        is_back = now is not None and is_same_value(restored.value, now.value)
-        if conflict and is_back:
-            conflict = "it was restored later"
-        return _Outcome(
-            restored.value, before.expires_at, conflict or restored.conflict, now is not None and not is_back
-        )
+    def _admitted(self, key: str, outcome: Outcome, now: Entry | None) -> Outcome:
+        if self._commits.is_mixed:
+            outcome = outcome._replace(value=self.values.checked(outcome.value, now))
+        self._admit(key, outcome.value, is_new=now is None)
+        self._check_expiry(outcome)
+        return outcome
 
-    async def _later_change(self, key: str, after: Entry | None, now: Entry | None) -> str:
-        """Describe how the whole pair differs from what the commits left."""
-        if after is None:
-            return "" if now is None else _REUSED
-        if now is None:
-            return "" if await self._has_expired(key, after) else "it was deleted later"
-        if not await self.is_same_row(key, after, self._commits.last, now):
-            return _REUSED
-        return self.values.later_change(after, now) or (_NEW_EXPIRY if after.expires_at != now.expires_at else "")
-
-    def _has_passed(self, expires_at: int | None) -> bool:
-        return expires_at is not None and expires_at <= self._transaction.time
+    def _check_expiry(self, outcome: Outcome) -> None:
+        if outcome.expires_at is not None and self.target.children:
+            raise errors.error(errors.NOT_SUPPORTED, "it cannot expire, because a foreign key references its table")
 
     def _admit(self, key: str, value: Any, *, is_new: bool) -> None:
         """Apply today's rules for keys and values."""
@@ -315,7 +335,7 @@ class PairUndo:
     def _write_plain(self, page: list[States]) -> list[States]:
         """Undo the pairs that need no merge, because nobody has written them since. Return the others."""
         report = self._report
-        if not self._is_verbatim or report.withdrawn or report.lists:
+        if not self._is_verbatim or report.withdrawn or report.lists or self.is_held:
             return page
         earlier = self.values.earlier
         inserts, updates, deletes = [dict[str, Written]() for _ in range(3)]
@@ -338,41 +358,46 @@ class PairUndo:
         for writes, effect in ((inserts, INSERTED), (updates, UPDATED)):
             values = [write[1] for write in writes.values()]
             self._transaction.writing.put_many(self.name, list(writes), values, [None] * len(values), True, effect)
+        self.removes |= bool(deletes)
         report.pairs += len(inserts) + len(updates) + len(deletes)
         self._recent = inserts | updates | deletes
         return others
 
-    def _write(self, key: str, now: Entry | None, outcome: _Outcome) -> None:
+    def _write(self, key: str, now: Entry | None, outcome: Outcome) -> bool:
+        """Return whether the pair has changed."""
         transaction, report = self._transaction, self._report
-        value, expires_at, conflict, replaces = outcome
+        value, expires_at, conflict, replaces, *_ = outcome
         old = None if now is None else now.value
-        if value is not _GONE and self._has_passed(expires_at):
+        if value is not GONE and self._merge.has_passed(expires_at):
             report.expired += 1
-            value = _GONE
-        if value is _GONE:
+            value = GONE
+        if value is GONE:
             if now is None:
-                return
+                return False
             transaction.delete(self.name, key)
             change, value = "DELETE", None
         elif now is not None and expires_at == now.expires_at and is_same_value(value, old):
-            return
+            return False
         else:
             if replaces:  # so that the pair counts as a new one
                 transaction.delete(self.name, key, effect=None)
             transaction.put(self.name, key, value, expires_at, True, INSERTED if now is None else UPDATED)
             change = "INSERT" if now is None else "UPDATE"
+        self.removes |= value is None or replaces
         report.pairs += 1
         report.show(change, self.name, key, old, value, conflict)
         self._recent[key] = old, value, replaces
+        return True
 
 
 class Undos:
     """Has one ``PairUndo`` for each namespace of the target that is used."""
 
-    def __init__(self, schema: Schema, commits: Commits, report: Report) -> None:
+    def __init__(self, schema: Schema, commits: Commits, report: Report, counters: Counters) -> None:
         self._schema = schema
         self._commits = commits
         self._report = report
+        self._counters = counters
         self._opened: dict[str, PairUndo] = {}
 
     async def named(self, name: str) -> PairUndo | None:
@@ -381,17 +406,9 @@ class Undos:
             record = await self._schema.catalog.namespace(self._schema.transaction, name)
             if record is None or record.view is not None:
                 return None
-            self._opened[name] = PairUndo(self._schema, self._commits, self._report, Relation(name, record))
-            await self._opened[name].open()
+            undo = self._opened[name] = PairUndo(self._schema, self._commits, self._report, Relation(name, record))
+            await undo.open(self._counters.get(undo.id, ()))
         return self._opened[name]
-
-
-def _with_expiry(merged: Merged, before: Entry, after: Entry, now: Entry) -> _Outcome:
-    """The time of expiry is merged like a cell."""
-    if before.expires_at == after.expires_at:
-        return _Outcome(merged.value, now.expires_at, merged.conflict)
-    conflict = merged.conflict or (_NEW_EXPIRY if now.expires_at != after.expires_at else "")
-    return _Outcome(merged.value, before.expires_at, conflict)
 
 
 class _Changes:

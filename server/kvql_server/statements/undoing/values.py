@@ -6,9 +6,10 @@ were installed, so a row has the names of the target, but still its present type
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, NamedTuple
+from decimal import Decimal
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -24,18 +25,36 @@ from kvql_server.model.sameness import is_same_value
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.constraints import declared
 from kvql_server.statements.constraints.rules import completer
-from kvql_server.statements.undoing import cells, labels, tables
-from kvql_server.statements.undoing.catalogs import Sides
+from kvql_server.statements.undoing import cells, counters, labels, tables
+from kvql_server.statements.undoing.catalogs import Relation, Sides
 from kvql_server.statements.undoing.cells import Cast, Cell, Cells, Shape
-from kvql_server.statements.undoing.commits import Commits
+from kvql_server.statements.undoing.later import Later
 from kvql_server.statements.write import sequences
+
+VALUE: Final = "value"
+"""The name of the only cell of a value that is not a document."""
+_CHANGED_LATER: Final = "it was changed later"
+_NUMERIC: Final = Field("counter", "numeric")
 
 
 class Merged(NamedTuple):
-    """The value that a pair gets. If there is a ``conflict``, it is the one for DO UPDATE."""
+    """The value that a pair gets. If there is a ``conflict``, it is the one for KEEP LATER or else for DO UPDATE."""
 
     value: Any
     conflict: str = ""
+    columns: Sequence[str] = ()
+    """The cells that conflict."""
+    other_unit: str = ""
+    """A column that has a later value, although the undo takes back a USING that has computed all its values."""
+
+
+class Span(NamedTuple):
+    """The revisions before and after some commits, each with the labels that have other texts in the target."""
+
+    before: int
+    last: int
+    renamed_before: labels.Renamings
+    renamed_after: labels.Renamings
 
 
 class Documents:
@@ -45,6 +64,8 @@ class Documents:
     """Whether ``earlier`` returns a valid value."""
     changes_all = False
     """Whether a change of the columns reaches rows that the commits have not written."""
+    alterations: Collection[int] = ()
+    """The revisions that have changed columns. Some engines write all rows for that."""
 
     def earlier(self, before: Entry) -> Any:
         return before.value
@@ -57,6 +78,19 @@ class Documents:
         """Return what to compare of a state after the commits. One that ``is_stored`` comes from the engine."""
         return type(entry.value), entry.value
 
+    def stored_cells(self, entry: Entry) -> Mapping[str, Any]:
+        """Return the cells of an entry that comes from the engine, by the names of the target."""
+        return cells.of_document(entry.value) if cells.is_document(entry.value) else {VALUE: entry.value}
+
+    def fingerprint(self, entry: Entry, *, is_before: bool) -> int:
+        """Return a hash of a pair before or after the commits, without its keys."""
+        return hash(repr(entry.value))
+
+    def changed(self, before: Entry, after: Entry) -> tuple[str, ...]:
+        """Return the cells that differ between two entries of the engine."""
+        old, new = self.stored_cells(before), self.stored_cells(after)
+        return tuple([name for name in {*old, *new} if old.get(name) != new.get(name)])
+
     def differ(self, before: Entry, after: Entry) -> bool:
         return not is_same_value(before.value, after.value)
 
@@ -64,9 +98,19 @@ class Documents:
         """Return whether a pair has the same cells in these columns as before the commits."""
         return not columns
 
-    def later_change(self, after: Entry, now: Entry) -> str:
-        """Describe any difference between the whole value now and after the commits."""
-        return "" if is_same_value(after.value, now.value) else "it was changed later"
+    def later_change(self, after: Entry, now: Entry) -> Merged:
+        """Describe any difference between the whole value now and after the commits. The result has no value."""
+        if is_same_value(after.value, now.value):
+            return Merged(None)
+        names = [VALUE]
+        if cells.is_document(after.value) and cells.is_document(now.value):
+            written, current = cells.of_document(after.value), cells.of_document(now.value)
+            names = [name for name in written | current if written.get(name) != current.get(name)]
+        return Merged(None, _CHANGED_LATER, names)
+
+    def checked(self, value: Any, now: Entry | None) -> Any:
+        """Return the result of drafts, if it satisfies the constraints."""
+        return value
 
     async def restored(self, before: Entry) -> Merged:
         """Return the whole earlier value."""
@@ -76,22 +120,54 @@ class Documents:
         """Return the value of a pair that is not undone. ``before`` is None unless it existed before the commits."""
         return Merged(now.value)
 
-    async def merged(self, before: Entry, after: Entry, now: Entry) -> Merged:
+    async def merged(self, before: Entry, after: Entry, now: Entry, later: Later) -> Merged:
         if not self.differ(before, after):
             return Merged(now.value)
-        conflict = self.later_change(after, now)
-        if not conflict or not all(cells.is_document(side.value) for side in (before, after, now)):
-            return Merged(before.value, conflict)
+        if not all(cells.is_document(side.value) for side in (before, after, now)):
+            return await self._merged_whole(before.value, after.value, now.value, later)
         old, written, current = sides = [cells.of_document(side.value) for side in (before, after, now)]
         members: Cells = {}
         clashes = []
         for name in tables.in_order(sides):
-            is_undone = old.get(name) != written.get(name)
-            if is_undone and current.get(name) != written.get(name):
-                clashes.append(name)
-            if (cell := (old if is_undone else current).get(name)) is not None:
+            cell = current.get(name)
+            if old.get(name) != written.get(name):
+                if cell == written.get(name) and not await later.has_changed(name):
+                    cell = old.get(name)
+                elif (number := await _counted(name, old.get(name), written.get(name), cell, later)) is not None:
+                    cell = counters.cell_of(number)
+                else:
+                    clashes.append(name)
+                    cell = cell if later.keeps else old.get(name)
+            if cell is not None:
                 members[name] = cell
-        return Merged(cells.joined(members), _changed_later("member", clashes))
+        if not clashes and is_same_value(after.value, now.value):
+            return Merged(before.value)
+        value = now.value if members == current else cells.joined(members)
+        return Merged(value, _changed_later("member", clashes), clashes)
+
+    async def _merged_whole(self, old: Any, written: Any, current: Any, later: Later) -> Merged:
+        if is_same_value(written, current) and not await later.has_changed(VALUE):
+            return Merged(old)
+        if (number := await _counted(VALUE, old, written, current, later)) is not None:
+            return Merged(counters.value_of(number, like=current))
+        return Merged(current if later.keeps else old, _CHANGED_LATER, [VALUE])
+
+    async def without_counted(self, after: Entry, now: Entry, later: Later) -> Any:
+        """Return a pair that the commits have created, and that stays, without their share in its counters."""
+        if not (cells.is_document(after.value) and cells.is_document(now.value)):
+            number = await _counted(VALUE, 0, after.value, now.value, later)
+            return now.value if number is None else counters.value_of(number, like=now.value)
+        written, current = cells.of_document(after.value), cells.of_document(now.value)
+        members = dict(current)
+        for name, cell in current.items():
+            if (number := await _counted(name, 0, written.get(name), cell, later)) is not None:
+                members[name] = counters.cell_of(number)
+        return now.value if members == current else cells.joined(members)
+
+
+async def _counted(name: str, old: Any, written: Any, current: Any, later: Later) -> Decimal | None:
+    """Return the result for a cell if it is a counter, and has three numbers."""
+    return counters.taken_back(old, written, current) if await later.counts(name) else None
 
 
 class _Retyped(NamedTuple):
@@ -104,34 +180,55 @@ class _Retyped(NamedTuple):
 
 
 class Rows(Documents):
-    """Merges the rows of a table. Methods raise an ``Error`` for a row that does not fit the target."""
+    """Merges the rows of a table. Methods raise an ``Error`` for a row that does not fit the target.
+
+    With ``keeps_columns``, the table's definition could not go back. A merger that ``is_draft`` leaves the constraints
+    to ``checked``, because further episodes may follow."""
 
     def __init__(
-        self, schema: Schema, commits: Commits, name: str, records: Sides[Namespace], target: Namespace, past: Layouts
+        self,
+        schema: Schema,
+        span: Span,
+        table: Relation,
+        records: Sides[Namespace],
+        past: Layouts,
+        *,
+        keeps_columns: bool = False,
+        is_draft: bool = False,
     ) -> None:
+        name, target, _ = table
         self._schema = schema
-        self._commits = commits
+        self._span = span
         self._name = name
         self._target = target
         self._past = past
-        self._before = Shape(past, commits.before, records.before.fields, target.fields)
-        self._after = Shape(past, commits.last, records.after.fields, target.fields)
+        self._before = Shape(past, span.before, records.before.fields, target.fields)
+        self._after = Shape(past, span.last, records.after.fields, target.fields)
         self._now = Shape(past, UNCOMMITTED, records.now.fields, target.fields)
-        following = labels.following(target, past, commits.before)
-        self._before.renamings = labels.of_columns(commits.renamed_before, following)
-        self._after.renamings = labels.of_columns(commits.renamed_after, following)
+        following = labels.following(target, past, span.before)
+        self._before.renamings = labels.of_columns(span.renamed_before, following)
+        self._after.renamings = labels.of_columns(span.renamed_after, following)
+        self.alterations = {change.step.revision for change in past.changes}
         plain = [field.name for field in target.fields if not field.generated]
         self._compared = [name for name in plain if name in self._after.fields and name in self._now.fields]
         self._merged = [name for name in self._compared if name in self._before.fields]
         self._revived = [field for field in target.fields if field.name not in self._now.fields]
         self._required = [one.name for one in target.fields if one.not_null and self._was_required(one)]
         self._retyped: dict[str, _Retyped] = {}
-        self._transformed = [
-            one.name
-            for one in target.fields
-            if one.name in self._merged and one.name not in following and past.is_computed_since(one, commits.last)
-        ]
-        """The columns whose values a later ALTER has computed with more than a cast."""
+        self._fitting: dict[str, Cast] = {}
+        """The casts from a computed number to the types of counters."""
+        self._transformed: list[str] = []
+        """The columns whose earlier values need more than a cast to get the meaning that they have in the target."""
+        self._reconverted: list[str] = []
+        """The columns whose values the commits have computed with more than a cast, which the undo takes back."""
+        for one in target.fields:
+            if one.name not in self._merged or one.name in following:
+                continue
+            if past.is_computed_since(one, span.last):
+                self._transformed.append(one.name)
+            elif past.is_computed_since(one, span.before, span.last):
+                goes_back = not keeps_columns and cells.has_type_of(one, self._before.fields[one.name])
+                (self._reconverted if goes_back else self._transformed).append(one.name)
         # the CHECKs that come back are validated afterwards, so that DO NOTHING can leave them out
         checks = [one for one in target.constraints if one.kind == CHECK]
         present = {one.name for one in records.now.constraints}
@@ -140,12 +237,15 @@ class Rows(Documents):
             for one in checks
             if one.name in present
         ]
+        if is_draft:
+            applied = []
+            self._required = []
         enforced = msgspec.structs.replace(target, constraints=tuple(applied))
         self._complete = completer(name, enforced, schema.zone)
         is_as_before = records.before.fields == target.fields and {*checks} <= {*records.before.constraints}
-        is_retyped = any(change.is_retyped for change in past.since(commits.last))
-        self.is_verbatim = is_as_before and not is_retyped and not self._before.renamings
-        self.changes_all = any(
+        is_retyped = any(change.is_retyped for change in past.since(span.last))
+        self.is_verbatim = is_as_before and not (is_retyped or self._before.renamings or self._transformed)
+        self.changes_all = bool(self._reconverted) or any(
             field.name not in self._now.fields or not cells.has_type_of(field, self._now.fields[field.name])
             for field in target.fields
         )
@@ -176,6 +276,9 @@ class Rows(Documents):
         row = self._now.cells(entry) if is_stored else cells.of_row(entry.value)
         return [row.get(name) for name in self._compared if name not in self._retyped]
 
+    def stored_cells(self, entry: Entry) -> Mapping[str, Any]:
+        return self._now.cells(entry)
+
     def differ(self, before: Entry, after: Entry) -> bool:
         """A change of a column's type does not count."""
         old, written = self._before.cells(before), self._after.cells(after)
@@ -189,17 +292,20 @@ class Rows(Documents):
         old, current = self._before.cells(before), cells.of_row(now.value)
         return all(old.get(name) == current.get(name) for name in columns)
 
-    def later_change(self, after: Entry, now: Entry) -> str:
+    def later_change(self, after: Entry, now: Entry) -> Merged:
         if after.revision == now.revision:
-            return ""
+            return Merged(None)
         written, current = self._after.cells(after), cells.of_row(now.value)
         clashes = [name for name in self._compared if not self._is_as_written(name, written, current)]
         added = [field for field in self._target.fields if field.name not in self._after.fields]
         clashes += [one.name for one in added if is_assigned(self._schema, self._past, one, current.get(one.name))]
-        return _changed_later("column", clashes)
+        return Merged(None, _changed_later("column", clashes), clashes)
+
+    def checked(self, value: Any, now: Entry | None) -> Any:
+        row = cells.of_row(value)
+        return self._completed(row, row, now and now.value)
 
     def fingerprint(self, entry: Entry, *, is_before: bool) -> int:
-        """Return a hash of a row before or after the commits, without its primary and foreign keys."""
         row = (self._before if is_before else self._after).cells(entry)
         keys = {
             name for one in self._target.constraints if one.kind in (PRIMARY_KEY, FOREIGN_KEY) for name in one.columns
@@ -222,26 +328,51 @@ class Rows(Documents):
         row = {name: self._earlier_cell(name, old) for name in old}
         await self._fill(row, [field for field in self._target.fields if field.name not in self._before.fields])
         clashes = [name for name in self._transformed if row.get(name) is not None]
-        return Merged(self._completed(row, old), _changed_later("the type of column", clashes))
+        return Merged(self._completed(row, old), _changed_later("the type of column", clashes), clashes)
 
     async def kept(self, now: Entry, before: Entry | None) -> Merged:
         if not self.changes_all:
             return Merged(now.value)
         return await self._with(now, {}, None if before is None else self._before.cells(before), [])
 
-    async def merged(self, before: Entry, after: Entry, now: Entry) -> Merged:
+    async def merged(self, before: Entry, after: Entry, now: Entry, later: Later) -> Merged:
         old, written, current = self._before.cells(before), self._after.cells(after), cells.of_row(now.value)
         undone: Cells = {}
         clashes = []
         for name in self._merged:
             if old.get(name) == written.get(name):
                 continue
-            if not self._is_as_written(name, written, current) or name in self._transformed:
-                if self._was_only_cast(name, old, written):
-                    continue
+            is_as_written = name not in self._transformed and self._is_as_written(name, written, current)
+            if is_as_written and not await later.has_changed(name):
+                undone[name] = self._earlier_cell(name, old)
+            elif self._was_only_cast(name, old, written):
+                continue
+            elif (cell := await self._counter(name, old.get(name), written, current, later)) is not None:
+                undone[name] = cell
+            else:
                 clashes.append(name)
-            undone[name] = self._earlier_cell(name, old)
+                if not later.keeps:
+                    undone[name] = self._earlier_cell(name, old)
         return await self._with(now, undone, old, clashes)
+
+    async def without_counted(self, after: Entry, now: Entry, later: Later) -> Any:
+        written, current = self._after.cells(after), cells.of_row(now.value)
+        found = {name: await self._counter(name, 0, written, current, later) for name in self._compared}
+        undone: Cells = {name: cell for name, cell in found.items() if cell is not None}
+        if not undone or self.changes_all:
+            return now.value
+        return self._completed(current | undone, current, now.value)
+
+    async def _counter(self, name: str, old: Any, written: Cells, current: Cells, later: Later) -> Cell:
+        """Return the cell of a counter. Return None for another column, and if the numbers cannot be compared."""
+        if name in self._transformed or name in self._reconverted:
+            return None
+        if (number := await _counted(name, old, written.get(name), current.get(name), later)) is None:
+            return None
+        if name not in self._fitting:
+            field = next(one for one in self._target.fields if one.name == name)
+            self._fitting[name] = await cells.cast(self._schema, self._name, _NUMERIC, field)
+        return self._fitting[name](counters.cell_of(number))
 
     def _was_only_cast(self, name: str, old: Cells, written: Cells) -> bool:
         """Return whether the commits gave a cell another type, and lost nothing of it."""
@@ -264,22 +395,23 @@ class Rows(Documents):
                 row[name] = casts.now_to_target(cell)
                 if row[name] != cell and cells.decoded(casts.target_to_now(row[name])) != cells.decoded(cell):
                     raise errors.error(errors.BAD_CAST, f"the earlier type of column {name} would change a later value")
+        mixed = [name for name in self._reconverted if name not in undone and row.get(name) is not None]
+        other_unit = next((name for name in mixed if old is None or row[name] != old.get(name)), "")
         if old is None:
             await self._fill(row, self._revived)
         else:
             row |= {field.name: old[field.name] for field in self._revived if field.name in old}
             row = {name: cell for name, cell in row.items() if name in old or name not in undone}
-        if row == current and not self._revived:
-            return Merged(now.value, _changed_later("column", clashes))
-        return Merged(
-            self._completed(row, current, None if self.changes_all else now.value), _changed_later("column", clashes)
-        )
+        value = now.value
+        if row != current or self._revived:
+            value = self._completed(row, current, None if self.changes_all else now.value)
+        return Merged(value, _changed_later("column", clashes), clashes, other_unit)
 
     async def _fill(self, row: Cells, fields: list[Field]) -> None:
         """Give a row the columns that the table did not have when it was written."""
         transaction, schema = self._schema.transaction, self._schema
         for field in fields:
-            added = [one for one in self._past.since(self._commits.before) if one.step.number == field.number]
+            added = [one for one in self._past.since(self._span.before) if one.step.number == field.number]
             if added and added[0].before is None and not added[0].is_computed and not field.sequence:
                 if added[0].fill:
                     cast = await cells.cast(schema, self._name, added[0].after or field, field)

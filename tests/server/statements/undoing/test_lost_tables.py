@@ -31,7 +31,8 @@ def test_a_later_write_of_another_table_blocks_nothing(store):
     last = store.revision_of("CREATE ROLE staff; UPDATE kept SET n = 3")
     store("INSERT INTO live VALUES (3)")
     assert store(f"RESTORE REVISION {first} TO {last}") is None
-    assert store.notices == ["no history has 1 revision of this range, as for a login"]
+    assert store.notices[0] == "no history has 1 revision of this range, as for a login"
+    assert len(store.notices) == 2 and store.notices[1].startswith("this undoes ")
     assert store("SELECT n FROM kept") == [(1,)]
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
 
@@ -55,6 +55,18 @@ class Store(TimedStore):
         self(statements)
         self.clock.advance(1)
         return f"RESTORE REVISION {first} TO {self.revision}"
+
+    def release(self, commits: Iterable[str]) -> str:
+        """Run each text a moment after the one before. The application ``bad`` sends those that begin with ``!``.
+        Return the statement that undoes these."""
+        first = self.revision + 1
+        bad = self.session()
+        bad.application = "bad"
+        for text in commits:
+            self.clock.advance(1)
+            (bad if text.startswith("!") else self.first)(text.removeprefix("!"))
+        self.clock.advance(1)
+        return f"RESTORE REVISION {first} TO {self.revision} WHERE application = 'bad'"
 
     def state(self) -> dict[str, Any]:
         return state_of(self) | {"expiry": self("SELECT key.expires_at FROM main")}

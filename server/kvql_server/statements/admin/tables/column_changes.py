@@ -55,7 +55,7 @@ async def apply(schema: Schema, table: str, changes: Sequence[ColumnChange]) -> 
         await _convert_own_rows(schema, table, mapping)
     elif mapping.changes_rows:
         await rows.rewrite(schema, table, lambda key, entry, _: rows.members_of(mapping.convert(entry.value).text))
-    if schema.call.request.mode == pb.MODE_DRY_RUN:
+    if schema.call.request.mode == pb.MODE_DRY_RUN and not schema.call.request.HasField("restore_revision"):
         return  # its result shows the old rows with the old columns
     lost = RESERVED.intersection([change.before.name.lower() for change in changes if change.before])
     pair_names = tuple(sorted(lost | (await schema.get(table)).retired_names))

@@ -1,0 +1,209 @@
+"""Choose the commits of a range by the WHERE of SHOW HISTORY, and divide them into parts that one merge can undo.
+
+One merge can pass over the rows of other commits, but not over their definitions. So each series of chosen commits
+that changes definitions is a part of its own, and the commits between two such series are another.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Hashable
+from contextlib import closing, suppress
+from functools import partial
+from typing import Final, NamedTuple
+
+from kvql.errors import Error
+from kvql.names import counted, listed
+from kvql.result import Notice
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import quote
+from kvql_server.catalog.auth import Subject
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted, Summary
+from kvql_server.request import time_slices
+from kvql_server.request.context import Call
+from kvql_server.request.origin import parts_of
+from kvql_server.sql.costing import count_steps
+from kvql_server.sql.expressions.execution import placed
+from kvql_server.statements.read.history_columns import ORIGIN, TOTALS
+from kvql_server.statements.timeline.commits import Commit, described
+from kvql_server.statements.timeline.condition import Condition, inputs_of
+from kvql_server.statements.timeline.sight import Sight
+from kvql_server.transaction import Transaction
+
+_WINDOW: Final = 16_384
+"""The number of revisions whose summaries are in memory at a time."""
+_REVISION_BYTES: Final = 80
+_ORIGINS_NAMED: Final = 10
+_OF_META: Final = frozenset({"user", "comment", *ORIGIN})
+_OF_CONTENT: Final = frozenset({"changes", "statements", *TOTALS})
+"""Commits that agree in these columns and in those above give the same result, unless a condition has other inputs."""
+_Parts = dict[str, Summary]
+
+
+class Part(NamedTuple):
+    """The chosen commits from ``first`` to ``last``. It ``is_mixed`` if others lie between them."""
+
+    first: int
+    last: int
+    is_mixed: bool = False
+
+
+class Selection:
+    """The commits of a range that the user sees, and that satisfy the condition."""
+
+    _sight: Sight
+
+    def __init__(self, call: Call, first: int, last: int, user: Subject) -> None:
+        self._call = call
+        self._user = user
+        self._first = first
+        self._last = last
+        self._condition: Condition | None = None
+        self._inputs: set[str] = set()
+        self.chosen: set[int] = set()
+        self.parts: list[Part] = []
+        """The newest one comes first."""
+        self._series: list[int] = []
+        """The last and the first revision of the chosen commits since the last other one."""
+        self._series_defines = False
+        self._may_extend = False
+        """Whether the last of the ``parts`` changes only rows."""
+        self._origins = Counter[tuple[str, str]]()
+        self._shortened: list[str] = []
+
+    async def read(self, transaction: Transaction, where: pb.Expression | None) -> None:
+        call = self._call
+        with closing(transaction.newest()) as newest:
+            self._sight = await Sight.read(newest, call, self._user)
+            try:
+                if where is not None:
+                    make = partial(Condition, call, where, transaction.time)
+                    self._condition = await time_slices.aside(call.work, count_steps(where), make)
+                    make_inputs = partial(inputs_of, call, where, transaction.time)
+                    self._inputs = await time_slices.aside(call.work, count_steps(where), make_inputs)
+                await self._read_all()
+            except Error as e:
+                raise placed(e, call.places) from None
+
+    async def _read_all(self) -> None:
+        after = self._first - 1
+        until = self._last
+        if self._condition is not None:
+            after = max(after, self._condition.revisions.start - 1)
+            until = min(until, self._condition.revisions.stop - 1)
+        for end in range(until, after, -_WINDOW):
+            commits = await self._listed(max(after, end - _WINDOW), end)
+            await self._add(commits, await self._matching(commits))
+        self._end_series()
+        for storage, table in self._sight.tables.items() if self._condition is not None else ():
+            oldest, _ = await self._call.engine.find_oldest(storage)
+            changed = self._sight.snapshot.changed(storage)
+            if oldest > max(after, table.since) and (changed is None or changed > after):
+                self._shortened.append(table.name)
+
+    async def _listed(self, after: int, until: int) -> dict[int, _Parts]:
+        """Return the commits between two revisions with their parts in each storage, the newest one first."""
+        sight = self._sight
+        found: dict[int, _Parts] = {}
+        starts = {SYSTEM_NAMESPACE: after} | {storage: max(after, one.since) for storage, one in sight.tables.items()}
+        for storage, start in starts.items():
+            await self._call.work.turn()
+            async for page in sight.snapshot.commits(storage, start, until):
+                await self._call.work.turn()
+                for summary in page:
+                    found.setdefault(summary.revision, {})[storage] = summary
+        return {revision: found[revision] for revision in sorted(found, reverse=True)}
+
+    async def _matching(self, commits: dict[int, _Parts]) -> dict[int, Commit]:
+        """Return the commits that satisfy the condition. Of those that it cannot tell apart, test only one."""
+        condition = self._condition
+        reads = self._inputs
+        is_by_meta = reads - {"revision", "time", ""} <= _OF_META
+        is_each_tested = not reads <= _OF_META | _OF_CONTENT
+        special = {SYSTEM_NAMESPACE, *[storage for storage, one in self._sight.tables.items() if one.reach is not None]}
+        groups: dict[Hashable, list[int]] = {}
+        definitions = 0  # a change of the catalog can change the names that later commits show
+        async for piece in self._call.work.pieces(list(commits.items())):
+            for revision, parts in piece:
+                summary = next(iter(parts.values()))
+                meta = summary.meta
+                if summary.expired or (condition is not None and meta.time not in condition.times):
+                    continue
+                kind: Hashable = meta.user, meta.origin, meta.comment if "comment" in reads else ""
+                if is_each_tested or not special.isdisjoint(parts):
+                    kind = revision
+                    definitions += SYSTEM_NAMESPACE in parts
+                elif not is_by_meta:
+                    counts = [(storage, one.inserted, one.updated, one.deleted) for storage, one in parts.items()]
+                    kind = kind, definitions, meta.statements, *counts
+                groups.setdefault(kind, []).append(revision)
+        members = {revisions[0]: revisions for revisions in groups.values()}
+        samples: list[Commit] = []
+        for revision in members:
+            await self._call.work.turn()
+            parts = commits[revision]
+            if is_by_meta and special.isdisjoint(parts):
+                samples.append(Commit(revision, next(iter(parts.values())).meta, {}, "", self._sight, []))
+            elif (commit := await self._described(parts)) is not None:
+                samples.append(commit)
+        if condition is not None:
+            samples = await condition.chosen(samples)
+        return {revision: sample for sample in samples for revision in members[sample.revision]}
+
+    async def _described(self, parts: _Parts) -> Commit | None:
+        with suppress(Compacted):  # the commit has just left the history
+            return await described(self._sight, parts, "")
+        return None
+
+    async def _add(self, commits: dict[int, _Parts], matching: dict[int, Commit]) -> None:
+        self._call.work.take(_REVISION_BYTES * len(matching))
+        self.chosen.update(matching)
+        async for piece in self._call.work.pieces(list(commits)):
+            for revision in piece:
+                if (commit := matching.get(revision)) is None:
+                    self._end_series()
+                    continue
+                self._series = [self._series[0] if self._series else revision, revision]
+                if SYSTEM_NAMESPACE in commits[revision]:
+                    self._series_defines |= any("definition" in one for one in commit.changes.values())
+                self._origins[commit.meta.user, parts_of(commit.meta.origin).application or ""] += 1
+
+    def _end_series(self) -> None:
+        if not self._series:
+            return
+        last, first = self._series
+        if self._may_extend and not self._series_defines:
+            self.parts[-1] = Part(first, self.parts[-1].last, is_mixed=True)
+        else:
+            self.parts.append(Part(first, last))
+        self._may_extend = not self._series_defines
+        self._series = []
+        self._series_defines = False
+
+    def notices(self) -> list[Notice]:
+        """Say whose commits these are, and where the condition could not look."""
+        found = []
+        if self._shortened:
+            names = listed(sorted(self._shortened))
+            message = f"the history of {names} does not reach back to revision {self._first}: its older changes stay"
+            found.append(Notice(message))
+        if self._condition is not None and not self.chosen:
+            hint = f"SHOW HISTORY VERBOSE WHERE revision BETWEEN {self._first} AND {self._last}"
+            found.append(Notice("no commit matches the condition, so nothing is undone", hint))
+        elif self._condition is not None or len(self.chosen) > 1:
+            found.append(self._of_origins())
+        return found
+
+    def _of_origins(self) -> Notice:
+        named = self._origins.most_common(_ORIGINS_NAMED)
+        parts = [f"{count:,} {_by(user, application)}" for (user, application), count in named]
+        if rest := len(self.chosen) - sum([count for _, count in named]):
+            parts.append(f"{rest:,} by others")
+        hint = None
+        if self._condition is None and len(self._origins) > 1:
+            hint = "to undo only some of them, add WHERE user = '…' or WHERE application = '…'"
+        return Notice(f"this undoes {counted(len(self.chosen), 'commit')}: {', '.join(parts)}", hint)
+
+
+def _by(user: str, application: str) -> str:
+    return f"by {user or 'the store'}" + (f" with application {quote(application)}" if application else "")

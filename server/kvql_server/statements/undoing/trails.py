@@ -1,0 +1,200 @@
+"""Read the *trail* of a pair: each change that it has had since the revision before the commits.
+
+A plain range needs a trail only for a pair that was written later. If other commits lie between the chosen ones, the
+trails show which changes to undo. These are a pair's *episodes*: series of chosen changes without another in between.
+"""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_left
+from collections import deque
+from collections.abc import AsyncIterator, Container, Sequence
+from typing import Any, Final, NamedTuple, TypeAlias
+
+from kvql_server.engines.base import Change, Entry, Page, Removed
+from kvql_server.engines.sizes import pair_bytes
+from kvql_server.model import statement_lines
+from kvql_server.statements.undoing.commits import Commits
+
+_LOOK_UPS_MAX: Final = 64
+"""After so many single trails, a scan reads the others, because each look-up goes through all recent changes."""
+_LONG_TRAIL: Final = 64
+"""From so many states on, a trail is charged to the user's memory."""
+_UNDO: Final = re.compile(r"RESTORE REVISION (\d+)(?: TO (\d+))?")
+_Group: TypeAlias = tuple[str, list[Any]]
+"""A key with its states, as ``Snapshot.history`` returns them."""
+
+
+class Step(NamedTuple):
+    """One change of a pair. Its entries are as the engine has them, or None where the pair does not exist."""
+
+    revision: int
+    time: int
+    before: Entry | None
+    after: Entry | None
+    is_expiry: bool = False
+
+
+class Episode(NamedTuple):
+    """Changes to undo. ``before`` is the pair at the revision ``since``, and ``after`` at ``until``. The first of the
+    changes was made at ``time``."""
+
+    before: Entry | None
+    after: Entry | None
+    since: int
+    until: int
+    time: int
+
+    @property
+    def is_update(self) -> bool:
+        """Whether the same row has the key before and after."""
+        return self.before is not None and self.after is not None and is_successor(self.before, self.after)
+
+
+def is_successor(earlier: Entry, later: Entry) -> bool:
+    """Return whether a pair was not deleted between two of its states."""
+    if earlier.created_at != later.created_at:
+        return False
+    return later.version > earlier.version or later.revision == earlier.revision
+
+
+class Trails:
+    """The trails of one storage. Ask for ascending keys where possible."""
+
+    def __init__(self, commits: Commits, storage: str) -> None:
+        self._commits = commits
+        self._storage = storage
+        self._work = commits.call.work
+        self._known: dict[str, list[Step]] = {}
+        self._look_ups = 0
+        self._scan: AsyncIterator[list[_Group]] | None = None
+        self._scanned = deque[_Group]()
+        self._scanned_to = ""
+        self._charged = 0
+        self._undos: dict[int, range] | None = None
+
+    def is_chosen(self, revision: int) -> bool:
+        """Return whether the statement undoes a commit, in this part or in another."""
+        commits = self._commits
+        return commits.before < revision <= commits.last if commits.chosen is None else revision in commits.chosen
+
+    def is_known(self, key: str) -> bool:
+        """Return whether ``of`` has a trail without reading."""
+        return key in self._known
+
+    async def of(self, key: str) -> list[Step]:
+        if key not in self._known:
+            self._look_ups += 1
+            if self._look_ups > _LOOK_UPS_MAX and key > self._scanned_to:
+                states = await self._next_scanned(key)
+            else:
+                states = [state async for page in self._groups(key, key + "\0") for _, own in page for state in own]
+            self._known = {key: self._steps(states)}
+        return self._known[key]
+
+    async def _next_scanned(self, key: str) -> list[Any]:
+        if self._scan is None:
+            self._scan = self._groups(key, None)
+        self._scanned_to = key
+        scanned = self._scanned
+        while not scanned or scanned[0][0] < key:
+            if scanned:
+                scanned.popleft()
+            elif (page := await anext(self._scan, None)) is None:
+                return []
+            else:
+                scanned.extend(page)
+        return scanned[0][1] if scanned[0][0] == key else []
+
+    async def _groups(
+        self, start: str, end: str | None, revisions: Container[int] | None = None
+    ) -> AsyncIterator[list[_Group]]:
+        """Yield the keys of a range with their states; with ``revisions``, only those that one of these has written."""
+        commits = self._commits
+        pages: AsyncIterator[Page] = commits.transaction.snapshot.history(self._storage, start, end, commits.before)
+        current = ""
+        states: list[Any] = []
+        is_wanted = False
+        size = 0
+        async for page in pages:
+            await self._work.turn()
+            done = []
+            for key, state in page:
+                if key != current:
+                    if is_wanted:
+                        done.append((current, states))
+                    current = key
+                    states = []
+                    is_wanted = False
+                    size = 0
+                states.append(state)
+                is_wanted = is_wanted or revisions is None or state.revision in revisions
+                if len(states) > _LONG_TRAIL:
+                    size += pair_bytes(key, state.value)
+            if size > self._charged:  # only one long trail is in memory at a time
+                self._work.take(size - self._charged)
+                self._charged = size
+            yield done
+        if is_wanted:
+            yield [(current, states)]
+
+    def _steps(self, states: Sequence[Any]) -> list[Step]:
+        steps = []
+        previous = None
+        for state in states:
+            entry = None if type(state) is Removed else state
+            if state.revision > self._commits.before:
+                steps.append(Step(state.revision, state.updated_at, previous, entry, entry is None and state.expired))
+            previous = entry
+        return steps
+
+    # ── the changes to undo ───────────────────────────────────────────────────────────────────────────────────
+
+    async def episodes(self, boundaries: Sequence[int] = ()) -> AsyncIterator[list[tuple[str, list[Episode]]]]:
+        """Yield the keys that the commits have changed in their order, each with its episodes from the oldest on.
+        No episode of a mixed part goes across one of the sorted revisions in ``boundaries``."""
+        commits = self._commits
+        if not commits.is_mixed:
+            async for changes in commits.changes(self._storage):
+                yield [(one.key, [self.episode_of(one)]) for one in changes]
+            return
+        staying = commits.staying.get(self._storage, ())
+        async for groups in self._groups("", None, commits.chosen):
+            async for piece in self._work.pieces(groups):
+                self._known = {key: self._steps(states) for key, states in piece}
+                found = [(key, self._episodes(steps, boundaries)) for key, steps in self._known.items()]
+                yield [(key, episodes) for key, episodes in found if episodes and key not in staying]
+
+    def episode_of(self, change: Change) -> Episode:
+        commits = self._commits
+        return Episode(change.previous, change.entry, commits.before, commits.last, commits.began_at)
+
+    def _episodes(self, steps: list[Step], boundaries: Sequence[int]) -> list[Episode]:
+        found: list[Episode] = []
+        goes_on = False
+        for step in steps:
+            if step.revision > self._commits.last:
+                break
+            if not self.is_chosen(step.revision):
+                goes_on = False
+            elif goes_on and bisect_left(boundaries, found[-1].until) == bisect_left(boundaries, step.revision):
+                found[-1] = found[-1]._replace(after=step.after, until=step.revision)
+            else:
+                found.append(Episode(step.before, step.after, step.revision - 1, step.revision, step.time))
+                goes_on = True
+        return [one for one in found if one.before is not None or one.after is not None]
+
+    async def undos(self) -> dict[int, range]:
+        """Return the commits since the first chosen one that were undos themselves, each with its range."""
+        if self._undos is None:
+            self._undos = {}
+            snapshot = self._commits.transaction.snapshot
+            async for page in snapshot.commits(self._storage, self._commits.before, snapshot.revision):
+                await self._work.turn()
+                for commit in [one for one in page if "RESTORE REVISION" in one.meta.statements]:
+                    texts = [line.text for line in statement_lines.parsed(commit.meta.statements)]
+                    ends = [int(end) for found in map(_UNDO.match, texts) if found for end in found.groups() if end]
+                    if ends:
+                        self._undos[commit.revision] = range(min(ends), max(ends) + 1)
+        return self._undos
