@@ -77,6 +77,7 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
         local.processes,
         "elapsed time, one key in one folder; sqlite3 with WAL and `synchronous = FULL`. Slow syncs favour KVQL.",
     ),
+    "crowd": (contention.crowd, contention.CROWD_METHOD),
     "folders": (folders.measure, folders.METHOD),
     "memory": (local.memory, "resident memory after reopening and loading the namespace; redis after loading."),
     "aged": (partial(aged.measure, 100_000), f"100,000 rows of {aged.METHOD}"),

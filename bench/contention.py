@@ -1,4 +1,5 @@
-"""ROW=contention: compare the CPU time of transactions that have no retry loop, on a server and in a folder."""
+"""ROW=contention: compare the CPU time of transactions that have no retry loop, on a server and in a folder.
+ROW=crowd: compare it for many clients and for few."""
 
 from __future__ import annotations
 
@@ -7,6 +8,7 @@ import sqlite3
 import subprocess
 import tempfile
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -23,6 +25,11 @@ METHOD: Final = (
     "CPU time of the server for each commit, with `--isolation postgres`; both durable, over TLS, at scale 1, without "
     "`--max-tries`. The benchmark stops if a transaction fails. The shop's order has seven statements and two "
     "generated ids, and is warm; sqlite3 has WAL, `synchronous = FULL` and foreign keys."
+)
+CROWD: Final = 300
+CROWD_METHOD: Final = (
+    "CPU time of the server for each commit of pgbench at scale 1, without the logins; durable, over TLS, with "
+    "`--isolation postgres`. All but one of the clients wait for a lock. The peer is the same server."
 )
 ROUNDS, COMMITS, ORDERS = 3, 640, 300
 SHOP: Final = (
@@ -124,3 +131,24 @@ def _in_folders() -> Figure:
             for _ in range(ROUNDS)
         ]
     return compare("a shop's order in a folder", "µs", rounds, more_is_better=False)
+
+
+def crowd() -> list[Figure]:
+    """Compare many clients with few, on one server."""
+    if (programs := cluster.programs()) is None:
+        raise SystemExit(cluster.HOW_TO_INSTALL)
+    with tempfile.TemporaryDirectory() as folder:
+        settings = Path(folder, "kvql.toml")
+        settings.write_text(f"isolation = 'postgres'\nsessions_per_user_max = {2 * CROWD}")
+        with port.started("--config", str(settings)) as server:
+            assert server.process is not None
+            run = partial(_pgbench_s, programs, port.options(server), server.process.pid)
+            run(["-i"])
+
+            def each_ms(clients: int, transactions: int) -> float:
+                # a login takes as long as many transactions, so subtract a run that does little else
+                base_s = run(["-n", f"-c{clients}", "-t1"])
+                return 1e3 * (run(["-n", f"-c{clients}", f"-t{transactions + 1}"]) - base_s) / (clients * transactions)
+
+            rounds = [{"kvql": each_ms(CROWD, 15), "8 clients": each_ms(8, 200)} for _ in range(ROUNDS)]
+    return [compare(f"TPC-B, {CROWD} clients", "ms", rounds, more_is_better=False)]

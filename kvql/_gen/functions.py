@@ -256,6 +256,7 @@ FUNCTIONS: tuple[tuple[str, str, int, int | None, bool], ...] = (
     ('pg_relation_size', 'scalar', 1, 1, False),
     ('pg_size_pretty', 'scalar', 1, 1, False),
     ('pg_sleep', 'scalar', 1, 1, False),
+    ('pg_stat_statements_reset', 'scalar', 0, 0, False),
     ('pg_statistics_obj_is_visible', 'scalar', 1, 1, False),
     ('pg_table_is_visible', 'scalar', 1, 1, False),
     ('pg_table_size', 'scalar', 1, 1, False),

@@ -286,6 +286,7 @@ TOPICS: tuple[tuple[str, tuple[str, ...], str, str, tuple[str, ...]], ...] = (
     ('function', ('pg_relation_is_publishable',), 'pg_relation_is_publishable(object)', 'Always FALSE. Also called pg_is_other_temp_schema.', ()),
     ('function', ('pg_is_other_temp_schema',), 'pg_is_other_temp_schema(object)', 'Another name for pg_relation_is_publishable.', ()),
     ('function', ('pg_size_pretty',), 'pg_size_pretty(bytes)', 'A size with its unit.', ('SELECT pg_size_pretty(50000) → 49 kB TEXT',)),
+    ('function', ('pg_stat_statements_reset',), 'pg_stat_statements_reset()', 'Empties pg_stat_statements. Only for administrators.', ()),
     ('function', ('pg_table_is_visible',), 'pg_table_is_visible(oid)', 'True if the name of a table needs no schema.', ()),
     ('function', ('pg_table_size',), 'pg_table_size(table)', "The bytes of a table's pairs, without indexes and history. It is unknown on MongoDB. Also called pg_relation_size and pg_total_relation_size.", ()),
     ('function', ('pg_relation_size',), 'pg_relation_size(table)', 'Another name for pg_table_size.', ()),

@@ -66,7 +66,7 @@ async def _commits(
 ) -> Result:
     committed = 0
     while True:
-        call.work.renew(call.settings.statement_timeout_s)
+        call.work.renew(call.work.limit_s)
         step = None if key is None else BatchStep(key, index, batches)
         try:
             result = await executor.autocommit(call, statement, step)

@@ -38,6 +38,7 @@ from kvql_server.request.sessions import Sessions
 from kvql_server.sql.costing import uses_only
 from kvql_server.sql.history import retention
 from kvql_server.statements.watching.running_watches import Watches
+from kvql_server.system.accounts import STATEMENT_TIMEOUT, Account
 from kvql_server.system.cached import cached
 from kvql_server.system.clock import Clock, SystemClock
 from kvql_server.system.settings import Settings
@@ -154,6 +155,8 @@ class Steps(NamedTuple):
     writes: bool = True
     kind: str = "redis"
     """Their name in the metrics, if the request has no command."""
+    shape: bytes | None = None
+    """As ``Call.shape``."""
 
 
 _PLANNED: Final = frozenset({"select", "insert", "update_rows", "delete_rows", "write"})
@@ -262,7 +265,9 @@ class Executor:
 
         return await dropped.remove_due(self.engine, self.catalog) or await self.space.make_room()
 
-    def work(self, deadline_ms: int = 0) -> Work:
+    def work(self, deadline_ms: int = 0, account: Account | None = None) -> Work:
+        if account is not None and account.limits:
+            return Work(account.time_limit_s(STATEMENT_TIMEOUT, self.settings), deadline_ms)
         return Work(self.settings.statement_timeout_s, deadline_ms)
 
     def call(self, request: pb.Request, lane: Lane, principal: Principal, work: Work) -> Call:
@@ -276,8 +281,10 @@ class Executor:
         """Carry out one request and return its result. If it fails for any reason, raise an ``Error`` that the client
         may see. With ``steps``, carry out these. The request then contains only the namespace."""
         work.request, work.is_done = request, False
-        work.page_limit_s = self.settings.statement_timeout_s if request.export and _only_reads_pairs(request) else 0.0
+        work.page_limit_s = work.limit_s if request.export and _only_reads_pairs(request) else 0.0
         call = self.call(request, lane, principal, work)
+        if steps is not None:
+            call.shape = steps.shape
         if lane.account is not None and lane.account.pace is not None:
             await self.delay(call, 0 if steps is None else steps.statements)
         command, begun_s = request.WhichOneof("command"), time.monotonic()

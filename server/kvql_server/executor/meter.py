@@ -1,9 +1,10 @@
-"""Count each statement with its time, and log the slow ones by their shape."""
+"""Count each statement with its time, add up the times of each shape, and log the slow statements."""
 
 from __future__ import annotations
 
 import math
 from bisect import bisect_left
+from collections.abc import Hashable
 from contextlib import suppress
 from functools import partial
 from time import monotonic
@@ -13,6 +14,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
+from kvql.values import NAMESPACE_LENGTH_MAX
 from kvql_server.request.context import Call, Pages
 from kvql_server.sql.costing import count_steps
 from kvql_server.system.figures import BOUNDS_S, Figures
@@ -20,6 +22,8 @@ from kvql_server.system.logs import logger
 
 _NAMES: Final = frozenset({"namespace", "alias", "path"})
 """The fields of a request with texts that may be logged. All others can contain keys, values or passwords."""
+_ON_KEYS: Final = frozenset({"get", "write", "delete", "redis"})
+"""Frequent commands whose shape depends on little but their namespace."""
 _PARTS_MAX: Final = 100
 _STEPS_MAX: Final = 200
 _LENGTH_MAX: Final = 1_000
@@ -32,6 +36,12 @@ class Meter:
         self._figures = figures
         self._timers = figures.statements
         self.log_above(slow_s)
+
+    def add_up(self) -> None:
+        """Keep totals for each shape from now on. A program keeps none, because its statements take microseconds."""
+        from kvql_server.system.statement_totals import Totals
+
+        self._figures.totals = Totals()
 
     def log_above(self, slow_s: float) -> None:
         self._slow_s = slow_s or math.inf
@@ -52,15 +62,50 @@ class Meter:
                 self._figures.failures[kind, result.errors[-1].sqlstate] += result.failed - len(result.errors)
         else:
             timer.succeeded += result.completed or 1
+        if self._figures.totals is not None:
+            self._add_call(kind, call, took_s, result.completed + result.failed or 1)
         if took_s > self._slow_s:
             _log(kind, took_s, call, "ok")
 
-    def repeated(self, kind: str, begun_s: float) -> None:
-        """Count a statement that a prepared function has carried out in process."""
+    def repeated(self, kind: str, begun_s: float) -> float:
+        """Count a statement that a prepared function has carried out without the executor, and return its time."""
         took_s, timer = monotonic() - begun_s, self._timers[kind]
         timer.counts[bisect_left(BOUNDS_S, took_s)] += 1
         timer.sum_s += took_s
         timer.succeeded += 1
+        return took_s
+
+    def _add_call(self, kind: str, call: Call, took_s: float, calls: int = 1) -> None:
+        request = call.request
+        namespace = call.lane.namespace
+        key: Hashable | None = None
+        if kind == "transaction":
+            key = kind, request.transaction.action
+        elif kind in _ON_KEYS:
+            key = kind, request.write.mode, request.mode, (request.namespace or namespace)[:NAMESPACE_LENGTH_MAX]
+        elif call.shape is not None:
+            key = hash(call.shape)
+        self.add(call.principal.name, key, kind, request, namespace, took_s, calls)
+
+    def add(
+        self,
+        user: str,
+        key: Hashable | None,
+        kind: str,
+        request: pb.Request,
+        in_use: str,
+        took_s: float,
+        calls: int = 1,
+    ) -> None:
+        """Add statements to the total of their shape. Requests with the same ``key`` must have the same one."""
+        if (totals := self._figures.totals) is None:
+            return
+        total = totals.by_key.get((user, key))
+        if total is None:
+            from kvql_server.sql.history.texts import shapes
+
+            total = totals.find(user, shapes.of_request(request, kind, in_use), key)
+        total.add(took_s, calls)
 
     def ended(self, kind: str, begun_s: float, call: Call, error: Error | None) -> None:
         took_s, timer = monotonic() - begun_s, self._timers[kind]
@@ -70,6 +115,8 @@ class Meter:
         else:
             self._figures.failures[kind, error.sqlstate] += 1
             self._figures.conflicts += kind == "transaction" and error.sqlstate == errors.CONFLICT
+        if self._figures.totals is not None:
+            self._add_call(kind, call, took_s)
         if took_s > self._slow_s:
             _log(kind, took_s, call, "ok" if error is None else f"failed {error.sqlstate}")
 

@@ -56,6 +56,7 @@ async def _run(kept: Kept, transaction: Transaction, call: Call) -> Result | Non
         shape, values = shape_of(request, call.lane.namespace)
     except Error:
         return None
+    call.shape = shape
     statement = kept.statement(call.principal, shape)
     call.lane.unprepared += [statement] * (not statement.variants)
     return await _call(kept, transaction, call, io, statement, values, prepares=True)

@@ -66,6 +66,8 @@ class Repeated:
         self._executor = executor
         self._newest = newest
         self._template = template
+        self._request = request
+        self._namespace = lane.namespace
         self._account = lane.account
         self._origin = lane.origin
         self._shape, self._holes = shape_of(request, lane.namespace)
@@ -78,7 +80,7 @@ class Repeated:
             return None
         result, _ = self._run(principal, io, values, begun_s)
         if result is not None:
-            self._executor.meter.repeated("select", begun_s)
+            self._count("select", principal, begun_s)
         return result
 
     def update(self, principal: Principal, values: list[Any]) -> Result | None:
@@ -101,8 +103,13 @@ class Repeated:
             return None
         if not commit(executor.engine, io, statement, result, self._origin):
             return None
-        executor.meter.repeated("update_rows", begun_s)
+        self._count("update_rows", principal, begun_s)
         return result
+
+    def _count(self, kind: str, principal: Principal, begun_s: float) -> None:
+        meter = self._executor.meter
+        took_s = meter.repeated(kind, begun_s)
+        meter.add(principal.name, hash(self._shape), kind, self._request, self._namespace, took_s)
 
     def steps(self, values: list[Any]) -> Steps:
         """Return the steps that run the function in a transaction, or else the statement as an ordinary request."""
@@ -116,7 +123,7 @@ class Repeated:
             await self._bind(transaction, call, values)
             return await executor.statement(template.command)(transaction, call)
 
-        return Steps(statement, 1, template.writes)
+        return Steps(statement, 1, template.writes, shape=self._shape)
 
     async def _bind(self, transaction: Transaction, call: Call, values: list[Any]) -> None:
         call.request = call.statement = self._template.bind(values)
@@ -164,6 +171,7 @@ class OnPath(Repeated):
 
         async def statement(transaction: Transaction, call: Call) -> Result:
             self._shape, _ = shape_of(call.request, call.lane.namespace)
+            call.shape = self._shape
             self._resolved_for = state
             return await usual.function(transaction, call)
 

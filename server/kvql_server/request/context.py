@@ -75,13 +75,13 @@ class Work:
         "_deadline_s",
         "_end_s",
         "_is_new",
-        "_limit_s",
         "begun_s",
         "cancelled",
         "computed_s",
         "discarded",
         "held",
         "is_done",
+        "limit_s",
         "on_cancel",
         "on_commit",
         "on_result",
@@ -103,7 +103,7 @@ class Work:
         self._end_s = end_s = now_s + deadline_ms / 1000 if deadline_ms else math.inf
         self._deadline_s = min(end_s, now_s + limit_s) if deadline_ms else now_s + limit_s
         self._is_new = True
-        self._limit_s = limit_s
+        self.limit_s = limit_s
         self.cancelled = False
         self.discarded = False
         """Whether the client does not need the remaining rows of the result."""
@@ -231,7 +231,7 @@ class Work:
 
     def prolong(self) -> None:
         """Give a statement whose writes spill more time, unless somebody has chosen its limit."""
-        if self._limit_s == _DEFAULTS.statement_timeout_s:
+        if self.limit_s == _DEFAULTS.statement_timeout_s:
             self._deadline_s = max(self._deadline_s, min(self._end_s, self.begun_s + SPILLING_S))
 
     def page_done(self) -> None:
@@ -389,6 +389,8 @@ class Call(Struct, eq=False):
     """False inside a group of commits, where a wait for a lock would stop its holder."""
     written: Any = None
     """The results of the writes in the statement's WITH: a ``planning.opening.Written``."""
+    shape: bytes | None = None
+    """The request without its values, if the search for a prepared function has found that out."""
 
     @property
     def dialect(self) -> Dialect:

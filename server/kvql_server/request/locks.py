@@ -5,6 +5,9 @@ Locks only decide who goes first. The guards of a commit keep the data right, al
 A *firm* lock lasts until it is released. Any other is *advice*: a waiter passes it when its holder has been idle for
 ``lock_idle_s``, when half of the waiter's time is over, or in a deadlock. Both then hold it.
 
+A waiter sleeps until the lock changes, until it is cancelled, or until one of its times is over. Only the first ones
+in a queue also wake when the holder of advice may have become idle.
+
 Use the table only in the event loop.
 """
 
@@ -31,6 +34,8 @@ from kvql_server.request.lock_modes import (
     Name,
 )
 from kvql_server.system.figures import Figures
+from kvql_server.system.logs import logger
+from kvql_server.system.settings import Settings
 
 if TYPE_CHECKING:
     import asyncio
@@ -44,8 +49,11 @@ ONE_SERVER: Final = Notice(
     "the lock holds on this server only, but other servers use the store", sqlstate=errors.WARNING
 )
 _COMMIT_S: Final = 0.001
-_LOOK_S: Final = 0.05
-"""The interval at which a waiter looks for idle holders, for its time limits, and whether it was cancelled."""
+_FEW_HOLDERS: Final = 16
+_TICK_S: Final = 0.001
+"""The resolution of uvloop's timers. A shorter one would end at once."""
+_ENDLESS_S: Final = Settings().statement_timeout_s
+"""A waiter without a time limit passes advice as if it had this one."""
 
 
 class AskedRows:
@@ -71,6 +79,18 @@ class Wait:
         self.only: set[Locker] | None = None
         """The holders that count, if not all do. One that has released the lock does not count again."""
         self.woken: asyncio.Future[None] | None = None
+        self.sleeps_until_s = math.inf
+
+    async def sleep(self, loop: asyncio.AbstractEventLoop, until_s: float) -> None:
+        """Sleep until ``wake`` is called, or until a monotonic time."""
+        self.woken = loop.create_future()
+        self.sleeps_until_s = until_s
+        timer = None if until_s == math.inf else loop.call_later(max(_TICK_S, until_s - monotonic()), self.wake)
+        try:
+            await self.woken
+        finally:
+            if timer is not None:
+                timer.cancel()
 
     def wake(self) -> None:
         if self.woken is not None and not self.woken.done():
@@ -150,9 +170,25 @@ class LockTable:
         return any(self.ahead(wait)) or bool(self.holding(wait))
 
     def wake(self, name: Name) -> None:
+        """Wake the waiters that can go on after a change of a lock, or that can do so earlier than they expect."""
+        earlier = 0  # the modes of the waiters ahead
         for wait in self.queues.get(name, ()):
-            if not self.is_blocked(wait):
+            is_first = wait.passes_queue or not earlier & CONFLICTS[wait.mode]
+            if is_first and self.passable_s(wait) < wait.sleeps_until_s:
                 wait.wake()
+            earlier |= wait.mode
+
+    def passable_s(self, wait: Wait) -> float:
+        """Return the earliest time at which a request can pass the present holders. It is infinite for a firm lock."""
+        against = CONFLICTS[wait.mode]
+        now_s = monotonic()
+        passable_s = -math.inf
+        for other in self.holding(wait):
+            if other.modes(wait.name) >> COUNT & against:
+                return math.inf
+            idle_since_s = other.idle_since_s if other.wait is None else now_s
+            passable_s = max(passable_s, min(idle_since_s, now_s) + self.idle_s)
+        return passable_s
 
     def deadlock(self, start: Wait) -> list[Wait]:
         """Return the waits of a cycle through ``start``, if any. End a cycle that only the order of a queue causes."""
@@ -223,9 +259,11 @@ class Locker:
         """Return whether nobody else holds or awaits a conflicting lock, be it only advice."""
         against = CONFLICTS[mode]
         holders = self.table.holders.get(name, {})
-        for other, modes in holders.items():
-            if modes & against and other is not self:
-                return False
+        # hundreds may hold the lock on a table, but in few different modes
+        if len(holders) <= _FEW_HOLDERS or any(modes & against for modes in set(holders.values())):
+            for other, modes in holders.items():
+                if modes & against and other is not self:
+                    return False
         queue = self.table.queues.get(name)
         return queue is None or self in holders or not any(wait.mode & against for wait in queue)
 
@@ -347,9 +385,11 @@ class Locker:
                 self.table.figures.deadlocks += 1
                 numbers = [self.table.number_of(one.locker) for one in (*cycle, wait)]
                 chain = ", which waits for ".join([f"session {number}" for number in numbers[1:]])
+                message = f"deadlock detected: session {numbers[0]} waits for {chain}"
+                logger("kvql.server").warning("%s", message)
                 raise errors.error(
                     self.deadlock_code,
-                    f"deadlock detected: session {numbers[0]} waits for {chain}",
+                    message,
                     hint="roll back and run the transaction again; to avoid this, always write rows in the same order",
                 )
 
@@ -358,23 +398,44 @@ class Locker:
 
         loop = asyncio.get_running_loop()
         ends_s = wait.since_s + (self.timeout_s() or math.inf)
-        advice_ends_s = wait.since_s + (work.left_s or 0.0) / 2
-        while not wait.must_restart and self.table.is_blocked(wait):
-            try:
-                work.check()
-            except errors.Error as e:
-                raise e if work.cancelled else self.refusal(wait.name, wait.mode, e.message, e.sqlstate) from None
-            if monotonic() >= ends_s:
-                raise self.refusal(wait.name, wait.mode, "canceling statement due to lock timeout")
-            wait.woken = loop.create_future()
-            timer = loop.call_later(min(_LOOK_S, self.table.idle_s or _LOOK_S, ends_s - monotonic()), wait.wake)
-            try:
-                await wait.woken
-            finally:
-                timer.cancel()
-            wait.passes_advice |= monotonic() > advice_ends_s
+        left_s = work.left_s
+        advice_ends_s = wait.since_s + (_ENDLESS_S if left_s is None else left_s) / 2
+        on_cancel = work.on_cancel
+
+        def cancel() -> None:
+            loop.call_soon_threadsafe(wait.wake)
+            if on_cancel is not None:
+                on_cancel()
+
+        work.on_cancel = cancel
+        try:
+            while not wait.must_restart and self.table.is_blocked(wait):
+                self._check_limits(wait, work, ends_s)
+                await wait.sleep(loop, self._next_look_s(wait, work, ends_s, advice_ends_s))
+                wait.passes_advice |= monotonic() > advice_ends_s
+        finally:
+            work.on_cancel = on_cancel
         if wait.must_restart:
             raise Restart
+
+    def _check_limits(self, wait: Wait, work: Work, ends_s: float) -> None:
+        try:
+            work.check()
+        except errors.Error as e:
+            raise e if work.cancelled else self.refusal(wait.name, wait.mode, e.message, e.sqlstate) from None
+        if monotonic() >= ends_s:
+            raise self.refusal(wait.name, wait.mode, "canceling statement due to lock timeout")
+
+    def _next_look_s(self, wait: Wait, work: Work, ends_s: float, advice_ends_s: float) -> float:
+        """Return the time at which a waiter must wake by itself."""
+        times_s = [ends_s]
+        if not work.is_done and (left_s := work.left_s) is not None:
+            times_s.append(monotonic() + left_s)
+        if not wait.passes_advice:
+            times_s.append(advice_ends_s)
+        if not any(self.table.ahead(wait)):
+            times_s.append(self.table.passable_s(wait))
+        return min(times_s)
 
     def _rivals(self, name: Name, mode: int) -> list[Locker]:
         holders = self.table.holders.get(name, {})

@@ -5,6 +5,7 @@ A value that would change results in PostgreSQL either does so here, or is refus
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Callable, Mapping
 from functools import lru_cache
@@ -12,13 +13,17 @@ from typing import Final, NamedTuple
 
 from kvql import errors
 from kvql.dialects import POSTGRES
+from kvql.names import quoted
 from kvql.origin import APPLICATION_MAX
+from kvql.result import Notice
 from kvql.values.texts import shorten
 from kvql.values.zones import zone_named
 from kvql_server.request.context import Call
 from kvql_server.request.search_path import schemas_in
 from kvql_server.sql.expressions.library.casts import TRUTHS
 from kvql_server.sql.expressions.library.environment import Rules
+from kvql_server.system.accounts import IDLE_TIMEOUT, STATEMENT_TIMEOUT, Account
+from kvql_server.system.settings import Settings
 
 DATABASE: Final = "kvql"
 VERSION: Final = "15.0"
@@ -107,6 +112,7 @@ def _search_path(text: str) -> str:
     return text
 
 
+@lru_cache(maxsize=64)
 def milliseconds(text: str) -> int:
     found = re.fullmatch(r" *(\d{1,10}(?:\.\d+)?) *(d|h|min|s|ms|) *", text)
     if found is None:
@@ -117,6 +123,10 @@ def milliseconds(text: str) -> int:
 def _duration(text: str) -> str:
     if (ms := milliseconds(text)) >= 2**31:
         raise ValueError
+    return _spelt(ms)
+
+
+def _spelt(ms: int) -> str:
     return next(f"{ms // size}{unit}" for unit, size in _UNITS.items() if not ms % size) if ms else "0"
 
 
@@ -132,12 +142,12 @@ _TABLE: Final = (
     Setting("deadlock_timeout", "1s", _duration),  # it has no effect: a deadlock is found at once
     Setting("default_transaction_isolation", "serializable", _isolation),
     Setting("default_transaction_read_only", "off", _truth, True),
-    Setting("idle_in_transaction_session_timeout", "0", _duration),
+    Setting(IDLE_TIMEOUT, "0", _duration),
     Setting("idle_session_timeout", "0", _duration),
     Setting("lock_timeout", "0", _duration),
     Setting("row_security", "on", _truth),
     Setting("search_path", '"$user", public', _search_path),
-    Setting("statement_timeout", "0", _duration),
+    Setting(STATEMENT_TIMEOUT, "0", _duration),
     Setting("TimeZone", "UTC", _zone, True),
     Setting("transaction_isolation", "serializable", _isolation),
     Setting("transaction_read_only", "off", _truth),
@@ -185,14 +195,20 @@ _TABLE: Final = (
     Setting("session_authorization", "", None, True),
 )
 SETTINGS: Final = {one.name.lower(): one for one in sorted(_TABLE, key=lambda one: one.name.lower())}
-_DEFAULTS: Final = {key: one.default for key, one in SETTINGS.items()}
+TIME_LIMITS: Final = (STATEMENT_TIMEOUT, IDLE_TIMEOUT)
+"""The settings that the user's limits bound. Their value is empty until the session sets them."""
+_DEFAULTS: Final = {key: one.default for key, one in SETTINGS.items()} | dict.fromkeys(TIME_LIMITS, "")
 
 
 class SessionSettings:
     """The values of one session, by their names in lower case. The dictionaries are replaced, never changed, so a
     transaction can go back to earlier ones."""
 
-    def __init__(self, process: int = 0, **fixed: str) -> None:
+    def __init__(self, account: Account, server: Settings, process: int = 0, **fixed: str) -> None:
+        self._account = account
+        self._server = server
+        self.warnings: dict[Notice, None] = {}
+        """The warnings that the client has not got yet."""
         self.process = process
         """The number of the session for ``pg_backend_pid``."""
         self.follows_isolation = False
@@ -207,7 +223,27 @@ class SessionSettings:
         """Return a value. Raises error 42704 for an unknown name."""
         if name.lower() not in self.values:
             raise errors.error(errors.NO_SUCH_OBJECT, f'unrecognized configuration parameter "{name[:64]}"')
+        if name.lower() in TIME_LIMITS:
+            return _limit_text(self.time_limit_s(name.lower()))
         return self.values[name.lower()]
+
+    def asked_s(self, key: str) -> float:
+        """Return the time limit that the session has set. It is infinite if it has set none, or 0."""
+        return milliseconds(self.values[key] or "0") / 1000 or math.inf
+
+    def time_limit_s(self, key: str) -> float:
+        """Return the time limit that holds. Only administrators can set a longer one than their user has."""
+        most_s = self._account.time_limit_s(key, self._server)
+        if not self.values[key]:
+            return most_s
+        return self.asked_s(key) if self._account.is_admin else min(self.asked_s(key), most_s)
+
+    def _warn_if_bounded(self, key: str) -> None:
+        if self.time_limit_s(key) < self.asked_s(key):
+            user = quoted(self._account.user)
+            message = f"{key} stays at {self.get(key)}, which is the limit of user {user}"
+            hint = f"an administrator can raise it: ALTER USER {user} SET ({key} = '{self.values[key]}')"
+            self.warnings[Notice(message, hint, sqlstate=errors.WARNING)] = None
 
     def set(self, name: str, text: str | None, *, is_local: bool = False) -> str:
         """Change a value, or reset it if ``text`` is None, and return it. Programs may invent names with a dot."""
@@ -225,11 +261,18 @@ class SessionSettings:
         if key in ("transaction_isolation", "default_transaction_isolation") and not self.follows_isolation:
             value = "serializable"
         self.values = {**self.values, key: value}
+        if key in TIME_LIMITS and text is not None:
+            self._warn_if_bounded(key)
         if not (is_local or key.startswith("transaction_")):
             self.lasting = {**self.lasting, key: value}
             if key.startswith("default_transaction_"):
                 self.lasting = {**self.lasting, key.removeprefix("default_"): value}
         return value
+
+
+def _limit_text(seconds: float) -> str:
+    """Spell a time limit as PostgreSQL does, whose longest one has 2³¹ - 1 milliseconds."""
+    return "0" if seconds == math.inf else _spelt(min(max(1, round(seconds * 1000)), 2**31 - 1))
 
 
 def _read(setting: Setting, text: str) -> str:
@@ -255,7 +298,8 @@ def settings_of(call: Call) -> SessionSettings:
     found: SessionSettings | None = getattr(call.lane.group, "settings", None)
     if isinstance(found, SessionSettings):
         return found
-    return SessionSettings(session_authorization=call.principal.name)
+    account = call.lane.account or Account(call.principal.name, 0)
+    return SessionSettings(account, call.settings, session_authorization=call.principal.name)
 
 
 def is_of_dump(call: Call) -> bool:

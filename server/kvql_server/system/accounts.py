@@ -1,4 +1,4 @@
-"""Limit what each user may use: the memory that the user's requests hold, and the number of statements a second.
+"""Limit what each user may use: memory, statements a second, and the time of a statement or an idle transaction.
 
 One memory limit covers everything that a user's requests hold: open transactions, running statements, watches, results
 that wait for their client, and the stored results of requests with idempotency keys. The parts of the server that know
@@ -7,6 +7,7 @@ these sizes count them here. All sizes are estimates.
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
@@ -16,8 +17,12 @@ from kvql.errors import Error
 from kvql.names import quoted
 
 if TYPE_CHECKING:
+    from kvql_server.system.settings import Settings
     from kvql_server.system.temporary import Quota
 
+STATEMENT_TIMEOUT: Final = "statement_timeout"
+IDLE_TIMEOUT: Final = "idle_in_transaction_session_timeout"
+"""The names of a user's time limits, as in PostgreSQL. They are stored in milliseconds; 0 means no limit."""
 _HOUR_S: Final = 3600.0
 _OUTCOME_HOURS: Final = 24
 _SLACK: Final = 16
@@ -54,7 +59,7 @@ class Pace:
 class Account:
     """The limits of one user, and what the user's requests use of them."""
 
-    __slots__ = ("_outcomes", "bytes_max", "limits", "pace", "temporary", "used", "user")
+    __slots__ = ("_outcomes", "bytes_max", "is_admin", "limits", "pace", "temporary", "used", "user")
 
     def __init__(self, user: str, bytes_max: int) -> None:
         self.limits: Mapping[str, int] = {}
@@ -62,12 +67,21 @@ class Account:
         self.pace: Pace | None = None
         """Delays the user's statements, or None if the user may run as many as the server can."""
         self.user = user
+        self.is_admin = False
+        """Whether the user was an administrator a second ago. It decides only on limits, never on rights."""
         self.bytes_max = bytes_max
         self.used = 0
         self.temporary: Quota | None = None
         """Counts the user's temporary files, as soon as there is one."""
         self._outcomes: dict[float, int] = {}
         """The bytes of the results that were stored for idempotency keys, by the hour in which they were stored."""
+
+    def time_limit_s(self, name: str, settings: Settings) -> float:
+        """Return the user's ``STATEMENT_TIMEOUT`` or ``IDLE_TIMEOUT``, or else that of the server."""
+        own_ms = self.limits.get(name)
+        if own_ms is None:
+            return settings.statement_timeout_s if name == STATEMENT_TIMEOUT else settings.transaction_idle_s
+        return own_ms / 1000 or math.inf
 
     def take(self, size: int) -> None:
         """Count ``size`` more bytes. If this exceeds the limit, raise error 53400 and count nothing."""

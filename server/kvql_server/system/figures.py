@@ -10,7 +10,10 @@ from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable
 from itertools import accumulate
-from typing import Final
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from kvql_server.system.statement_totals import Totals
 
 BOUNDS_S: Final = (
     0.00005, 0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 60,
@@ -84,6 +87,7 @@ class Figures:
         self.conflicts = 0
         self.deadlocks = 0
         self.lock_waits = Timer()
+        self.totals: Totals | None = None
         self.begun_s = time.monotonic()
         self.sources: list[Callable[[], Iterable[Gauge]]] = []
 

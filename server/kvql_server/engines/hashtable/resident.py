@@ -62,7 +62,7 @@ class Resident:
         self._store = store
         self.budget = budget
         self.history_max: int | None = None
-        """The bytes that all journals with a history may have together, if a server limits them."""
+        """The bytes that all journals may have together, if a server limits them."""
         self.stack = Stack()
         """The layers on which the tables lie. No open snapshot is older than they are."""
         self._waiting: Stack | None = None
@@ -339,20 +339,22 @@ class Resident:
             yield
 
     def shed_excess(self) -> bool:
-        """Free saved history beyond ``history_max``, from the largest journal on. Return whether too much is left."""
+        """Free saved history beyond ``history_max``, from the largest journal on. Return whether the next save is
+        needed to get below it."""
         if self.history_max is None or self._store.backlog is not None:
             return False
-        journals = [journal for journal in self._store.journals.values() if journal.keep_us]
-        excess = sum([journal.bytes for journal in journals]) - self.history_max
+        excess = sum([journal.bytes for journal in self._store.journals.values()]) - self.history_max
         if excess <= 0:
             return False
+        # the other journals are small, and their watchers could not go on in files
+        journals = [journal for journal in self._store.journals.values() if journal.keep_us]
         for journal in sorted(journals, key=attrgetter("bytes"), reverse=True):
             before = journal.bytes
             self.shed(journal)
             excess -= before - journal.bytes
             if excess <= 0:
                 return False
-        return True
+        return sum([journal.bytes for journal in journals]) > self.history_max
 
     def shed(self, journal: Journal) -> bool:
         """Leave the saved changes of a journal to the archive. Return False if it has done so already."""

@@ -73,7 +73,7 @@ class Service(Backend, kvql_pb2_grpc.KvqlServicer):
             await self._follow_key()
         claims = self.claims(context)
         record = check_login(claims.principal, await self.user(claims.user), begins=True)
-        self.executor.sessions.follow(claims.user, record.limits)
+        await self.follow(claims.user, record)
         return claims
 
     def budget(self, user: str) -> Budget:
@@ -208,7 +208,7 @@ class Service(Backend, kvql_pb2_grpc.KvqlServicer):
         with contextlib.closing(Transaction(self.engine, "", tracked=False)) as transaction:
             users = {name: await self.executor.catalog.user(transaction, name) for name in names}
         for name, user in users.items():
-            self.executor.sessions.follow(name, {} if user is None else user.limits)
+            await self.follow(name, user)
         self._end_calls(users)
 
     async def show_gateways(self) -> None:

@@ -30,12 +30,12 @@ class Calls:
         self._logged: set[str] = set()
 
     @contextmanager
-    def counted(self, caller: str, most: int) -> Iterator[None]:
+    def counted(self, caller: str, most: int, reserved: int = 0) -> Iterator[None]:
         """Count a call as open inside the ``with`` block. Raises error 53400 if ``caller`` already has ``most`` open
-        calls."""
+        calls. It may exceed the limit of the server by ``reserved`` calls."""
         if self._of[caller] >= most:
             self._refuse(caller, f"{caller} has {most:,} open calls, which is the limit")
-        if self._count >= self._most:
+        if self._count >= self._most + reserved:
             self._refuse("", f"the server has {self._most:,} open calls, which is the limit")
         self._count += 1
         self._of[caller] += 1

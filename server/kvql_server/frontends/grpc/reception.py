@@ -121,7 +121,8 @@ class Reception(grpc.aio.ServerInterceptor):
     async def _with_token(self, method: _Method, messages: Any, context: Context[Any, Any]) -> Any:
         service, settings = self._service, self._service.settings
         user = (await service.begin(context)).user
-        with self._calls.counted(f"user {user}", settings.calls_max // 2):
+        reserved = settings.sessions_reserved if service.executor.sessions.account(user).is_admin else 0
+        with self._calls.counted(f"user {user}", settings.calls_max // 2, reserved):
             if method.reads_stream:
                 return await method.function(messages, context)
             budget = service.budget(user)
@@ -151,7 +152,8 @@ class Reception(grpc.aio.ServerInterceptor):
         if not method.reads_stream:
             messages = _parsed(method, await self._unread.read(context, address))
         if not method.writes_stream:
-            with self._calls.counted(f"address {address}", ADDRESS_CALLS_MAX):
+            # this may be the login of an administrator
+            with self._calls.counted(f"address {address}", ADDRESS_CALLS_MAX, self._service.settings.sessions_reserved):
                 return await method.function(messages, context)
         with self._calls.counted(f"address {address} without a login", ADDRESS_STREAMS_MAX):
             answers = method.function(messages, context)

@@ -59,7 +59,7 @@ from kvql_server.request.scheduler import TURN_S
 from kvql_server.request.sessions import STOPPED, OpenSession
 from kvql_server.statements.watching.positions import Progress
 from kvql_server.statements.watching.watcher import Watching
-from kvql_server.system.accounts import Held
+from kvql_server.system.accounts import IDLE_TIMEOUT, Held
 
 if TYPE_CHECKING:
     from kvql_server.frontends.grpc.calls import Service
@@ -211,8 +211,9 @@ class Session(OpenSession):
 
     def tick(self, now_s: float) -> None:
         """Roll back the transactions that were idle for too long. The server calls this once a second."""
+        idle_s = self.account.time_limit_s(IDLE_TIMEOUT, self._settings)
         for state in self._lanes.values():
-            state.tick(now_s - self._settings.transaction_idle_s)
+            state.tick(now_s - idle_s)
 
     # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -268,7 +269,7 @@ class Session(OpenSession):
         if self._service.stopping:
             self._refuse(request, errors.error(errors.SHUTTING_DOWN, "the server is shutting down"))
             return
-        work = self._executor.work(request.deadline_ms)
+        work = self._executor.work(request.deadline_ms, self.account)
         # if servers share the store, every request waits for it, and must not stop the other lanes meanwhile
         waits = self._executor.peers is not None
         is_large = is_large or waits or is_long(request) or self._executor.takes_long(request, state.lane)

@@ -53,7 +53,7 @@ class OwnCall(OpenSession):
         self._context = context
         self._request = request
         self._lane = Lane(account=account)
-        self._work = service.executor.work(request.deadline_ms)
+        self._work = service.executor.work(request.deadline_ms, account)
         self._work.share(service.scheduler, account)
         self.why: Error | None = None
         """The error with which the server has ended the call, or None."""

@@ -101,7 +101,7 @@ class Served(StoreAccess):
             record = await service.check_password(user, password, peer)
             audit.event("login", "ok", actor=user, peer=peer)
             self._known[place] = self._digest(password, record.hash)
-        service.executor.sessions.follow(user, record.limits)
+        await service.follow(user, record)
         return Principal(user, generation=record.generation, id=record.id)
 
     def _digest(self, password: str, stored: str) -> bytes:
@@ -136,7 +136,7 @@ class _Call(LaneSession, Caller):
         self._budget, self._parsed = service.budget(self.user), 0
         self._why: Error | None = None
         self._force: asyncio.TimerHandle | None = None
-        self.work = service.executor.work()
+        self.work = service.executor.work(account=self.account)
 
     def hold(self, size: int) -> None:
         self.held.take(size)
@@ -148,7 +148,7 @@ class _Call(LaneSession, Caller):
         if self._why is not None:
             raise self._why
         self.work.free()
-        revision, self.work = self.work.revision, self._service.executor.work(timeout_ms)
+        revision, self.work = self.work.revision, self._service.executor.work(timeout_ms, self.account)
         self.work.saw(revision)
         self.work.share(self._service.scheduler, self.account)
         return self.work

@@ -150,7 +150,7 @@ class _Load:
             request = pb.Request()
             request.CopyFrom(call.request)
             request.insert.values.ParseFromString(piece)
-            if self._session.settings.values["statement_timeout"] == "0":
+            if not self._session.has_own_limit:
                 call.work.renew(self._session.limit_s)
             await call.work.turn()
             own = call.other(request, call.lane, call.principal, call.work)

@@ -87,7 +87,8 @@ class Portal:
             command = one.request.WhichOneof("command") or ""
             is_whole = statement.is_planned and not getattr(statement.node, "batch_size", None)
             if self.columns and is_whole and COMMANDS[command].writes:
-                steps = Steps(partial(self._checked, steps.function if steps else session.executor.statement(command)))
+                steps = steps or Steps(session.executor.statement(command))
+                steps = steps._replace(function=partial(self._checked, steps.function))
             lane = session.new_lane(session.lane.namespace) if self.is_endless else None
             try:
                 result = await session.run(one, work, steps, lane)
@@ -148,7 +149,7 @@ class Portal:
             await self.session.connection.enter_task()
             self.work.renew(self.session.limit_s)
             self.session.use(self.work)
-        if self.is_endless and self.session.settings.values["statement_timeout"] == "0":
+        if self.is_endless and not self.session.has_own_limit:
             self.work.forever()
         self.work.check()
         self._used_s = time.monotonic()

@@ -20,7 +20,8 @@ _COMMANDS: Final = ("select", "insert", "update_rows", "delete_rows")
 
 
 class Repeated:
-    """A statement of one session for arguments of certain types, in one namespace and time zone."""
+    """A statement of one user for arguments of certain types, in one namespace and time zone. With a search path, only
+    the session that has made it may use it."""
 
     def __init__(self, session: Session, template: Template, first: TextStatement) -> None:
         self.template = template

@@ -6,6 +6,7 @@ import asyncio
 import socket
 import ssl
 from contextlib import suppress
+from weakref import WeakValueDictionary
 
 from kvql import errors
 from kvql_server.executor.direct import Newest
@@ -13,6 +14,7 @@ from kvql_server.executor.repeated import ServerReader
 from kvql_server.frontends.postgres import wire
 from kvql_server.frontends.postgres.connection import Connection
 from kvql_server.frontends.postgres.session import Session
+from kvql_server.frontends.postgres.similar import Known
 from kvql_server.frontends.redis.messages import Hub
 from kvql_server.frontends.shared.backend import Backend
 from kvql_server.frontends.shared.listener import C, Listener
@@ -78,6 +80,8 @@ class PostgresServer(PostgresListener[Connection]):
         self.newest: Newest = Newest(backend.executor, ServerReader)
         self.sessions: dict[bytes, Session] = {}
         """The sessions, by the secret key with which a client cancels their statement."""
+        self.shapes: WeakValueDictionary[str, Known] = WeakValueDictionary()
+        """The statements that the open sessions of each user share."""
 
     def connection(self, number: int, peer: str) -> Connection:
         return Connection(self, number % 2**31, peer)

@@ -6,6 +6,7 @@ executor's transaction begins only with the first statement that reads or writes
 
 from __future__ import annotations
 
+import math
 import secrets
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
@@ -34,6 +35,7 @@ from kvql_server.request.scheduler import TURN_S
 from kvql_server.request.sessions import Activity
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.session_settings import COMMENT, SETTINGS, WEAK_LEVELS, SessionSettings, milliseconds, rules_for
+from kvql_server.system.accounts import IDLE_TIMEOUT, STATEMENT_TIMEOUT
 
 if TYPE_CHECKING:
     from kvql_server.frontends.postgres.connection import Connection
@@ -83,6 +85,8 @@ class Session(LaneSession):
         """The result of ``txid_current``, or 0 before its first call in the transaction."""
         self.newest = connection.server.newest
         self.settings = SessionSettings(
+            self.account,
+            self.backend.settings,
             self.executor.sessions.give_number(self),
             session_authorization=user,
             is_superuser="on" if record.is_admin else "off",
@@ -149,22 +153,27 @@ class Session(LaneSession):
     def tick(self, now_s: float) -> None:
         connection, limits, idle_s = self.connection, self.backend.settings, now_s - self.connection.active_s
         connection.count_buffers()
-        own = "idle_in_transaction_session_timeout" if self.block else "idle_session_timeout"
-        if connection.is_clogged and idle_s > limits.statement_timeout_s:
-            connection.cut_off(f"it has not read its answers for {limits.statement_timeout_s:g} s")
+        own = IDLE_TIMEOUT if self.block else "idle_session_timeout"
+        idle_max_s = self._patience_s(IDLE_TIMEOUT)
+        if connection.is_clogged and idle_s > (unread_s := self._patience_s(STATEMENT_TIMEOUT)):
+            connection.cut_off(f"it has not read its answers for {unread_s:g} s")
         elif not connection.is_idle:
             return
         elif connection.messages.is_partial and self.is_ready and idle_s > limits.handshake_timeout_s:
             connection.cut_off(f"the rest of its message has not arrived for {limits.handshake_timeout_s:g} s")
-        elif not self.is_ready and idle_s > limits.transaction_idle_s:
-            connection.cut_off(f"it has not finished its statement for {limits.transaction_idle_s:g} s")
-        elif self.is_ready and 0 < milliseconds(self.settings.values[own]) < idle_s * 1000:
+        elif not self.is_ready and idle_s > idle_max_s:
+            connection.cut_off(f"it has not finished its statement for {idle_max_s:g} s")
+        elif self.is_ready and idle_s > self.settings.asked_s(own):
             connection.close(errors.error("25P03" if self.block else "57P05", f"terminating connection due to {own}"))
         else:
             for portal in self.portals.values():
-                portal.expire(now_s - limits.transaction_idle_s)
-            if idle_s > limits.transaction_idle_s and self.lane.transaction is not None:
+                portal.expire(now_s - idle_max_s)
+            if idle_s > idle_max_s and self.lane.transaction is not None:
                 self.lane.transaction.abandon("the transaction was idle for too long and has been rolled back")
+
+    def _patience_s(self, key: str) -> float:
+        """Return how long the server waits for the client. A SET can only make this longer."""
+        return max(self.settings.time_limit_s(key), self.account.time_limit_s(key, self.backend.settings))
 
     def close(self) -> None:
         self.use(None)
@@ -191,8 +200,12 @@ class Session(LaneSession):
 
     @property
     def limit_s(self) -> float:
-        own, most = self.settings.values["statement_timeout"], self.backend.settings.statement_timeout_s
-        return most if own == "0" else min(most, milliseconds(own) / 1000)
+        return self.settings.time_limit_s(STATEMENT_TIMEOUT)
+
+    @property
+    def has_own_limit(self) -> bool:
+        """Whether the client has asked for a time limit, which then also ends a WATCH or a long COPY."""
+        return self.settings.asked_s(STATEMENT_TIMEOUT) != math.inf
 
     def new_lane(self, namespace: str = START_NAMESPACE) -> Lane:
         return Lane(namespace, self, self.account, self._origin)
@@ -357,6 +370,10 @@ class Session(LaneSession):
     def ready(self) -> None:
         """Tell the client that it may send the next statement, and what has changed."""
         connection, values = self.connection, self.settings.values
+        if self.settings.warnings:
+            for warning in self.settings.warnings:
+                self.tell(warning)
+            self.settings.warnings.clear()
         if values is not self._reported:
             for key, setting in SETTINGS.items():
                 if setting.reported and values[key] != self._reported.get(key):

@@ -2,6 +2,8 @@
 
 Many drivers insert the parameters themselves. To parse, describe and compile each such text takes longer than to run
 it. A statement with parameters stands in only if it compiles to exactly the same request.
+
+The sessions of a user share these statements. Otherwise each of some hundred connections would have to find them again.
 """
 
 from __future__ import annotations
@@ -19,6 +21,7 @@ from kvql_server.frontends.shared.text import INLINE_MAX
 
 _SIGHTS: Final = 3
 _SHAPES_MAX: Final = 64
+_SHARED_MAX: Final = 1_024
 # nine digits always have the type integer; quoted names are skipped
 _LITERAL: Final = re.compile(r"""("[^"]*"|'(?:[^']|'')*'|(?<![\w.)])-?[0-9]{1,9}(?![\w.]))""")
 _UNUSUAL: Final = re.compile(r"[$?\\{\[]|--|/\*")
@@ -26,6 +29,8 @@ _UNUSUAL: Final = re.compile(r"[$?\\{\[]|--|/\*")
 
 Shape = tuple[str | int, ...]
 """The text between the literals. In their place stands 1 or -1 for the sign of an integer, and 0 for a text."""
+Known = Recent[tuple[Shape, str, tuple[str, ...]], Prepared | int]
+"""For a shape, a current namespace and a search path: its statement, or the number of its sights."""
 
 
 def split(text: str) -> tuple[Shape, list[Any]]:
@@ -46,26 +51,42 @@ def split(text: str) -> tuple[Shape, list[Any]]:
 
 
 class Similar:
-    """The shapes of one session: each with its statement, the number of its sights, or None if it can have none."""
+    """The shapes that one session can use."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
-        self._known: Recent[Shape, Prepared | int | None] = Recent(_SHAPES_MAX)
+        self._shared: Known = session.connection.server.shapes.setdefault(session.user, Recent(_SHARED_MAX))
+        self._own: Known = Recent(_SHAPES_MAX)
+        self._refused: Recent[Shape, None] = Recent(_SHAPES_MAX)
+        """The shapes that can have no statement. This may depend on the state of the session."""
+
+    def _place_of(self, shape: Shape) -> tuple[Known, tuple[Shape, str, tuple[str, ...]]]:
+        """Return the table and the key for a shape. With a search path, a statement belongs to its session."""
+        path = self._session.path
+        return self._own if path.is_active else self._shared, (shape, self._session.lane.namespace, path.schemas)
 
     async def find(self, shape: Shape) -> Prepared | None:
-        known = self._known.get(shape)
+        table, key = self._place_of(shape)
+        known = table.get(key)
         if not isinstance(known, Prepared):
             return None
         if await known.is_current(self._session):
             return known
-        self._known[shape] = 0
+        table[key] = 0
         return None
 
     def note(self, shape: Shape, literals: list[Any], statement: Prepared) -> None:
         """Count a statement that has succeeded."""
-        sights = self._known.get(shape, 0)
-        if isinstance(sights, int) and statement.is_planned:
-            self._known[shape] = sights + 1 if sights < _SIGHTS else self._general(shape, literals, statement)
+        table, key = self._place_of(shape)
+        sights = table.get(key, 0)
+        if not isinstance(sights, int) or not statement.is_planned or shape in self._refused:
+            return
+        if sights < _SIGHTS:
+            table[key] = sights + 1
+        elif (general := self._general(shape, literals, statement)) is not None:
+            table[key] = general
+        else:
+            self._refused[shape] = None
 
     def _general(self, shape: Shape, literals: list[Any], statement: Prepared) -> Prepared | None:
         numbers = iter(range(1, len(literals) + 1))

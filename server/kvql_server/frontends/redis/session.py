@@ -41,7 +41,7 @@ from kvql_server.request.origin import Origin
 from kvql_server.request.scheduler import TURN_S
 from kvql_server.statements.keys import AT_ONCE_MAX
 from kvql_server.statements.watching.watcher import Watching
-from kvql_server.system.accounts import Held
+from kvql_server.system.accounts import IDLE_TIMEOUT, Held
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
@@ -190,7 +190,8 @@ class Session(LaneSession):
 
     def tick(self, now_s: float) -> None:
         self.connection.count_unread()
-        transaction, idle_s = self.lane.transaction, self.backend.settings.transaction_idle_s
+        transaction = self.lane.transaction
+        idle_s = self.account.time_limit_s(IDLE_TIMEOUT, self.backend.settings)
         if transaction is not None and self.work is None and transaction.last_used_s < now_s - idle_s:
             transaction.abandon("the transaction was idle for too long and has been rolled back")
 
@@ -363,7 +364,7 @@ class Session(LaneSession):
 
     async def carry_out_text(self, command: pb.TextCommand, *, maps: bool) -> Any:
         """Carry out the statements of a KVQL text, and return the reply for the last one."""
-        work, reply = self.executor.work(), None
+        work, reply = self.executor.work(account=self.account), None
         asked = pb.Request(namespace=self.namespace, text=command)
         try:
             self._begin(work, long=True)
@@ -386,7 +387,7 @@ class Session(LaneSession):
     async def _execute(
         self, request: pb.Request, steps: Steps | None = None, *, long: bool, has_scripts: bool = False
     ) -> Result:
-        work = self.executor.work()
+        work = self.executor.work(account=self.account)
         try:
             self._begin(work, long=long)
             if has_scripts:  # wait before the transaction begins, or its snapshot would be outdated
@@ -400,7 +401,7 @@ class Session(LaneSession):
 
     async def watch(self, namespace: str, since: int | None) -> tuple[Watching, Work]:
         """Begin to watch a namespace after the revision ``since``, or from now on. Call ``watched`` at the end."""
-        work = self.executor.work()
+        work = self.executor.work(account=self.account)
         self.backend.check_serving()
         work.share(self.backend.scheduler, self.account)
         self._watches.add(work)

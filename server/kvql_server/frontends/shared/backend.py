@@ -43,6 +43,7 @@ class Backend:
         """The lock on the store, through which the server publishes its address and shares a secret with others."""
         self.executor = executor
         self.settings = settings
+        executor.meter.add_up()
         self.scheduler = Scheduler()
         self.buffer = memoryview(bytearray(256 * 1024))
         """The memory into which all Redis and PostgreSQL connections receive data. Each copies its data at once."""
@@ -90,14 +91,25 @@ class Backend:
         with closing(Transaction(self.engine, name, tracked=False)) as transaction:
             return await self.executor.catalog.user(transaction, name)
 
+    async def follow(self, name: str, record: User | None) -> None:
+        """Apply the limits of a user, who may have been dropped."""
+        sessions = self.executor.sessions
+        sessions.follow(name, {} if record is None else record.limits)
+        is_admin = record is not None and record.is_admin
+        if record is not None and record.roles and not is_admin:
+            with closing(Transaction(self.engine, name, tracked=False)) as transaction:
+                is_admin = (await self.executor.access.with_roles(transaction, name, record)).is_admin
+        sessions.account(name).is_admin = is_admin
+
     # ── sessions ──────────────────────────────────────────────────────────────────────────────────────────────
 
     def enter(self, session: OpenSession) -> None:
         """Add a new session. Raises error 53400 if the server or the user has too many."""
         self.check_serving()
         user, settings = session.user, self.settings
-        if len(self.sessions) >= settings.sessions_max:
-            raise errors.busy(f"the server has at most {settings.sessions_max:,} sessions")
+        most = settings.sessions_max + (settings.sessions_reserved if session.account.is_admin else 0)
+        if len(self.sessions) >= most:
+            raise errors.busy(f"the server has at most {most:,} sessions")
         if self._sessions_of[user] >= settings.sessions_per_user_max:
             raise errors.busy(f"a user has at most {settings.sessions_per_user_max:,} sessions")
         self.sessions.add(session)

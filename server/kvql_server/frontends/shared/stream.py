@@ -58,5 +58,5 @@ class Stream(Client, asyncio.BufferedProtocol):
             record = await self._backend.check_password(user, password, self.peer)
         finally:
             self.logs_in = False
-        self._backend.executor.sessions.follow(user, record.limits)
+        await self._backend.follow(user, record)
         return record

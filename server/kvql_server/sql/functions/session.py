@@ -15,7 +15,7 @@ from kvql_server.request.context import Call
 from kvql_server.request.search_path import USUAL, schemas_in
 from kvql_server.sql.expressions.library.functions import Help, define
 from kvql_server.sql.expressions.library.signatures import BIGINT, BOOLEAN, TEXT, Signature, or_null
-from kvql_server.sql.session_settings import DATABASE, VERSION, settings_of
+from kvql_server.sql.session_settings import DATABASE, TIME_LIMITS, VERSION, settings_of
 
 _help: Final = partial(Help, "session")
 _define: Final = partial(define, takes_call=True, volatility=Volatility.STABLE)
@@ -147,7 +147,7 @@ _define(
 
 def current_setting(call: Call, name: str, may_be_missing: bool = False) -> str | None:
     settings = settings_of(call)
-    return settings.values.get(name.lower()) if may_be_missing else settings.get(name)
+    return None if may_be_missing and name.lower() not in settings.values else settings.get(name)
 
 
 _define(
@@ -161,9 +161,10 @@ def set_config(call: Call, name: str, text: str | None, is_local: bool) -> str:
     settings = settings_of(call)
     before, value = settings.values.get(name.lower()), settings.set(name, text, is_local=is_local)
     is_harmless = name.lower() == "search_path" and schemas_in(value, False) in (USUAL, ())  # as in each dump
+    is_harmless |= name.lower() in TIME_LIMITS and value == "0"
     if not settings.process and value != before and not is_harmless:
         raise errors.error(errors.NOT_SUPPORTED, "set_config is supported only on the PostgreSQL port")
-    return value
+    return settings.get(name) if settings.process else value
 
 
 _define(

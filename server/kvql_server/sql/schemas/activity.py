@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from datetime import UTC, datetime
+from hashlib import blake2b
 from typing import Any, Final, Protocol, runtime_checkable
 
 from kvql import errors
@@ -84,6 +85,34 @@ def _activity(schema: Schema) -> Rows:
         elif activity.state != "active":
             row |= {"wait_event_type": "Client", "wait_event": "ClientRead"}
         yield row
+
+
+@rows_of("pg_stat_statements", varies_with=each_statement)
+def _statements(schema: Schema) -> Rows:
+    totals = schema.sessions.figures.totals
+    for total in list(totals.by_shape.values()) if totals is not None else ():
+        if schema.subject.is_admin or total.user == schema.subject.name:
+            yield {
+                "userid": schema.role(total.user),
+                "dbid": DATABASE_OID,
+                "usename": total.user,
+                "toplevel": True,
+                "queryid": int.from_bytes(blake2b(total.shape.encode(), digest_size=8).digest(), signed=True),
+                "query": total.shape,
+                "calls": total.calls,
+                "total_exec_time": round(total.sum_s * 1000, 3),
+                "min_exec_time": round(total.min_s * 1000, 3),
+                "max_exec_time": round(total.max_s * 1000, 3),
+                "mean_exec_time": round(total.sum_s * 1000 / total.calls, 3),
+            }
+
+
+def reset_statements(call: Call, schema: Schema) -> str:
+    if not schema.subject.is_admin:
+        raise errors.error(errors.PERMISSION_DENIED, "permission denied for function pg_stat_statements_reset")
+    if (totals := call.sessions.figures.totals) is not None:
+        totals.clear()
+    return ""
 
 
 @rows_of("pg_stat_database", "pg_stat_database_conflicts", varies_with=each_statement)

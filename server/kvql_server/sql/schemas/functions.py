@@ -651,3 +651,9 @@ _define_for_session(
     "pg_cancel_backend", "boolean", activity.cancel, "Cancels the statement of a session. FALSE if you see no such one."
 )
 _define_for_session("pg_terminate_backend", "boolean", activity.terminate, "Ends a session, and so releases its locks.")
+_define(
+    "pg_stat_statements_reset",
+    [Signature([], "void", lambda call: call.work.in_loop(activity.reset_statements, call, _schema(call)))],
+    _help("pg_stat_statements_reset()", "Empties `pg_stat_statements`. Only for administrators."),
+    volatility=Volatility.VOLATILE,
+)

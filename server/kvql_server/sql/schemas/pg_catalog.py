@@ -300,10 +300,11 @@ def _members(schema: Schema) -> Rows:
 @rows_of("pg_settings", varies_with=each_statement)
 def _settings(schema: Schema) -> Rows:
     for key, one in SETTINGS.items():
-        value = schema.settings.values[key]
+        value = schema.settings.get(key)
+        first = schema.settings.first[key] or one.default
         yield {
             "name": one.name, "setting": one.in_unit(value), "unit": one.unit, "vartype": one.type,
             "context": "user" if one.read else "internal",
-            "source": "default" if value == one.default else "session",
-            "boot_val": one.in_unit(one.default), "reset_val": one.in_unit(schema.settings.first[key]),
+            "source": "default" if schema.settings.values[key] in (one.default, "") else "session",
+            "boot_val": one.in_unit(one.default), "reset_val": one.in_unit(first),
         }  # fmt: skip

@@ -99,6 +99,16 @@ def duration_ms(name: str, least_ms: int) -> Reader:
     return read
 
 
+def time_limit(name: str) -> Reader:
+    """Return a function that reads a duration in milliseconds, or 0 for no limit."""
+    read_duration = duration_ms(name, 0)
+
+    def read(value: Any) -> int:
+        return 0 if value == "0" or (type(value) is int and not value) else int(read_duration(value))
+
+    return read
+
+
 def count(name: str, least: int = 0) -> Reader:
     def read(value: Any) -> int:
         if type(value) is not int or value < least:

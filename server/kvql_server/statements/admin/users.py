@@ -18,11 +18,14 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.statements.admin import options, roles
+from kvql_server.system.accounts import IDLE_TIMEOUT, STATEMENT_TIMEOUT
 from kvql_server.transaction import Transaction
 
 LIMITS: Final[dict[str, options.Reader]] = {
     "memory": options.size("memory", 1),
     "statements_per_second": options.count("statements_per_second", 1),
+    STATEMENT_TIMEOUT: options.time_limit(STATEMENT_TIMEOUT),
+    IDLE_TIMEOUT: options.time_limit(IDLE_TIMEOUT),
 }
 """The limits of ``ALTER USER u SET (…)``, which are stored in ``User.limits``."""
 _LISTED_MAX: Final = 5

@@ -14,10 +14,16 @@ from kvql_server.sql.history.texts.printer import Printer, clause, flag, name, w
 def line(request: pb.Request, in_use: str) -> str:
     """Return the line that a commit records for a statement, or an empty text."""
     out = Printer(request, in_use)
-    text = _statement(out, request)
-    if text and request.queries:
-        text = words(clause("WITH", _with(out, request)), text)
+    text = whole(out, request)
     return line_of(out.names, text) if text else ""
+
+
+def whole(out: Printer, request: pb.Request) -> str:
+    """Print a statement of SQL with its WITH, or return an empty text."""
+    text = out.select(request.select) if request.HasField("select") else _statement(out, request)
+    if text and request.queries:
+        return words(clause("WITH", _with(out, request)), text)
+    return text
 
 
 def _with(out: Printer, request: pb.Request) -> str:

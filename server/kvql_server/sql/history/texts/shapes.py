@@ -1,0 +1,47 @@
+"""Print any request without its values, for ``pg_stat_statements``."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import NAMESPACE_LENGTH_MAX
+from kvql_server.model.statement_lines import CUT, TEXT_MAX
+from kvql_server.sql.history.texts import writes
+from kvql_server.sql.history.texts.printer import Printer, flag, full_name, words
+
+
+class _Printer(Printer):
+    """Also prints locking clauses. Under PostgreSQL's rules, a query without FROM reads no namespace."""
+
+    def table(self, given: str, alias: str = "") -> str:
+        return "" if self._request.postgres and not given else super().table(given, alias)
+
+    def select(self, select: pb.SelectCommand) -> str:
+        strengths = [_name_in(pb.RowLock.Strength, lock.strength).replace("_", " ") for lock in select.locks[:1]]
+        return words(super().select(select), *[f"FOR {strength}" for strength in strengths])
+
+
+def of_request(request: pb.Request, kind: str, in_use: str) -> str:
+    """Return the shape of a request. Without a text in SQL, it has only the command and the namespace."""
+    out = _Printer(request, (request.namespace or in_use)[:NAMESPACE_LENGTH_MAX])
+    text = writes.whole(out, request)
+    if not text:
+        text = _short_form(request, kind, in_use)
+    text = words(flag("EXPLAIN", request.mode in (pb.MODE_EXPLAIN, pb.MODE_EXPLAIN_ANALYZE)), text)
+    return text if len(text) <= TEXT_MAX else text[: TEXT_MAX - 1] + CUT
+
+
+def _short_form(request: pb.Request, kind: str, in_use: str) -> str:
+    verb = kind.upper()
+    if kind == "transaction":
+        return _name_in(pb.TransactionCommand.Action, request.transaction.action) or verb
+    if kind == "write":
+        verb = _name_in(pb.WriteMode, request.write.mode).removeprefix("WRITE_MODE_") or verb
+    namespace = full_name(request.namespace or in_use)
+    return words(verb.replace("_", " "), flag(f"/* {namespace} */", namespace))
+
+
+def _name_in(enum: Any, number: int) -> str:
+    known = enum.DESCRIPTOR.values_by_number.get(number)
+    return "" if known is None else known.name
