@@ -17,7 +17,6 @@ _OF_WRITES: Final = ("old", "new", "excluded")
 _JOINS: Final = (pb.Source.INNER, pb.Source.LEFT, pb.Source.RIGHT, pb.Source.FULL)
 _WITH_TABLES: Final = (
     pb.SelectCommand, pb.Join, pb.UpdateRowsCommand, pb.DeleteRowsCommand, pb.InsertCommand, pb.MergeCommand,
-    pb.PurgeRowsCommand,
 )  # fmt: skip
 
 
@@ -98,4 +97,6 @@ def _table_of(message: Any, in_use: str) -> tuple[str, str] | None:
         return None  # the columns of the other sources match in any case
     if isinstance(message, pb.SelectCommand) and not (message.namespace or message.from_session):
         return None
+    if isinstance(message, pb.PurgeRowsCommand):
+        return message.namespace or in_use, ""
     return (message.namespace or in_use, message.alias) if isinstance(message, _WITH_TABLES) else None

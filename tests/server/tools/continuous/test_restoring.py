@@ -57,6 +57,22 @@ def test_a_time_before_a_purge_has_the_purged_rows(con, data, backup, tmp_path):
     assert len(rows(tmp_path / "back")) == 200
 
 
+def test_erased_rows_are_only_in_earlier_points(con, data, backup, tmp_path):
+    with backup.writer(data) as writer:
+        first = writer.once().revision
+        con.execute("UPDATE t SET v = v || '.' WHERE id > 198")
+        update = con.last_revision
+        con.execute("DELETE FROM t WHERE id = 1")
+        con.execute("PURGE FROM t WHERE id = 200")
+        writer.send()
+    for revision, count in ((first, 200), (update, 199), (None, 198)):
+        folder = tmp_path / str(revision)
+        backup.restore(folder, revision)
+        assert len(rows(folder)) == count
+        assert run("verify", folder).exit_code == 0
+        assert any(b"secret200" in path.read_bytes() for path in folder.iterdir()) == (revision == first)
+
+
 def test_a_state_that_the_backup_lacks_is_refused(con, data, backup, tmp_path):
     con.execute("ALTER NAMESPACE t SET (history = '0s')")
     first = backup.send(data).revision
