@@ -16,7 +16,8 @@ from bench.measure import Figure, cpu_us
 
 METHOD = (
     "a folder; the table has a primary key, a unique index, and the history of its load and of an UPDATE of one row in "
-    "a hundred. Median of three rows from different parts. Layers and files of history count; the log always ends."
+    "a hundred. Median of three rows from different parts. Layers and files of history count; each save also "
+    "replaces the log and the map."
 )
 _TABLE = """
 CREATE TABLE people (id text PRIMARY KEY, mail text UNIQUE, number integer);
