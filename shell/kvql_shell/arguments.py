@@ -163,7 +163,9 @@ def parse(words: Sequence[str]) -> Arguments:
     first = words[0] if words else ""
     if first not in SUBCOMMANDS or _means_folder(first, words):
         options = _shell().parse_args(list(words), Arguments())
-        if options.target in SUBCOMMANDS and not _means_folder(options.target, words):
+        name = options.target
+        # after an option, the name of a store is no misplaced subcommand: kvql --read-only copy
+        if name in SUBCOMMANDS and not (_means_folder(name, words) or os.path.isfile(os.path.join(name, "MANIFEST"))):
             raise Misuse(
                 f"'{options.target}' is a subcommand and must come first; write ./{options.target} for a folder"
             )

@@ -11,6 +11,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from kvql_shell.arguments import parse
+from kvql_shell.exits import Misuse
 
 from tests.servers import WAIT_S
 
@@ -47,6 +49,15 @@ def test_a_subcommand_must_come_first(kvql: Kvql) -> None:
     done = kvql("--continue", "run")
     assert done.returncode == 1
     assert "must come first" in done.stderr
+
+
+def test_after_an_option_a_store_may_have_the_name_of_a_subcommand(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "copy").mkdir()
+    with pytest.raises(Misuse, match="must come first"):
+        parse(["--read-only", "copy"])
+    (tmp_path / "copy" / "MANIFEST").touch()
+    assert parse(["--read-only", "copy"]).target == "copy"
 
 
 @pytest.mark.long
