@@ -52,6 +52,8 @@ def content(con):
 class Run:
     def __init__(self, folder: Path, url: str, seed: int):
         self.rng = random.Random(seed)
+        self.seeds = random.Random(seed)
+        """For the processes. Their number depends on timing, and must not change the statements."""
         self.counts = Counter()
         self.folder = folder
         self.url = url
@@ -63,7 +65,7 @@ class Run:
         self.step = 0
 
     def launch(self, *arguments, killing=KILLING):
-        faults = map(str, (self.rng.randrange(2**32), FAILING, killing))
+        faults = map(str, (self.seeds.randrange(2**32), FAILING, killing))
         command = [sys.executable, "-m", "tests.server.tools.continuous.rig", *faults, *map(str, arguments)]
         environment = os.environ | {"PYTHONPATH": str(ROOT)}
         command += ["--key-file", str(self.folder / "key")]
@@ -194,10 +196,13 @@ class Run:
 
     def play(self, number):
         self.write(kills=number % 3 == 1)
-        if self.rng.random() < 0.3:
+        if number % 3 == 0:
             self.follower.kill()
             self.follower.wait()
-        self.lose_the_disk() if number % 6 == 2 else self.rehearse()
+        if number % 6 == 2:
+            self.lose_the_disk()
+        else:
+            self.rehearse()
 
     def end(self):
         """In the end, the backup has everything, and the last commit can be undone in a restored store."""

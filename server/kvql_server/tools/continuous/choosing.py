@@ -6,6 +6,7 @@ from array import array
 from bisect import bisect_left
 from collections.abc import Callable
 from contextlib import suppress
+from functools import cached_property
 from typing import NamedTuple
 
 from kvql.values import from_micros, timestamp_text
@@ -60,14 +61,17 @@ class Chooser:
                 return self._at(at)
         return self._at(len(self) - 1)
 
-    @property
+    @cached_property
     def newest(self) -> Point:
         """The newest point that can be read."""
         return self._last_until(len(self) - 1) or self._at(len(self) - 1)
 
-    @property
+    @cached_property
     def oldest(self) -> Point:
-        return self._first_from(0)
+        """The oldest point that can be read."""
+        with suppress(Broken):
+            return self._first_from(0)
+        return self.newest
 
     def _index(self, number: int) -> int:
         return bisect_left(self._numbers, number)

@@ -70,9 +70,10 @@ def _restore(
 ) -> Restoration:
     show("looking for the point")
     began = time.time_ns() // 1000
-    with _chosen(points, moment) as (chooser, choice):
-        point, newest, oldest = choice.point, chooser.newest, chooser.oldest
-        _Download(points, points.whole(point), folder, show).run()
+    chooser, choice = _download(points, folder, moment, show)
+    point = choice.point
+    newest = chooser.newest
+    oldest = chooser.oldest
     warnings = list(point.lacks)
     if choice.moment != Moment():
         warnings += rewind(folder, choice, show, is_partial=is_partial)
@@ -90,21 +91,22 @@ def _restore(
     return Restoration(found.store, done.revision, size, point, oldest, len(chooser), warnings, done)
 
 
-@contextmanager
-def _chosen(points: Points, moment: Moment) -> Iterator[tuple[Chooser, Choice]]:
-    """Choose a point, and protect it from retention."""
+def _download(points: Points, folder: str, moment: Moment, show: Callable[[str], None]) -> tuple[Chooser, Choice]:
+    """Choose a point, protect it from retention, and write its files. Begin again if it has ended all the same."""
     for _ in range(_CHOOSE_AGAIN):
         chooser = Chooser(points)
+        number = chooser.last_number
         try:
             choice = chooser.choose(moment, time.time_ns() // 1000)
+            number = choice.point.number
+            with leased(points, number):
+                _Download(points, points.whole(points.point(number)), folder, show).run()
+            return chooser, choice
         except Broken:
-            if points.far.exists(point_name(chooser.last_number)):
+            if points.far.exists(point_name(number)):
                 raise
-            continue  # retention has removed all that was listed
-        with leased(points, choice.point.number):
-            if points.far.exists(point_name(choice.point.number)):
-                yield chooser, choice
-                return
+        for name in os.listdir(folder):
+            os.unlink(os.path.join(folder, name))
     raise Away(f"the points of {points.url} end faster than they can be read; keep them for longer")
 
 

@@ -8,7 +8,6 @@ import pytest
 from kvql_server.engines.base import Put, PutRun, Transaction
 from kvql_server.engines.disk import record
 from kvql_server.tools.continuous import rewinding
-from kvql_server.tools.continuous.errors import Denied
 from kvql_server.tools.targets import NoBackup
 
 from tests.server.tools.continuous.rig import connect, rows, run
@@ -21,7 +20,7 @@ def now():
 
 @pytest.mark.parametrize("saves", [False, True])
 @pytest.mark.parametrize("follows", [False, True])
-@pytest.mark.quick(2)
+@pytest.mark.quick(1)
 def test_each_revision_and_time_comes_back_with_its_history(con, data, backup, tmp_path, follows, saves):
     states = []
     with backup.writer(data) as writer:
@@ -135,15 +134,3 @@ def test_the_folder_must_be_new_or_empty(con, data, backup, tmp_path):
     backup.restore(disk)
     assert rows(disk) == rows(data) and (disk.stat().st_ino, disk.stat().st_mode & 0o077) == (inode, 0)
     assert not list(tmp_path.rglob("*.restoring"))
-
-
-def test_a_backup_that_may_only_be_read_is_restored(con, data, backup, tmp_path):
-    def around(name, arguments, call):
-        if name in ("put", "create", "delete"):
-            raise Denied("read-only")
-        return call()
-
-    backup.send(data)
-    backup.far.around = around
-    backup.restore(tmp_path / "back")
-    assert rows(tmp_path / "back") == rows(data)

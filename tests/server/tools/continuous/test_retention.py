@@ -3,8 +3,9 @@
 import os
 import time
 
+import pytest
 from kvql_server.tools.continuous import in_folder, retention
-from kvql_server.tools.continuous.errors import Away
+from kvql_server.tools.continuous.errors import Away, Denied
 
 from tests.server.tools.continuous.rig import Backup, rows, run
 
@@ -45,6 +46,7 @@ def test_purged_values_leave_with_their_last_point(con, data, backup):
     assert not has(backup, b"secret") and run("verify", backup.url).exit_code == 0
 
 
+@pytest.mark.long
 def test_retention_between_any_two_calls_of_a_restore_does_it_no_harm(con, data, backup, tmp_path):
     reader = Backup(backup.folder)
     with backup.writer(data) as writer:
@@ -67,6 +69,26 @@ def test_retention_between_any_two_calls_of_a_restore_does_it_no_harm(con, data,
             assert rows(tmp_path / f"back{step}") in (before, rows(data))
     retention.prune(backup.points, 0, time.time() + 1)
     assert len(numbers(backup)) == 1 and backup.objects("temporary") == []
+
+
+@pytest.mark.parametrize("may_write", [True, False])
+def test_a_point_that_is_being_restored_stays_or_the_restore_begins_again(con, data, backup, tmp_path, may_write):
+    first = backup.send(data)
+    reader = Backup(backup.folder)
+
+    def around(name, arguments, call):
+        if name == "put" and not may_write:
+            raise Denied("read-only")
+        if name == "get" and arguments[0].startswith("pieces") and con.last_revision == first.revision:
+            con.execute("UPDATE t SET v = 'new'")
+            con.execute("VACUUM")
+            backup.send(data)
+            retention.prune(backup.points, 0, time.time() + 1)
+            assert numbers(backup) == ([1, 2] if may_write else [2])
+        return call()
+
+    reader.far.around = around
+    assert reader.restore(tmp_path / "back").point.number == (1 if may_write else 2)
 
 
 def test_a_lease_that_comes_while_its_point_is_removed_keeps_the_pieces(con, data, backup):
