@@ -76,6 +76,8 @@ class Dialect:
     # writes
     casts_on_assignment: bool = False
     """A value for a column is converted by the type of its expression, and a text column takes every type."""
+    rechecks_partial_keys: bool = False
+    """An UPDATE of other columns fails if a foreign key with MATCH FULL and NOT VALID is partly NULL in the row."""
     assigns_bits: bool = True
     """A boolean column takes 0 and 1, and an integer column takes TRUE and FALSE."""
     trims_excess_spaces: bool = False
@@ -155,6 +157,7 @@ class _Postgres(Dialect):
     has_exact_types = True
     has_time_zones = True
     has_json_scalars = True
+    rechecks_partial_keys = True
     folds_intervals = False
     nan_is_null = False
     nulls_are_largest = True

@@ -9,7 +9,7 @@ from kvql.functions import Kind
 from tests.twin.aggregates import DIRECTIONS, Aggregates
 from tests.twin.expressions import COMPARISONS, Expressions, label_of
 from tests.twin.model import ALIASES, COLUMN_NAMES, Column, Dice, Scope, Source, Table
-from tests.twin.tree import Sql, Trait, joined, listed, optional, rewritten, sql
+from tests.twin.tree import Sql, Trait, joined, labels, listed, optional, rewritten, sql
 from tests.twin.vocabulary import FAMILIES, family, is_ordered, narrower
 
 _JOINS: Final = ("JOIN", "JOIN", "INNER JOIN", "LEFT JOIN", "LEFT JOIN", "LEFT OUTER JOIN", "RIGHT JOIN", "FULL JOIN")
@@ -473,8 +473,10 @@ class Queries:
         keys = []
         for _ in dice.times(1, 2):
             key = self.expressions.of(self.expressions.near_type(inner), inner, dice.pick((0, 0, 0, 1)))
-            if form and not is_whole:
-                # when PostgreSQL sorts or converts a constant, it forgets that a grouping set can make it NULL
+            may_fold = any(label.startswith(("CASE", "coalesce", "AND", "OR", "precedence")) for label in labels(key))
+            if form and (may_fold or not is_whole):
+                # when PostgreSQL sorts or converts a constant, it forgets that a grouping set can make it NULL;
+                # and its planner decides whether alternatives become a constant
                 key = self.expressions.column(inner) or key
             # a bare constant would be the number of a column
             keys.append(key if key.parts else sql("(", key, f")::{key.type}", type=key.type))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import secrets
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Final, TypeAlias
 
 from kvql.errors import Error
@@ -161,7 +162,8 @@ def _arguments(call: Node, operands: Operands) -> Operands:
     possible = [taken for one in (function.signatures if function else ()) if (taken := one.taking(count))]
     if not possible:
         return ()
-    parameters = next((taken for taken in possible if all(map(_fits, operands, taken))), possible[0])
+    fitting = [taken for taken in possible if all(map(_fits, operands, taken))] or possible[:1]
+    parameters = max(fitting, key=partial(_open_texts, operands))
     alike = _common([sql for sql, parameter in zip(operands, parameters, strict=False) if parameter.is_alike])
     element = next((one.element for one in operands if one and one.element_oid), None)
     element = element or next(
@@ -176,6 +178,11 @@ def _arguments(call: Node, operands: Operands) -> Operands:
         alike if one.is_alike and follows_others else polymorphic[one.sql] if one.sql in polymorphic else named(one.sql)
         for one in parameters
     ]
+
+
+def _open_texts(operands: Operands, parameters: Sequence[Parameter]) -> int:
+    """Count the operands without a type that a signature takes as texts. PostgreSQL prefers that (its manual, 10.2)."""
+    return sum([sql is None and one.sql == "text" for sql, one in zip(operands, parameters, strict=False)])
 
 
 def _fits(sql: SqlType | None, parameter: Parameter) -> bool:

@@ -161,11 +161,17 @@ class _Checker:
             for key in table.foreign_keys:
                 seen: set[Values] = set()
                 async for page in pages_of(written.items(), self._turn):
-                    await self._parents(table, key, _changed(page, key.columns), seen)
+                    rows = _changed(page, key.columns)
+                    if self._rechecks(key):
+                        rows |= _partly_null(page, key.columns)
+                    await self._parents(table, key, rows, seen)
         for storage in checks.cleared:
             if (parent := await self.table(checks.tables[storage])) is not None:
                 for child, key in await self._references(parent):
                     await self.validate(child, key.name)
+
+    def _rechecks(self, key: Constraint) -> bool:
+        return key.match_full and key.not_valid and self._rules.dialect.rechecks_partial_keys
 
     # ── rounds ────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -176,7 +182,7 @@ class _Checker:
         transaction = self._transaction
         written = self._written.get(table, {})
         is_again = bool(written)
-        keeps_all = not all(map(_is_plain, table.uniques))
+        keeps_all = not all(map(_is_plain, table.uniques)) or any(map(self._rechecks, table.foreign_keys))
         changes: Changes = {}
         moves: MutableMapping[str, str] = {}
         async for some in pages_of(earlier.items(), self._turn):
@@ -443,6 +449,12 @@ def _misplaced(table: Table, changes: dict[str, Change]) -> dict[str, str]:
     rows = {key: new for key, (_, new) in changes.items() if new is not None}
     right = table.keys(list(rows.values()))
     return {} if right == list(rows) else {key: new for key, new in zip(rows, right, strict=True) if key != new}
+
+
+def _partly_null(changes: Iterable[tuple[str, Change]], columns: Sequence[str]) -> dict[str, Row]:
+    """Return the rows that exist, and that have NULL in some of these columns but not in all."""
+    rows = {key: new for key, (_, new) in changes if new is not None}
+    return {key: row for key, row in rows.items() if 0 < [*map(row.get, columns)].count(None) < len(columns)}
 
 
 def _changed(changes: Iterable[tuple[str, Change]], columns: Sequence[str]) -> dict[str, Row]:

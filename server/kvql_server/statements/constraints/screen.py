@@ -82,6 +82,8 @@ class Screen:
                 return False
         for storage, columns, key in self._parents:
             values = [*map(new.get, columns)]
+            if key.match_full and key.not_valid and None in values:
+                return False
             if old is not None and values == [*map(old.get, columns)]:
                 continue
             if None in values and not key.match_full:

@@ -44,6 +44,7 @@ CASES = {
     "SELECT ?, ?::date FROM t WHERE ? LIMIT ? OFFSET ?": "text date bool int8 int8 -> text date",
     "SELECT id FROM t WHERE big = ANY (?) AND day BETWEEN ? AND ? AND name LIKE ?": "_int8 date date text -> int4",
     "SELECT coalesce(price, ?), substr(name, ?) FROM t WHERE big + ? > ?": "numeric int4 int8 int8 -> numeric text",
+    "SELECT substring(name, ?), substring(name, ?, 1), date(?) FROM t": "text int4 timestamptz -> text text date",
     "SELECT day FROM t GROUP BY day HAVING count(*) > ?": "int8 -> date",
     "SELECT lag(day, ?) OVER (ORDER BY id ROWS ? PRECEDING) FROM t": "int4 int8 -> date",
     "SELECT CASE WHEN ? THEN day ELSE ? END FROM t": "bool date -> date",

@@ -42,3 +42,8 @@ UPDATE pair SET value = value + pair.value, n = DEFAULT WHERE EXISTS (SELECT FRO
 
 CREATE TABLE rate (id numeric PRIMARY KEY); CREATE TABLE rated (rate numeric REFERENCES rate ON UPDATE CASCADE)
 INSERT INTO rate VALUES (1.0); INSERT INTO rated VALUES (1.0); UPDATE rate SET id = 1.000; SELECT rate::text FROM rated -- 1.000
+
+CREATE TABLE whole (a int, b int, UNIQUE (a, b)); CREATE TABLE half (a int, b int, note text); INSERT INTO half VALUES (1, NULL), (1, 2)
+ALTER TABLE half ADD FOREIGN KEY (a, b) REFERENCES whole (a, b) MATCH FULL NOT VALID
+UPDATE half SET note = 'x' WHERE b IS NULL -- 23503
+UPDATE half SET note = 'x' WHERE b = 2 RETURNING note -- x
