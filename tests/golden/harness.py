@@ -62,6 +62,7 @@ class Script:
         """Replace the revisions in the output by the names of their parameters. Drop hints that differ by door."""
         printed = _HOW_TO_SET.sub("", printed)
         printed = printed.replace("restored for 7 days", "restored for 1 hour")  # only a new folder keeps a week
+        printed = _OWN_APPLICATION.sub("", printed)
         if not self.revisions:
             return printed
         numbers = r"(?:(?<=revision )|(?<=revisions )|(?<=with AS OF REVISION )|(?<=RESTORE REVISION ))"
@@ -82,6 +83,7 @@ class Script:
         return self.transcript.read_text(encoding="utf-8")
 
 
+_OWN_APPLICATION = re.compile(r" with application 'kvql(?: run)?'")
 _HOW_TO_SET = re.compile(r"^HINT: (?:pass a dict: |add --set ).*\n", re.MULTILINE)
 
 

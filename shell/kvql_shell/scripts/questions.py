@@ -5,8 +5,9 @@ Scripts, ``-c`` and pipes never ask.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import replace
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeGuard
@@ -14,8 +15,10 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeGuard
 from kvql import ast, parser
 from kvql.changes import Changes
 from kvql.commands import COMMANDS
+from kvql.errors import Error
 from kvql.names import counted
 from kvql.node import changed
+from kvql.values import quote
 from kvql_shell.render.screen import safe
 from kvql_shell.scripts import side_effects
 
@@ -146,6 +149,8 @@ def question(client: Client, statement: ast.Statement, source: str, host: Host) 
     write = statement.statement if isinstance(statement, ast.Explain) and statement.analyze else statement
     if isinstance(write, ast.PurgeRows):
         return _of_purge(client, write, source, dict(host.variables))
+    if isinstance(write, ast.RestoreRevision):
+        return _of_undo(client, write, dict(host.variables))
     change = Change(_IN_USE, _OVERWRITES, named=1) if isinstance(write, ast.UpdateKey) else change_of(write)
     is_uncounted = False
     if _may_hide_changes(client, write, change):
@@ -169,6 +174,31 @@ def _of_purge(client: Client, purge: ast.PurgeRows, source: str, parameters: dic
     count = client.run(ast.DryRun(purge), parameters or None, source=source).row_count
     name = safe(purge.namespace.text)
     return f"this erases {count:,} pairs of {name} with their history; that is final{_GO_ON}" if count > 1 else None
+
+
+def _of_undo(client: Client, undo: ast.RestoreRevision, parameters: dict[str, Any]) -> str | None:
+    """Return the question before a plain range undoes the commits of several users or applications."""
+    if undo.last is None or undo.where is not None or client.transaction_state == "failed":
+        return None
+    in_range = ast.Between(ast.Column(("revision",)), undo.first, undo.last)
+    is_write = ast.Compare("=", ast.Column(("expired",)), ast.Literal(0))
+    listing = ast.ShowHistory(where=ast.And((in_range, is_write)), verbose=True)
+    origins = Counter[tuple[str | None, str | None]]()
+    # the statement reports its own errors, and an older server has no origins
+    with suppress(Error), outside(client) as other:
+        for _, _, user, _, _, _, application, *_ in other.run(listing, parameters or None).rows:
+            origins[user, application] += 1
+    if len(origins) < 2:
+        return None
+    named = [
+        f"{count:,} by {safe(user or 'the store')}" + (f" with application {safe(quote(name))}" if name else "")
+        for (user, name), count in origins.most_common(_SEVERAL)
+    ]
+    more = ", and others" if len(origins) > _SEVERAL else ""
+    ending = " (ROLLBACK undoes it)" if client.transaction_state == "open" else ""
+    return (
+        f"this undoes {origins.total():,} commits: {', '.join(named)}{more}; WHERE chooses among them{ending}{_GO_ON}"
+    )
 
 
 def _may_hide_changes(client: Client, write: ast.Statement, change: Change | None) -> bool:

@@ -43,7 +43,7 @@ def prompt(terminal: Open, request: pytest.FixtureRequest) -> Terminal:
     return opened(terminal, TERM=request.param)
 
 
-def typed(*entries: str) -> tuple[list[str], str]:
+def typed(*entries: str, application: str = "") -> tuple[list[str], str]:
     """Type entries at a prompt with the same pairs, without a terminal, and answer each question with no.
 
     Return the questions, and all that the shell has printed.
@@ -51,7 +51,10 @@ def typed(*entries: str) -> tuple[list[str], str]:
     out, asked = io.StringIO(), list[str]()
     shell = Shell(Session(Access(Target(":memory:"))), Output(out, out, Format.TABLE, Style()))
     shell.ask = lambda question: bool(asked.append(question))
-    for entry in ("PUT a 1, b 2, c 3", *entries):
+    shell.run("PUT a 1, b 2, c 3")
+    if application:
+        shell.session.client.claims = shell.session.client.claims._replace(application=application)
+    for entry in entries:
         shell.run(entry)
     shell.session.close()
     return asked, out.getvalue()
@@ -209,6 +212,23 @@ def test_the_statement_that_undoes_a_change(change: str) -> None:
     _, shown = typed(change, "RESTORE REVISION 2", "SELECT value")
     assert re.findall("to undo it: (.*)", shown) == ["RESTORE REVISION 2;", "RESTORE REVISION 3;"]
     assert shown.endswith("\n     1\n     2\n     3\n(3 rows)\n")
+
+
+@pytest.mark.parametrize(
+    ("undo", "asks"),
+    [
+        ("RESTORE REVISION 1 TO 3", True),
+        ("LET last = 3; BEGIN; RESTORE REVISION 1 TO :last ON CONFLICT KEEP LATER", True),
+        ("RESTORE REVISION 2 TO 3", False),
+        ("RESTORE REVISION 1 TO 3 WHERE application = 'v2'", False),
+        ("DRY RUN RESTORE REVISION 1 TO 3", False),
+    ],
+)
+def test_an_undo_of_several_applications_asks(undo: str, asks: bool) -> None:
+    asked, printed = typed("UPDATE a 5", "UPDATE b 5", f"{undo};", application="v2")
+    assert "ERROR" not in printed
+    start = "this undoes 3 commits: 2 by admin with application 'v2', 1 by admin"
+    assert [question.startswith(start) for question in asked] == [True] * asks
 
 
 def test_no_undo_without_a_commit_in_the_history() -> None:

@@ -83,7 +83,9 @@ class Item(NamedTuple):
     cells: frozenset[int]
     """All values, each together with the name of its column."""
     names: frozenset[str]
-    has_text: bool
+    texts: frozenset[int]
+    """Those of the ``values`` that are texts, which two rows rarely share by chance. For a lost row, only the ones that
+    no other removed row had."""
 
 
 class _Table:
@@ -127,9 +129,9 @@ class _Table:
             named.update([(name, text) for text in texts])
         commits = self._commits
         since, until = (commits.before, commits.last) if episode is None else (episode.since, episode.until)
-        has_text = any(not text[:1].isdigit() and text not in ("true", "false") for text in values)
+        words = [text for text in values if not text.lstrip("-")[:1].isdigit() and text not in ("true", "false")]
         return Item(
-            self.relation.id, since, until, _hashes(keys), _hashes(values), _hashes(named), self._names, has_text
+            self.relation.id, since, until, _hashes(keys), _hashes(values), _hashes(named), self._names, _hashes(words)
         )
 
     async def rows(self, revision: int) -> AsyncIterator[tuple[str, Mapping[str, Any]]]:
@@ -159,11 +161,14 @@ def _likeness(lost: Item, arrival: Item) -> int:
     values = lost.values or lost.keys
     shared = len(values & found)
     has_keys = bool(lost.keys) and lost.keys <= found
+    is_identified = has_keys or not lost.texts.isdisjoint(found)
     if lost.since < arrival.until and arrival.since < lost.until:
         is_same_shape = bool(lost.names) and lost.names <= arrival.names and lost.table != arrival.table
-        is_copy = 2 * shared > len(values) or (has_keys and (2 * shared == len(values) or is_same_shape))
+        is_copy = (
+            2 * shared > len(values) or (2 * shared == len(values) and is_identified) or (has_keys and is_same_shape)
+        )
     else:  # commits that others separate need more to be linked
-        is_copy = shared == len(values) and (shared > 1 or has_keys or lost.has_text)
+        is_copy = shared == len(values) and (shared > 1 or is_identified)
     return shared + len(lost.keys & found) + len(lost.cells & arrival.cells) if is_copy else 0
 
 
@@ -199,17 +204,8 @@ class Copies:
     async def _lost(self) -> AsyncIterator[Item]:
         commits = self._commits
         for undo in [one for one in self._undos.values() if one.skipped]:
-            table = await _Table.of(commits, undo.id, is_before=True)
-            async for key, episode in _episodes(commits, undo.id):
-                if key not in undo.skipped or episode.before is None:
-                    continue
-                row = table.cells(key, episode.before)
-                if not episode.is_update:
-                    yield table.item(row, episode)
-                elif episode.after is not None:
-                    cleared = cells.cleared(row, table.cells(key, episode.after))
-                    if (item := table.item(row, episode, cleared)).has_text:
-                        yield item
+            async for item in self._lost_rows(undo):
+                yield item
         before, after, _ = commits.catalogs
         for id, old in before.live.items():
             if id not in self._report.withdrawn or old.record.view is not None:
@@ -220,6 +216,30 @@ class Copies:
                 async for _, row in table.rows(commits.before):
                     if (item := table.item(row, None, columns)).values or columns is None:
                         yield item
+
+    async def _lost_rows(self, undo: PairUndo) -> AsyncIterator[Item]:
+        table = await _Table.of(self._commits, undo.id, is_before=True)
+        items = []
+        async for key, episode in _episodes(self._commits, undo.id):
+            if key not in undo.skipped or episode.before is None or len(items) > _LOST_MAX:
+                continue
+            row = table.cells(key, episode.before)
+            if not episode.is_update:
+                items.append(table.item(row, episode))
+            elif episode.after is not None:
+                cleared = cells.cleared(row, table.cells(key, episode.after))
+                if (item := table.item(row, episode, cleared)).texts:
+                    items.append(item)
+        counts = dict.fromkeys([text for item in items for text in item.texts], 0)
+        if counts:
+            async for key, episode in _episodes(self._commits, undo.id):
+                if episode.before is not None and not episode.is_update:
+                    for text in filter(
+                        counts.__contains__, table.item(table.cells(key, episode.before), episode).texts
+                    ):
+                        counts[text] += 1
+        for item in items:
+            yield item._replace(texts=frozenset([text for text in item.texts if counts[text] <= 1]))
 
     @property
     def removes(self) -> bool:

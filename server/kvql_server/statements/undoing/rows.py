@@ -258,7 +258,7 @@ class PairUndo:
         )
         if not report.keeps and not report.overwrites(conflict, current):
             self._note_skip(key, episodes)
-            return False
+            return report.fails  # then the row needs no further look
         if outcome.other_unit and now is not None:
             self._report_unit(key, outcome.other_unit, now)
         is_written = not (outcome.stays and self.values.changes_all) and self._write(key, now, outcome)

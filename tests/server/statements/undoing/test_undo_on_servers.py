@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
+from datetime import UTC, datetime
+from threading import Thread
 from typing import Any
 
 import psycopg
@@ -13,10 +15,11 @@ import redis
 import kvql
 from tests.server.frontends.http.client import HTTP, Http, basic
 from tests.server.frontends.postgres.port import connect, started
+from tests.server.statements.undoing.incidents import SETUP, Incident
 from tests.server.statements.undoing.test_accidents import ACCIDENTS
 from tests.server.statements.undoing.test_conflicts import OF_DEPENDENCIES, OF_VALUES
 from tests.server.statements.undoing.twins import SHOP, state_of
-from tests.servers import ADMIN, PASSWORD, Server
+from tests.servers import ADMIN, PASSWORD, WAIT_S, Server
 
 pytestmark = pytest.mark.long
 PARTS = 16
@@ -84,3 +87,71 @@ def test_each_port_undoes_the_commit_of_another() -> None:
         with postgres.transaction():
             postgres.execute(f"RESTORE REVISION {newest(con)}")
         assert state(con) == right
+
+
+@pytest.mark.parametrize("engine", ["etcd", "mongodb"])
+def test_an_incident_is_undone_on_each_engine(server_of: Callable[[str], Server], engine: str) -> None:
+    server = server_of(engine)
+    server.drop_namespaces()
+    incident = Incident(4)
+    with (
+        server.connect("main") as con,
+        server.connect("main", application_name="bad") as bad,
+        closing(kvql.connect(":memory:", autocommit=True)) as twin,
+    ):
+        con.executescript(SETUP)
+        first = newest(con) + 1
+        for text in incident.commits:
+            (bad if text.startswith("!") else con).executescript(text.removeprefix("!"))
+        twin.executescript("; ".join([SETUP, *[text for text in incident.commits if not text.startswith("!")]]))
+        undo = f"RESTORE REVISION {first} TO {newest(con)} WHERE application = ? {incident.counters}"
+        con.execute(f"{undo} ON CONFLICT KEEP LATER", ["bad"])
+        assert state(con) == state(twin)
+
+
+@pytest.mark.parametrize("rows", [20, 3_000, 7_000])
+def test_a_checked_undo_commits_beside_traffic(rows: int) -> None:
+    """The traffic writes the parents of restored rows, a skipped row, and new rows. It may have to wait."""
+    traffic = [
+        "UPDATE parents SET seen = seen + 1",
+        "INSERT INTO others VALUES (1, -2)",
+        "UPDATE t SET v = v + 1 WHERE id = 1",
+        "INSERT INTO t VALUES (0, 1, 'p1', 0)",
+    ]
+    with started() as server, connect(server) as app, server.connect("main", isolation="read committed") as con:
+        con.executescript(f"""
+            CREATE TABLE parents (id int PRIMARY KEY, code text UNIQUE, seen int);
+            CREATE TABLE t (id int PRIMARY KEY, up int REFERENCES parents, code text REFERENCES parents (code), v int);
+            CREATE TABLE others (id int PRIMARY KEY, t int REFERENCES t);
+            INSERT INTO parents VALUES (1, 'p1', 0), (2, 'p2', 0);
+            INSERT INTO t SELECT n, 1, 'p1', 1 FROM generate_series(1, {rows}) AS n;
+            BEGIN; UPDATE t SET up = 2, code = 'p2', v = 0; INSERT INTO t (id) VALUES (-1), (-2); COMMIT""")
+        accident = con.last_revision
+        con.executescript("UPDATE t SET v = 5 WHERE id = 1; INSERT INTO others VALUES (2, -2)")
+        con.execute("BEGIN")
+        undo = f"RESTORE REVISION {accident} WHERE user = ? ON CONFLICT DO NOTHING"
+        assert con.execute(undo, [ADMIN]).rowcount == rows
+        waiting = Thread(target=lambda: [app.execute(text) for text in traffic])
+        waiting.start()
+        waiting.join(3 if rows > 5_000 else WAIT_S)
+        assert con.execute("SELECT count(*) FROM t WHERE v = 1").fetchall() == [(rows - 1,)]
+        con.execute("COMMIT")
+        waiting.join(WAIT_S)
+        assert con.execute("SELECT sum(v), count(*) FROM t").fetchall() == [(rows + 5, rows + 2)]
+
+
+def test_the_hint_runs_on_the_postgres_port() -> None:
+    with started() as server, connect(server) as con:
+        con.execute(
+            'CREATE SCHEMA s; CREATE TABLE s."T" (id int PRIMARY KEY, "N" int); INSERT INTO s."T" VALUES (1, 1)'
+        )
+        con.execute("SET search_path = s; SET application_name = 'v2'")
+        con.execute('UPDATE "T" SET "N" = 9')
+        con.execute("SET application_name = 'v3'")
+        con.execute('UPDATE "T" SET "N" = "N" + 1')
+        where = "application = %s AND user = %s AND time > now() - interval '1 day' AND time < %s AND updated = %s"
+        with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState) as raised:
+            con.execute(f"RESTORE REVISION 1 TO %s WHERE {where}", [newest(con), "v2", ADMIN, datetime.now(UTC), 1])
+        con.execute(raised.value.diag.message_hint)
+        assert con.execute('SELECT "N" FROM "T"').fetchall() == [(2,)]
+        con.execute(f'RESTORE REVISION {newest(con)} COUNTERS ("T"."N")')
