@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.keepalive import keepalive
 from kvql.transport import core
 from kvql.transport.login import Access
 from kvql.transport.probe import check_ca, explain, system_authorities
@@ -15,7 +16,6 @@ from kvql.v1.kvql_pb2_grpc import KvqlStub
 MESSAGE_BYTES_MAX: Final = 16 * 1024 * 1024
 """Largest message that the client accepts, in bytes. The server sends far smaller ones."""
 _OPTIONS: Final = (
-    ("grpc.http2.max_pings_without_data", 0),
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.min_reconnect_backoff_ms", 20_000),  # this pause is also the time limit of an attempt to connect
     ("grpc.max_reconnect_backoff_ms", 2_000),
@@ -26,8 +26,8 @@ _OPTIONS: Final = (
 )
 
 
-_KEEPALIVE: Final = (("grpc.keepalive_time_ms", 45_000), ("grpc.keepalive_timeout_ms", 10_000))
-_KEEPALIVE_REPLICATED: Final = (("grpc.keepalive_time_ms", 12_000), ("grpc.keepalive_timeout_ms", 5_000))
+_KEEPALIVE: Final = keepalive(every_s=45, answer_s=10)
+_KEEPALIVE_REPLICATED: Final = keepalive(every_s=12, answer_s=5)
 """If another server may take over, the client notices earlier that a server has vanished. The server allows a ping
 every ten seconds."""
 
@@ -52,6 +52,8 @@ class Channel:
         other. If all fail, raise 08001 with the reason of each."""
         if self.is_ready:
             return
+        if self._channel is not None:
+            await self.abandon()
         failures: list[Error] = []
         while True:
             try:
@@ -119,6 +121,11 @@ class Channel:
         why: Error = await asyncio.to_thread(explain, target, ca, plain=self._plain, timeout_s=self._probe_s)
         assert why.sqlstate == errors.CANNOT_CONNECT
         return why
+
+    async def abandon(self) -> None:
+        """Close a broken channel, and try the next server first: to connect to one that hangs takes long."""
+        self._access.try_next()
+        await self.drop()
 
     async def drop(self) -> None:
         """Close the channel. The next ``connect`` creates a new one."""

@@ -299,8 +299,8 @@ class WireTransport:
         ``stub`` is the object with the server's methods that belongs to the broken connection.
         """
         async with self._lock:
-            if stub is self._channel.stub:
-                await self._channel.drop()
+            if stub is not None and stub is self._channel.stub:
+                await self._channel.abandon()
 
     def was_dropped(self, stub: Any) -> bool:
         """Return whether a call was cancelled because its connection broke and was closed.

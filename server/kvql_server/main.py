@@ -6,6 +6,7 @@ from __future__ import annotations
 import logging
 import os
 import sys
+import time
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Final
@@ -153,8 +154,24 @@ def make_certs(hosts: tuple[str, ...], out: str, renew: bool, authority: str | N
 def _renew(folder: Path, hosts: tuple[str, ...], authority: Path | None) -> None:
     from kvql_server.system import certs
 
-    if certs.renew(folder, hosts, authority):
-        click.echo(f"made {folder / certs.CERTIFICATE}, valid for {certs.DAYS} days; clients need nothing new")
+    done = certs.renew(folder, hosts, authority)
+    made = f"made {folder / certs.CERTIFICATE}, valid for {done.days} days"
+    if done.days is not None and done.old_end is None:
+        click.echo(f"{made}; clients need nothing new")
+    elif done.old_end is not None and not done.has_new_authority:
+        click.echo(
+            f"{made}, because its authority ends then; replace that: kvql-server certs --renew --out {authority}"
+        )
+    elif done.old_end is not None and done.old_end.timestamp() < time.time():
+        click.echo(
+            f"{made}, with a new authority, because the old one has ended on {done.old_end:%Y-%m-%d}.\n"
+            f"Give {folder / certs.CA} to all clients: they cannot connect without it."
+        )
+    elif done.old_end is not None:
+        click.echo(
+            f"{made}, because its authority ends on {done.old_end:%Y-%m-%d}. {folder / certs.CA} also contains a new "
+            f"authority now.\nGive {certs.CA} to all clients. Then run this command again for a whole year."
+        )
     else:
         click.echo(
             f"{folder / certs.CA_KEY} was gone, so there is a new authority; {folder / certs.CA} also contains the old"

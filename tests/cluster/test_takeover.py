@@ -159,6 +159,15 @@ def test_a_leader_that_hung_answers_nothing_and_ends(pair: Pair) -> None:
     connection.close()
 
 
+def test_an_open_connection_leaves_a_leader_that_stays_frozen(pair: Pair) -> None:
+    assert pair.leader.process is not None
+    with kvql.connect(pair.url, password=PASSWORD, ca=str(pair.leader.ca), autocommit=True) as connection:
+        connection.execute("PUT k 1")
+        os.kill(pair.leader.process.pid, signal.SIGSTOP)
+        # it takes 17 s; with gRPC's default for the answer to a ping, it would take more than 70
+        assert connection.execute("GET k", timeout=50).fetchone() == ("k", 1)
+
+
 def test_a_gateway_follows_the_new_leader(pair: Pair) -> None:
     with pair.leader.connect("shop") as connection:
         connection.execute("CREATE NAMESPACE shop WITH (public = TRUE)")

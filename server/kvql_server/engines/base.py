@@ -47,6 +47,7 @@ from kvql_server.engines.errors import NewerFormat as NewerFormat
 from kvql_server.engines.errors import Opening as Opening
 from kvql_server.engines.errors import OutcomeUnknown as OutcomeUnknown
 from kvql_server.engines.errors import Outdated as Outdated
+from kvql_server.engines.errors import Refused as Refused
 from kvql_server.engines.errors import Served as Served
 from kvql_server.engines.errors import StoreFull as StoreFull
 from kvql_server.engines.errors import Unreachable as Unreachable

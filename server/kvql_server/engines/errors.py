@@ -33,6 +33,19 @@ class Unreachable(EngineError):
     """The machines that keep the store do not answer. Nothing was written; a later call may work (SQLSTATE 57P03)."""
 
 
+class Refused(Unreachable):
+    """The database that keeps the store answers with an error. Clients may see ``cause``, but not the message."""
+
+    def __init__(self, message: str, cause: str, *, is_full: bool = False) -> None:
+        super().__init__(message)
+        self.cause = cause
+        self.is_full = is_full
+        self.is_repeat = False
+        """Whether an earlier attempt of the call got no answer, and may have been carried out."""
+        self.has_written_nothing = False
+        """Whether this is the certain end of an attempt to append to the log."""
+
+
 class Corrupted(EngineError):
     """The files of the store are damaged. The message names the file and the offset of the damage (SQLSTATE XX001)."""
 

@@ -23,11 +23,17 @@ def engine_error(error: base.EngineError) -> Error:
     goes only to the log."""
     if isinstance(error, base.StoreFull):
         return errors.error(errors.DISK_FULL, f"the store is full: {error}", hint="nothing was written; reads go on")
+    if isinstance(error, base.Refused) and error.is_full:
+        return engine_error(base.StoreFull(error.cause))
+    if isinstance(error, base.Refused):
+        hint = "nothing was written; see the logs of the server and of its database"
+        return errors.error(errors.UNAVAILABLE, f"the server cannot use the store: {error.cause}", hint=hint)
     if isinstance(error, base.Unreachable):
         hint = "try again later, or through another server"
         return errors.error(errors.UNAVAILABLE, "the server cannot reach the store", hint=hint).about(retry_after_s=1)
     if isinstance(error, base.OutcomeUnknown) and isinstance(error.__cause__, base.Unreachable):
-        message = "the store has not answered; whether the write was committed is unknown"
+        cause = error.__cause__.cause if isinstance(error.__cause__, base.Refused) else "the store has not answered"
+        message = f"{cause}; whether the write was committed is unknown"
         return errors.error(
             errors.OUTCOME_UNKNOWN, message, hint="read the data, or repeat it with its idempotency key"
         )

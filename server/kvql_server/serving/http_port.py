@@ -55,7 +55,7 @@ class HttpPort:
         self.url = ("http" if near else "https") + local_url(host, self.port).removeprefix("kvql")
 
     def _hosts(self) -> list[str]:
-        return self._names + ([] if self._certificates is None else certs.described(self._certificates.current)[0])
+        return self._names + ([] if self._certificates is None else certs.host_names(self._certificates.current))
 
     def lead(self, service: Service) -> None:
         from kvql_server.frontends.http.served import Served

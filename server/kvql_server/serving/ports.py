@@ -22,7 +22,7 @@ from kvql_server.frontends.postgres.wire import failure
 from kvql_server.frontends.redis.server import RedisServer
 from kvql_server.frontends.shared.listener import Listener, listen
 from kvql_server.serving import http_port
-from kvql_server.system import certs, exits
+from kvql_server.system import exits
 from kvql_server.system.config import address
 from kvql_server.system.exits import StartError
 from kvql_server.system.figures import Gauge
@@ -89,8 +89,7 @@ class Ports:
             yield "commits_total", self.followed[0]
             yield "lag_seconds", round(time.monotonic() - self.followed[1], 3)
         if self.certificates is not None:
-            ends = certs.described(self.certificates.current)[1]
-            yield "certificate_days", round((ends.timestamp() - time.time()) / 86_400, 1)
+            yield "certificate_days", round((self.certificates.end.timestamp() - time.time()) / 86_400, 1)
 
     def load_certificates(self, settings: Settings) -> Certificates | None:
         self.certificates = self.certificates or listening.certificates(settings, self.port)

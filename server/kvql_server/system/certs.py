@@ -10,14 +10,16 @@ import datetime
 import fcntl
 import ipaddress
 import os
+import re
 import stat
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import lru_cache
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from cryptography import x509
+from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
@@ -29,6 +31,17 @@ DAYS: Final = 365
 AUTHORITY_DAYS: Final = 10 * 365
 CA, CA_KEY, CERTIFICATE, KEY = "ca.pem", "ca.key", "server.pem", "server.key"
 _AUTHORITY: Final = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "KVQL server authority")])
+
+
+_HOST: Final = re.compile(r"(\*\.)?([\w-]{1,63}\.)*[\w-]{1,63}\.?", re.ASCII)
+
+
+class Renewal(NamedTuple):
+    days: int | None
+    """For how many days the server's new certificate is valid, or None if it has got none."""
+    old_end: datetime.datetime | None = None
+    """The end of the authority that was found, if that comes before a whole year is over."""
+    has_new_authority: bool = False
 
 
 class CertificateError(Exception):
@@ -61,36 +74,61 @@ def make(folder: Path, hosts: Sequence[str], *, force: bool = False) -> bool:
     return True
 
 
-def renew(folder: Path, hosts: Sequence[str] = (), authority: Path | None = None) -> bool:
+def renew(folder: Path, hosts: Sequence[str] = (), authority: Path | None = None) -> Renewal:
     """Sign a new certificate for the server in ``folder``, with the authority in this folder or another one. A running
     server uses it for new connections. The server keeps its private key, or gets one if it has none.
 
-    ``hosts`` are the names by which clients reach the server; by default, those of the old certificate. If the private
-    key of the authority is gone, make a new authority, add it to ``ca.pem``, and return False: clients must get this
-    file before the server's certificate can be renewed.
+    ``hosts`` are the names by which clients reach the server; by default, those of the old certificate.
+
+    If the folder's own authority ends within a year, or its private key is gone, add a new one to ``ca.pem``. It signs
+    only the next time, because clients must get this file first, unless the old one has ended already.
     """
     source = authority or folder
+    given = _names(hosts)
     with _locked(folder):
         if not (source / CA_KEY).exists() and authority is None:
-            ca_key = _new_key()
-            added = _authority(ca_key).public_bytes(Encoding.PEM)
-            private_file.write(folder / CA, added + _read(folder / CA), 0o644)
-            private_file.write(folder / CA_KEY, _private(ca_key))
-            return False
+            _add_authority(folder)
+            return Renewal(None, has_new_authority=True)
         known, ca_key = _read(source / CA), _load_key(source / CA_KEY)
         ca = next(
             (each for each in _certificates(source / CA, known) if each.public_key() == ca_key.public_key()), None
         )
         if ca is None:
             raise CertificateError(f"{source / CA_KEY} belongs to none of the authorities in {source / CA}")
-        names = _names(hosts) if hosts else _names_in(folder / CERTIFICATE)
+        end = ca.not_valid_after_utc
+        if end <= _now() and authority is not None:
+            raise CertificateError(
+                f"the authority in {source} has ended on {end:%Y-%m-%d}; replace it first: "
+                f"kvql-server certs --renew --out {source}"
+            )
+        names = given or _names_in(folder / CERTIFICATE)
         key = _new_key() if are_missing(folder) else _load_key(folder / KEY)
         private_file.write(folder / CA, known, 0o644)
+        is_ending = end < _now() + datetime.timedelta(days=DAYS)
+        if is_ending and authority is None:
+            successor = _add_authority(folder)
+            if end <= _now():
+                ca, ca_key = successor
         server = _server(key.public_key(), ca_key, ca, names)
         private_file.write(folder / CERTIFICATE, server.public_bytes(Encoding.PEM), 0o644)
         if are_missing(folder):
             private_file.write(folder / KEY, _private(key))
-    return True
+    days = round((server.not_valid_after_utc - _now()) / datetime.timedelta(days=1))
+    return Renewal(days, end if is_ending else None, is_ending and authority is None)
+
+
+def _add_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
+    """Make a new authority, and put it into ``ca.pem`` before those that have not ended."""
+    key = _new_key()
+    made = _authority(key)
+    kept = [one for one in _certificates(folder / CA, _read(folder / CA)) if one.not_valid_after_utc > _now()]
+    private_file.write(folder / CA, b"".join([one.public_bytes(Encoding.PEM) for one in (made, *kept)]), 0o644)
+    private_file.write(folder / CA_KEY, _private(key))
+    return made, key
+
+
+def _now() -> datetime.datetime:
+    return datetime.datetime.now(datetime.UTC)
 
 
 @contextmanager
@@ -154,13 +192,14 @@ def _is_ours(certificate: Path) -> bool:
         return False
 
 
-def _builder(days: int) -> x509.CertificateBuilder:
-    now = datetime.datetime.now(datetime.UTC)
+def _builder(days: int, issuer: x509.Certificate | None = None) -> x509.CertificateBuilder:
+    now = _now()
+    end = now + datetime.timedelta(days=days)
     return (
         x509.CertificateBuilder()
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - datetime.timedelta(minutes=5))
-        .not_valid_after(now + datetime.timedelta(days=days))
+        .not_valid_after(end if issuer is None else min(end, issuer.not_valid_after_utc))
     )
 
 
@@ -196,7 +235,7 @@ def _server(
 ) -> x509.Certificate:
     """Sign a certificate for the public key of a server."""
     return (
-        _builder(DAYS)
+        _builder(DAYS, ca)
         .subject_name(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, str(names[0].value)[:64])]))
         .issuer_name(ca.subject)
         .public_key(key)
@@ -216,16 +255,20 @@ def _names(hosts: Sequence[str]) -> list[x509.GeneralName]:
     wanted = list(dict.fromkeys(hosts))
     if "localhost" in wanted:
         wanted += [address for address in ("127.0.0.1", "::1") if address not in wanted]
-    names: list[x509.GeneralName] = []
-    for host in wanted:
-        try:
-            names.append(x509.IPAddress(ipaddress.ip_address(host)))
-        except ValueError:
-            try:
-                names.append(x509.DNSName(host.encode("idna").decode() if not host.isascii() else host))
-            except (ValueError, UnicodeError):
-                raise CertificateError(f"{host!r} is neither a host name nor an address") from None
-    return names
+    return list(dict.fromkeys(map(_name, wanted)))
+
+
+def _name(host: str) -> x509.GeneralName:
+    with suppress(ValueError):
+        is_bracketed = host.startswith("[") and host.endswith("]")
+        return x509.IPAddress(ipaddress.ip_address(host[1:-1] if is_bracketed else host))
+    with suppress(ValueError):
+        name = host if host.isascii() else host.encode("idna").decode()
+        if len(name) <= 253 and _HOST.fullmatch(name):
+            return x509.DNSName(name)
+    raise CertificateError(
+        f"{host!r} is neither a host name nor an address; write --host once for each name, without kvql:// or a port"
+    )
 
 
 def name_for(folder: Path, host: str) -> str | None:
@@ -241,11 +284,24 @@ def name_for(folder: Path, host: str) -> str | None:
 
 
 @lru_cache(maxsize=1)
-def described(certificate: bytes) -> tuple[list[str], datetime.datetime]:
-    """Return the host names in a certificate that ``load`` has returned, and when it expires."""
+def host_names(certificate: bytes) -> list[str]:
+    """Return the host names in a certificate that ``load`` has returned."""
     leaf = x509.load_pem_x509_certificate(certificate)
     found = [one.value for one in leaf.extensions if isinstance(one.value, x509.SubjectAlternativeName)]
-    return [name for one in found for name in one.get_values_for_type(x509.DNSName)], leaf.not_valid_after_utc
+    return [name for one in found for name in one.get_values_for_type(x509.DNSName)]
+
+
+def last_valid(folder: Path, certificate: bytes) -> datetime.datetime:
+    """Return when clients stop accepting a certificate: at its own end, or that of its authority if this is earlier."""
+    chain = x509.load_pem_x509_certificates(certificate)
+    ends = []
+    with suppress(CertificateError):
+        for one in _certificates(folder / CA, _read(folder / CA)):
+            with suppress(ValueError, TypeError, InvalidSignature):
+                chain[-1].verify_directly_issued_by(one)
+                ends.append(one.not_valid_after_utc)
+    own_end = min(one.not_valid_after_utc for one in chain)
+    return min(own_end, max(ends, default=own_end))
 
 
 def authorities(folder: Path) -> bytes | None:

@@ -52,7 +52,7 @@ DESCRIPTIONS: Final = {
     "backup_failed": "1 if the last attempt to write that backup or to remove its old points has failed, otherwise 0.",
     "leader": "1 if this server carries out statements, 0 if it is a standby or waits for MongoDB.",
     "lag_seconds": "On a standby server, the time since it last had all commits of the leader.",
-    "certificate_days": "The days until the server's certificate expires.",
+    "certificate_days": "The days until the server's certificate or its authority expires.",
 }
 
 

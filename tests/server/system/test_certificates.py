@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime
 import ssl
 from pathlib import Path
 
@@ -53,6 +54,55 @@ def test_a_renewal_needs_nothing_new_at_the_clients(tmp_path: Path) -> None:
     assert leaf(tmp_path) != old and names(tmp_path) == ["db.example.com"]
     assert verifies(tmp_path, tmp_path / certs.CA)
     certs.load(tmp_path)
+
+
+@pytest.mark.parametrize("host", ["db:7443", "a,b", "kvql://db", "", " ", "a..b", "[db]", "a b", "db\n", "x" * 64])
+def test_a_wrong_host_is_refused(tmp_path: Path, host: str) -> None:
+    for renew in ((), ("--renew",)):
+        done = run("--host", host, "--out", tmp_path / "certs", *renew)
+        assert done.exit_code == 1 and "neither a host name nor an address" in done.output
+    assert not list(tmp_path.iterdir())
+
+
+def test_unusual_hosts_are_accepted(tmp_path: Path) -> None:
+    certs.make(tmp_path, ["*.example.com", "my_db", "bücher.example", "[::1]"])
+    assert names(tmp_path) == ["*.example.com", "my_db", "xn--bcher-kva.example"]
+    assert certs.name_for(tmp_path, "::1") is None
+
+
+def with_old_authority(folder: Path, days_left: int) -> bytes:
+    """Make certificates whose authority ends after so many days, and return the clients' ``ca.pem``."""
+    then = certs._now() - datetime.timedelta(days=certs.AUTHORITY_DAYS - days_left)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(certs, "_now", lambda: then)
+        certs.make(folder, ["localhost"])
+    return (folder / certs.CA).read_bytes()
+
+
+def test_an_ending_authority_is_replaced_in_two_steps(tmp_path: Path) -> None:
+    (old := tmp_path / "old.pem").write_bytes(with_old_authority(tmp_path, 30))
+    further = run("--out", tmp_path / "b", "--authority", tmp_path)
+    assert "valid for 30 days, because its authority ends" in further.output
+    assert "valid for 30 days" in run("--renew", "--out", tmp_path).output
+    assert verifies(tmp_path, old) and verifies(tmp_path, tmp_path / certs.CA)
+    assert "valid for 365 days" in run("--renew", "--out", tmp_path).output
+    assert verifies(tmp_path, tmp_path / certs.CA) and verifies(tmp_path / "b", tmp_path / certs.CA)
+
+
+def test_an_ended_authority_is_replaced_at_once(tmp_path: Path) -> None:
+    old = with_old_authority(tmp_path, -1)
+    assert run("--out", tmp_path / "b", "--authority", tmp_path).exit_code == 1
+    assert "cannot connect without it" in run("--renew", "--out", tmp_path).output
+    assert verifies(tmp_path, tmp_path / certs.CA) and old not in (tmp_path / certs.CA).read_bytes()
+
+
+def test_a_certificate_counts_only_until_its_authority_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with_old_authority(tmp_path, 30)
+    builder = certs._builder
+    monkeypatch.setattr(certs, "_builder", lambda days, _=None: builder(days))  # as release 0.4.0 signs
+    certs.renew(tmp_path)
+    assert (leaf(tmp_path).not_valid_after_utc - certs._now()).days == 364
+    assert (certs.last_valid(tmp_path, certs.load(tmp_path)[1]) - certs._now()).days == 29
 
 
 def test_a_further_server_has_the_same_authority(tmp_path: Path) -> None:

@@ -2,9 +2,11 @@
 
 import json
 import logging
+import os
 import shutil
 import signal
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -163,3 +165,24 @@ def test_a_program_gets_xx001_for_any_damage_in_a_layer(tmp_path):
             except kvql.Error as e:
                 codes.add(e.sqlstate)
     assert codes == {"XX001"}
+
+
+@pytest.mark.long
+@pytest.mark.timeout(400)
+def test_a_frozen_client_loses_its_locks(started):
+    server = started()
+    locking = "SELECT id FROM t FOR UPDATE"
+    program = (
+        f"import kvql, os, signal; con = kvql.connect('{server.url}', ca='{server.ca}'); "
+        f"con.execute('{locking}').fetchall(); os.kill(os.getpid(), signal.SIGSTOP)"
+    )
+    with server.connect() as connection:
+        connection.executescript("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)")
+        with subprocess.Popen([sys.executable, "-c", program], env=server.environment) as client:
+            try:
+                assert os.WIFSTOPPED(os.waitpid(client.pid, os.WUNTRACED)[1])
+                assert figures(connection)["locks"] > 0
+                # it takes 40 s, and the statement may wait for 60
+                assert connection.execute(locking).fetchall() == [(1,)]
+            finally:
+                client.kill()

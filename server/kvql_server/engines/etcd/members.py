@@ -11,6 +11,7 @@ from typing import Any, Final, Protocol
 import grpc
 from google.protobuf.message import Message
 
+from kvql.keepalive import keepalive
 from kvql_server.engines.etcd import etcd_pb2 as pb
 from kvql_server.engines.etcd.address import Address, quota_of
 from kvql_server.engines.etcd.metrics import read_status
@@ -33,7 +34,7 @@ _OPTIONS: Final = [
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.max_reconnect_backoff_ms", 1_000),
-    ("grpc.keepalive_time_ms", 10_000),
+    *keepalive(every_s=10, answer_s=10),
 ]
 _STATUS_S: Final = 2.0
 _NO_ANSWER: Final = (

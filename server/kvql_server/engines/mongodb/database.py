@@ -32,6 +32,11 @@ RESTORED: Final = (
 class Silent(Exception):
     """Raised if MongoDB has not answered a call, or has answered with an error that may pass."""
 
+    def __init__(self, message: str = "", cause: str = "") -> None:
+        super().__init__(message)
+        self.cause = cause
+        """The name of the error, if MongoDB has answered."""
+
 
 class Header(NamedTuple):
     """The identity of a store, and its newest checkpoint. ``slot`` is negative while a copy fills the store."""
@@ -213,11 +218,21 @@ def _cancellable() -> Iterator[None]:
 async def patiently(call: Callable[P, Awaitable[T]], *arguments: P.args, **named: P.kwargs) -> T:
     """Repeat a call until it is answered. Raises ``Unreachable`` after ``PATIENCE_S``."""
     ends_s, pause_s = time.monotonic() + PATIENCE_S, 0.001
+    is_repeat = False
     while True:
         try:
             with _cancellable():
                 return await call(*arguments, **named)
+        except base.Refused as e:
+            e.is_repeat = is_repeat
+            raise
         except Silent as e:
+            is_repeat = True
+            if time.monotonic() > ends_s and e.cause:
+                _LOG.warning("MongoDB keeps answering with an error: %s: %s", e.cause, e)
+                refusal = base.Refused(f"MongoDB keeps answering with an error: {e}", f"MongoDB answers {e.cause}")
+                refusal.is_repeat = True
+                raise refusal from e
             if time.monotonic() > ends_s:
                 _LOG.warning("MongoDB does not answer: %s", e)
                 raise base.Unreachable(f"MongoDB does not answer: {e}") from e

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import logging
+import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from datetime import UTC
@@ -17,6 +19,7 @@ from kvql_server.engines.mongodb.database import RESTORED, Choice, Header, Newes
 from kvql_server.engines.mongodb.records import Record, Span, as_record, encode
 from kvql_server.engines.peers import Summary, Test
 
+_LOG: Final = logging.getLogger("kvql.server")
 Document = dict[str, Any]
 CALL_S: Final = 8
 """After so many seconds without an answer, a call is given up and sent again."""
@@ -27,11 +30,17 @@ _WRITES_MAX, _WRITE_BYTES = 1000, 8 << 20
 _RECORDS_MAX, _MARKS_MAX = 256, 10_000
 _MAJORITY: Final = {"w": "majority"}
 _DUPLICATE, _INVALID, _OTHER_COLLECTION = 11000, 121, 361
-_DENIED: Final = (13, 18, 8000)
+_DENIED: Final = {13: "Unauthorized", 18: "AuthenticationFailed", 8000: "AtlasError"}
 """MongoDB's codes for a missing right and a failed login."""
+_FULL: Final = {14031: "OutOfDiskSpace", 12501: "QuotaExceeded"}
+_WARN_S: Final = 60.0
 _TYPES: Final = {int: ["int", "long"], str: ["string"]}
 _INDEXES: Final = {"log": [{"t": 1, "_id": 1}, {"last": 1}], "pairs": [{"x": 1}, {"d": 1}], "history": [{"u": 1}]}
 _SHARDED: Final = ("pairs", "history")
+
+
+def _name_of(error: Mapping[str, Any]) -> str:
+    return str(error.get("codeName") or f"error {error.get('code')}")
 
 
 def _within(span: Span) -> Document:
@@ -86,6 +95,7 @@ class Driver:
         """For ``log`` and for ``pairs``: the cluster time that a member must have reached before it answers a read."""
         self._uuids: dict[str, Any] = {}
         self.failed: str | None = None
+        self._warn_at_s = 0.0
 
     # ── commands ──────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -94,16 +104,27 @@ class Driver:
         try:
             yield
         except errors.PyMongoError as e:
-            if isinstance(e, errors.OperationFailure):
-                self._check_collection(e.code)
-                if e.code in _DENIED:
-                    raise base.Unreachable(f"MongoDB refuses the user: {(e.details or {}).get('errmsg', e)}") from None
-            raise Silent(str(e).partition(", Topology Description")[0]) from e
+            cause = ""
+            if isinstance(e, errors.OperationFailure) and not e.timeout:
+                answer = {"code": e.code, "errmsg": str(e), **(e.details or {})}
+                self._check_lasting(answer)
+                cause = _name_of(answer)
+            raise Silent(str(e).partition(", Topology Description")[0], cause) from e
 
-    def _check_collection(self, code: int | None) -> None:
+    def _check_lasting(self, error: Mapping[str, Any]) -> None:
+        """Raise ``Unreachable`` for an error of MongoDB that a repeat would get again."""
+        code = error["code"]
         if code == _OTHER_COLLECTION:
             self.failed = RESTORED
             raise base.Unreachable(RESTORED)
+        if code not in _DENIED and code not in _FULL:
+            return
+        what = "MongoDB has no space left" if code in _FULL else "MongoDB refuses the user"
+        cause = f"{what} ({(_DENIED | _FULL)[code]})"
+        if time.monotonic() >= self._warn_at_s:
+            self._warn_at_s = time.monotonic() + _WARN_S
+            _LOG.warning("%s", cause)  # MongoDB's message can quote the command, with its values
+        raise base.Refused(f"{what}: {error['errmsg']}", cause, is_full=code in _FULL) from None
 
     def _attached(self, command: Document) -> Document:
         """Let MongoDB refuse a command if its collection is not the one that ``attach`` has seen."""
@@ -143,9 +164,10 @@ class Driver:
         failures = reply.get("writeErrors", ())
         wrong = [one for one in failures if one["code"] not in (_DUPLICATE, _INVALID)]
         for one in wrong:
-            self._check_collection(one["code"])
+            self._check_lasting(one)
         if wrong or "writeConcernError" in reply:
-            raise Silent((wrong[0] if wrong else reply["writeConcernError"])["errmsg"])
+            first = wrong[0] if wrong else reply["writeConcernError"]
+            raise Silent(first["errmsg"], _name_of(first))
         return [one["index"] for one in failures]
 
     # ── the store ─────────────────────────────────────────────────────────────────────────────────────────────

@@ -143,7 +143,12 @@ class Log:
     async def append(self, record: Record) -> None:
         """Try to append a record. Afterwards the window has the record of its slot, whoever has written it."""
         begun = self._now()
-        if await self.change(self.database.append, record):
+        try:
+            is_appended = await self.change(self.database.append, record)
+        except base.Refused as e:
+            e.has_written_nothing = not e.is_repeat
+            raise
+        if is_appended:
             self.take([record])
             self._confirmed(*begun)  # the slot was free, so the log ended before it
         else:

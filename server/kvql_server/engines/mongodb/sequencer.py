@@ -128,6 +128,8 @@ class Sequencer:
         except (base.Unreachable, base.Closed) as e:
             if (landed := self._landed[name]) is not None:
                 return landed if landed.group.body else None
+            if isinstance(e, base.Refused) and e.has_written_nothing and not proposal.is_doubtful:
+                raise
             raise base.OutcomeUnknown(str(e)) from e
         finally:
             del self._landed[name]

@@ -28,6 +28,14 @@ class Certificates:
         self._looked_s = time.monotonic()
         self._current = self._in_grpc = certs.load(folder)
         self._context = self._new_context()
+        self._note_end()
+
+    def _note_end(self) -> None:
+        self.end = certs.last_valid(self._folder, self.current)
+        if self.end.timestamp() < time.time():
+            _LOG.error(
+                "clients refuse the certificate, because its authority has ended; run: kvql-server certs --renew"
+            )
 
     def credentials(self) -> grpc.ServerCredentials:
         """Return credentials for gRPC, which asks for a new certificate at each connection."""
@@ -77,6 +85,7 @@ class Certificates:
             _LOG.error("the new certificate cannot be used, so the server keeps the old one: %s", e)
         else:
             _LOG.info("the server uses the new certificate in %s", self._folder)
+            self._note_end()
 
     def _versions(self) -> list[tuple[int, int] | None]:
         """Return what changes when the files are replaced."""

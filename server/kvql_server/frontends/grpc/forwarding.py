@@ -20,6 +20,7 @@ import grpc
 from kvql import errors
 from kvql.codec import STATUS_DETAILS
 from kvql.errors import Error
+from kvql.keepalive import keepalive
 from kvql_server.catalog.throttle import address_of
 from kvql_server.frontends.grpc.status import Status, status_of
 from kvql_server.system import certs
@@ -42,8 +43,7 @@ _OPTIONS: Final = [
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.max_reconnect_backoff_ms", 1_000),
-    ("grpc.keepalive_time_ms", 30_000),
-    ("grpc.keepalive_timeout_ms", 10_000),
+    *keepalive(every_s=30, answer_s=10),
 ]
 
 

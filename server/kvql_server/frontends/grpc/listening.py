@@ -13,6 +13,7 @@ from typing import Final
 
 import grpc
 
+from kvql.keepalive import keepalive
 from kvql_server.frontends.grpc.certificate_reload import Certificates
 from kvql_server.system import certs, exits, hangup
 from kvql_server.system.exits import StartError
@@ -75,8 +76,7 @@ def listener(
             ("grpc.so_reuseport", 0),
             ("grpc.max_receive_message_length", settings.message_bytes_max),
             ("grpc.max_send_message_length", settings.message_bytes_max),
-            ("grpc.keepalive_time_ms", 30_000),
-            ("grpc.keepalive_timeout_ms", 10_000),
+            *keepalive(every_s=30, answer_s=10),
             ("grpc.http2.min_ping_interval_without_data_ms", 10_000),
             ("grpc.keepalive_permit_without_calls", 1),
             ("grpc.http2.max_ping_strikes", 5),
