@@ -74,7 +74,9 @@ const chosenInCommit = new Map();
 /** False for a server before 0.5.0, which `kvql ui` may have opened. */
 let hasOrigins = true;
 
-export const showTimeline = () => showOf(table.value);
+export function showTimeline() {
+  return showOf(table.value);
+}
 
 /** Lists the commits that have changed one row. */
 export function showCommitsOf(namespace, ofKey) {
