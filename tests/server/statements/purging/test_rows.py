@@ -70,6 +70,18 @@ def test_other_rows_can_be_undone(store):
     assert store("SELECT * FROM people") == [("bob", "Bob", "free")]
 
 
+@pytest.mark.parametrize("option", ["", "ON CONFLICT DO NOTHING", "ON CONFLICT KEEP LATER", "ON CONFLICT DO UPDATE"])
+def test_an_undo_of_chosen_commits_skips_the_erased_rows(store, option):
+    store("CREATE TABLE t (id text PRIMARY KEY, a text, b int); INSERT INTO t VALUES ('secret', 'x', 0), ('b', 'y', 0)")
+    first = store.revision_of("UPDATE t SET a = NULL COMMENT 'job'")
+    store("UPDATE t SET b = 1")
+    store("DELETE FROM t COMMENT 'job'")
+    last = store.revision_of("PURGE FROM t WHERE id = 'secret'; INSERT INTO t VALUES ('c', 'z', 0)")
+    store(f"RESTORE REVISION {first} TO {last} WHERE comment = 'job' {option}")
+    assert "skipped 2 changes of rows that PURGE has erased" in store.notices
+    assert store("SELECT * FROM t") == [("b", "y", 1), ("c", "z", 0)]
+
+
 def test_other_rows_with_the_same_key_keep_their_history(store):
     store("CREATE TABLE t (id int PRIMARY KEY, name text); INSERT INTO t VALUES (1, 'earlier')")
     first_gone = store.revision_of("DELETE FROM t")

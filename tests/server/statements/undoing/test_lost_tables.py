@@ -78,3 +78,15 @@ def test_a_range_with_a_write_of_only_that_table_is_blocked(store):
     last = store.revision_of("INSERT INTO live VALUES (3); UPDATE kept SET n = 3")
     store("INSERT INTO live VALUES (4)")
     assert blocked(store, f"RESTORE REVISION {first} TO {last}")
+
+
+@pytest.mark.parametrize("loss", LOSSES.values(), ids=LOSSES)
+def test_moved_rows_of_chosen_commits_stay(store, loss):
+    first = store.revision_of("UPDATE kept SET n = 2; UPDATE kept SET n = 3")
+    store("INSERT INTO kept VALUES (20, 0)")
+    last = store.revision_of("BEGIN; INSERT INTO kept SELECT id, 0 FROM live; DELETE FROM live; COMMIT")
+    store(loss)
+    undo = f"RESTORE REVISION {first} TO {last} WHERE revision IN ({first}, {last})"
+    assert blocked(store, undo)
+    store(f"{undo} ON CONFLICT DO NOTHING")
+    assert store("SELECT * FROM kept") == [(1, 0), (2, 0), (10, 2), (20, 0)]
