@@ -72,13 +72,17 @@ class Connection(AsyncConnection):
         *,
         timeout: float | None = None,
         after: str | None = None,
+        progress: bool | float = False,
+        end_on_grant: bool = False,
     ) -> Watch:
         """Watch the changes of a namespace: ``async for event in con.watch("WATCH shop")``.
 
         ``SELECT * FROM ns WHERE …`` watches the selected pairs. ``timeout`` is the number of seconds to wait for the
         next event before iteration stops. To continue an earlier watch, pass its ``position`` as ``after``.
+        ``progress`` and ``end_on_grant`` are those of ``kvql.Connection.watch``.
         """
-        return Watch(self._client.watch(statement, parameters, after), timeout)
+        events = self._client.watch(statement, parameters, after, progress=progress, end_on_grant=end_on_grant)
+        return Watch(events, timeout)
 
     async def _run(
         self, statement: str | ast.Statement, parameters: Given, timeout: float | None, key: bytes | str | None = None

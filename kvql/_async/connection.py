@@ -398,14 +398,20 @@ class AsyncConnection:
         *,
         timeout: float | None = None,
         after: str | None = None,
+        progress: bool | float = False,
+        end_on_grant: bool = False,
     ) -> AsyncWatch:
         """Watch the changes of a namespace. The result is an iterator over its events.
 
         ``statement`` is a WATCH, or ``SELECT * FROM ns WHERE …`` to watch the selected pairs. ``timeout`` is the number
         of seconds to wait for the next event before iteration stops. To continue an earlier watch, pass its
         ``position`` as ``after``.
+
+        With ``progress``, the watch also returns the events COMMIT and PROGRESS; a number is the interval of PROGRESS
+        in seconds, and True means 1. A watch fails with 72000 when you lose the right to read some keys. With
+        ``end_on_grant``, it also does so when you may read more keys.
         """
-        events = self._client.watch(statement, parameters, after)
+        events = self._client.watch(statement, parameters, after, progress=progress, end_on_grant=end_on_grant)
         return AsyncWatch(events, timeout)  # sync: return Watch(events, timeout).open()
 
     # ── transactions ──────────────────────────────────────────────────────────────────────────────────────────────

@@ -271,7 +271,9 @@ class BaseClient:
         for part in ahead(request):
             yield Prepared(partial(_itself, part))
 
-    def _watch(self, statement: str | ast.Statement, parameters: Given, after: str | None) -> AsyncEvents:
+    def _watch(
+        self, statement: str | ast.Statement, parameters: Given, after: str | None, options: pb.WatchCommand
+    ) -> AsyncEvents:
         """Return the events of a watch, which begins outside of any open transaction when they are first read."""
         self.check_open()
         parsed, source = self.read(statement)
@@ -280,6 +282,7 @@ class BaseClient:
         except Error as e:
             raise located(e, source) from None
         request.namespace = self.namespace
+        request.watch.MergeFrom(options)
         if after is not None:
             resume(request, after)
         return self._events(request, source)

@@ -6,12 +6,13 @@ from collections.abc import Callable, Coroutine
 from typing import Any, NamedTuple
 
 from kvql import ast, errors
-from kvql.client.lane import located
+from kvql.client.lane import deadline_ms, located
 from kvql.client.rows import as_python
 from kvql.errors import Error
 from kvql.node import found
 from kvql.transport import Watched
 from kvql.transport.fetching import position_after
+from kvql.v1 import kvql_pb2 as pb
 
 
 class Event(NamedTuple):
@@ -20,6 +21,9 @@ class Event(NamedTuple):
     ``event`` is PUT, UPDATE, DELETE or EXPIRE; or ENTER or LEAVE if the change makes the pair match the condition or
     stop matching it. A watch WITH INITIAL begins with an INITIAL event for each existing pair, and a LIVE event without
     a key after them. ``by`` is the name of the user; it is None for EXPIRE.
+
+    A watch with ``progress`` has two more events without a key. COMMIT follows the last event of each commit. PROGRESS
+    says that you have all changes up to ``revision``, and up to the time in ``value`` by the server's clock.
     """
 
     event: str
@@ -28,6 +32,13 @@ class Event(NamedTuple):
     old_value: Any
     value: Any
     by: str | None
+
+
+def watch_options(progress: bool | float, end_on_grant: bool) -> pb.WatchCommand:
+    """Return the fields of a watch for these arguments of ``Connection.watch``."""
+    if not isinstance(progress, int | float) or not progress >= 0:
+        raise errors.error(errors.INVALID, f"invalid progress={progress!r}", hint="pass True, or a number of seconds")
+    return pb.WatchCommand(progress_ms=deadline_ms(progress) if progress else 0, end_on_grant=bool(end_on_grant))
 
 
 class AsyncEvents:

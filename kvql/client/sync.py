@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from kvql import ast
 from kvql.client.base import BaseClient
-from kvql.client.events import Events
+from kvql.client.events import Events, watch_options
 from kvql.client.lane import CONTROL, Lane
 from kvql.client.rows import AsyncRows, Row, Rows, computed, whole_if_small
 from kvql.client.shield import Shield
@@ -200,9 +200,17 @@ class Client(BaseClient):
 
         result.rows = Rows(more, rows.close, rows.first)
 
-    def watch(self, statement: str | ast.Statement, parameters: Given = None, after: str | None = None) -> Events:
+    def watch(
+        self,
+        statement: str | ast.Statement,
+        parameters: Given = None,
+        after: str | None = None,
+        *,
+        progress: bool | float = False,
+        end_on_grant: bool = False,
+    ) -> Events:
         """Watch the changes of a namespace. The connection can execute other statements at the same time."""
-        return Events(self._watch(statement, parameters, after), self._waiting())
+        return Events(self._watch(statement, parameters, after, watch_options(progress, end_on_grant)), self._waiting())
 
     def watch_exactly(self, request: pb.Request) -> Events:
         """Watch with a compiled request. JSON values stay ``Json``, so that their numbers keep their text."""

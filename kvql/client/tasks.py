@@ -9,7 +9,7 @@ from typing import Any, Final, cast
 
 from kvql import ast
 from kvql.client.base import BaseClient
-from kvql.client.events import AsyncEvents
+from kvql.client.events import AsyncEvents, watch_options
 from kvql.client.lane import Lane, LastCommit
 from kvql.client.messages import Tally
 from kvql.client.pipeline import Pipeline
@@ -145,9 +145,17 @@ class AsyncClient(BaseClient):
         pipeline.pause = self._shared.pause
         return await pipeline.rows(statement, rows, source)
 
-    def watch(self, statement: str | ast.Statement, parameters: Given = None, after: str | None = None) -> AsyncEvents:
+    def watch(
+        self,
+        statement: str | ast.Statement,
+        parameters: Given = None,
+        after: str | None = None,
+        *,
+        progress: bool | float = False,
+        end_on_grant: bool = False,
+    ) -> AsyncEvents:
         """Watch the changes of a namespace. Other tasks can use the connection at the same time."""
-        return self._watch(statement, parameters, after)
+        return self._watch(statement, parameters, after, watch_options(progress, end_on_grant))
 
     def give_back(self) -> None:
         """Let other tasks use this client's lane. No transaction may be open in it. May be called more than once."""

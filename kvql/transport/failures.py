@@ -21,6 +21,13 @@ def too_long(size: int) -> Error:
     return error
 
 
+def too_old(feature: str) -> Error:
+    """Create the error for a watch whose server ignores changes of rights."""
+    error = errors.error(errors.NOT_SUPPORTED, f"the server is too old for {feature}", hint="upgrade it to 0.5.0")
+    error.unsent = True
+    return error
+
+
 def outcome_unknown(why: str) -> Error:
     return errors.error(
         errors.OUTCOME_UNKNOWN,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import time
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -11,6 +12,7 @@ import msgspec
 from kvql import errors
 from kvql.codec import with_checksum
 from kvql.v1 import kvql_pb2 as pb
+from kvql.values import from_micros
 
 if TYPE_CHECKING:
     import asyncio
@@ -91,7 +93,43 @@ def position_after(position: str, row: tuple[Any, ...]) -> str:
     Only the server knows what its positions mean. ``Progress`` in kvql.proto says how to add an event to one.
     """
     content, checksum = position.split(".")[-3:][:2]  # leave out an event that was added before
-    return with_checksum(f"{row[1]}.{row[2].encode().hex()}.{content}.{checksum}")
+    key = row[2] or ""  # COMMIT and PROGRESS have no key: they follow all events of their revision
+    return with_checksum(f"{row[1]}.{key.encode().hex()}.{content}.{checksum}")
+
+
+class Marks:
+    """Adds the events COMMIT and PROGRESS to a watch that asks for its progress."""
+
+    def __init__(self, progress_ms: int) -> None:
+        self._interval_s = progress_ms / 1000
+        self._due_s = 0.0
+        self._open = 0
+        """The revision of a commit whose end has not been marked yet, or 0."""
+
+    def added(self, rows: Rows, progress: Any) -> Rows:
+        """Return the events of a message with their marks. ``progress`` is its ``Progress``, or None."""
+        if rows and rows[0][0] in ("INITIAL", "LIVE"):
+            return rows
+        out: Rows = []
+        for row in rows:
+            if row[1] != self._open:
+                out += self._end_commit()
+                self._open = row[1]
+            out.append(row)
+        if progress is None or progress.initial:
+            return out
+        if progress.key:  # the watch continues inside a commit
+            self._open = progress.revision
+            return out
+        out += self._end_commit()
+        if progress.time and (not out or time.monotonic() >= self._due_s):
+            self._due_s = time.monotonic() + self._interval_s
+            out.append(("PROGRESS", progress.revision, None, None, from_micros(progress.time), None))
+        return out
+
+    def _end_commit(self) -> Rows:
+        revision, self._open = self._open, 0
+        return [("COMMIT", revision, None, None, None, None)] if revision else []
 
 
 class Fetching:
@@ -106,11 +144,23 @@ class Fetching:
         """The position after all events that have arrived, also those that the caller has not read yet."""
         self.position: str | None = None
         """The position after all events that the caller has read with the method ``more``."""
+        self._marks: Marks | None = None
+
+    def _arrived(self, request: pb.Request, rows: Rows, progress: Any) -> Rows:
+        """Move ``_fetched`` past the events of a message, and return them. ``progress`` is its report, or None."""
+        if progress is not None:
+            self._fetched = progress.position
+        elif rows and self._fetched is not None:
+            self._fetched = position_after(self._fetched, rows[-1])
+        if not request.watch.progress_ms:
+            return rows
+        self._marks = self._marks or Marks(request.watch.progress_ms)
+        return self._marks.added(rows, progress)
 
     def _fetch(self) -> Coroutine[Any, Any, Rows]:
         """Wait for the next events and return them. Subclasses implement this.
 
-        Set ``_fetched`` to the position after these events. The position can also move on without events, when only
+        Pass each message to ``_arrived``. The position can also move on without events, when only
         pairs change that are not watched. Then set ``position``, too.
         """
         raise NotImplementedError

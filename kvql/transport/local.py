@@ -22,7 +22,7 @@ from kvql.imports import fit_address_space
 from kvql.origin import Claims
 from kvql.result import Result
 from kvql.transport import Exchange, OnCommit, cancelled, forks, warn_unclosed
-from kvql.transport.fetching import Fetching, Rows, position_after
+from kvql.transport.fetching import Fetching, Rows
 from kvql.v1 import kvql_pb2 as pb
 
 if TYPE_CHECKING:
@@ -459,11 +459,7 @@ class LocalWatched(Fetching):
             except Error:
                 self._end()
                 raise
-            if progress is not None:
-                self._fetched = progress.position
-            elif rows and self._fetched is not None:
-                self._fetched = position_after(self._fetched, rows[-1])
-            if rows:
+            if rows := self._arrived(self._request, rows, progress):
                 return list(rows)
             self.position = self._fetched
 

@@ -3822,6 +3822,8 @@ class WatchCommand(_message.Message):
     SINCE_FIELD_NUMBER: _builtins.int
     WHOLE_FIELD_NUMBER: _builtins.int
     PROGRESS_MS_FIELD_NUMBER: _builtins.int
+    END_ON_GRANT_FIELD_NUMBER: _builtins.int
+    REPLICA_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     """Empty for the namespace in use."""
     initial: _builtins.bool
@@ -3844,6 +3846,19 @@ class WatchCommand(_message.Message):
     """Send Progress after this number of milliseconds without events, but not more often than every 100 ms. The server may
     wait longer if it has many watches. 0: the server's own interval, 10 s by default, which is also the longest.
     """
+    end_on_grant: _builtins.bool
+    """A watch always ends with 72000 when its user loses the right to read some of the keys. With this field, it also ends
+    when the user may read more keys than before. A server that leaves Progress.now at 0 ignores this field and the next.
+    """
+    replica: _builtins.bool
+    """For an exact copy; it needs `whole`, and allows no `where`.
+    - `key` and `value` are those of `SELECT key, value`, so columns of these names count. The watch fails with 0A000 if
+      a column `key` is not a unique text, and ends with 72000 when such a table changes. If a commit moves a key from one
+      row to another, its removal can follow its new value. `old_value` is always NULL.
+    - Progress is sent as soon as the watch has reached Progress.newest.
+    - Continue only at a Progress.position. Another process of the server may have a restored store with the same id. So
+      it first sends the pairs as of this position, as with `initial`, and the client can compare them with its own.
+    """
     @_builtins.property
     def where(self) -> Global___Expression: ...
     def __init__(
@@ -3858,10 +3873,12 @@ class WatchCommand(_message.Message):
         since: _builtins.int = ...,
         whole: _builtins.bool = ...,
         progress_ms: _builtins.int = ...,
+        end_on_grant: _builtins.bool = ...,
+        replica: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_from_revision", b"_from_revision", "from_revision", b"from_revision", "where", b"where"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_from_revision", b"_from_revision", "after_key", b"after_key", "from_revision", b"from_revision", "initial", b"initial", "namespace", b"namespace", "progress_ms", b"progress_ms", "since", b"since", "store", b"store", "where", b"where", "whole", b"whole"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_from_revision", b"_from_revision", "after_key", b"after_key", "end_on_grant", b"end_on_grant", "from_revision", b"from_revision", "initial", b"initial", "namespace", b"namespace", "progress_ms", b"progress_ms", "replica", b"replica", "since", b"since", "store", b"store", "where", b"where", "whole", b"whole"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__from_revision: _TypeAlias = _typing.Literal["from_revision"]  # noqa: Y015
     _WhichOneofArgType__from_revision: _TypeAlias = _typing.Literal["_from_revision", b"_from_revision"]  # noqa: Y015
@@ -4310,6 +4327,10 @@ class Progress(_message.Message):
     KEY_FIELD_NUMBER: _builtins.int
     POSITION_FIELD_NUMBER: _builtins.int
     TIME_FIELD_NUMBER: _builtins.int
+    NOW_FIELD_NUMBER: _builtins.int
+    NEWEST_FIELD_NUMBER: _builtins.int
+    PAIRS_FIELD_NUMBER: _builtins.int
+    PAIR_BYTES_FIELD_NUMBER: _builtins.int
     store: _builtins.str
     """The id of the store. A copy of a store has a different one, because revisions are only comparable in one store."""
     since: _builtins.int
@@ -4331,6 +4352,14 @@ class Progress(_message.Message):
     """All changes that were acknowledged up to this time have been sent: microseconds since 1970 UTC, by the server's clock.
     0 in the first Progress, and until LIVE has been sent.
     """
+    now: _builtins.int
+    """Only in the first Progress of a call: the server's clock, and the newest revision of the store."""
+    newest: _builtins.int
+    pairs: _builtins.int
+    """Only in the first Progress of WatchCommand.replica, and 0 if the user may not read all keys: the number of pairs, and
+    their approximate memory on the server.
+    """
+    pair_bytes: _builtins.int
     def __init__(
         self,
         *,
@@ -4341,10 +4370,14 @@ class Progress(_message.Message):
         key: _builtins.str = ...,
         position: _builtins.str = ...,
         time: _builtins.int = ...,
+        now: _builtins.int = ...,
+        newest: _builtins.int = ...,
+        pairs: _builtins.int = ...,
+        pair_bytes: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["initial", b"initial", "key", b"key", "position", b"position", "revision", b"revision", "since", b"since", "store", b"store", "time", b"time"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["initial", b"initial", "key", b"key", "newest", b"newest", "now", b"now", "pair_bytes", b"pair_bytes", "pairs", b"pairs", "position", b"position", "revision", b"revision", "since", b"since", "store", b"store", "time", b"time"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

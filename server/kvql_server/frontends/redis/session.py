@@ -412,6 +412,7 @@ class Session(LaneSession):
             self.watched(work)
             raise
         assert isinstance(result.rows, Watching)
+        result.rows.watcher.follows_rights = True  # Redis's notifications promise no complete picture
         return result.rows, work
 
     def watched(self, work: Work) -> None:

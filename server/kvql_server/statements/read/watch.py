@@ -8,12 +8,15 @@ from typing import Final
 from kvql import errors
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
+from kvql_server.catalog.records import Namespace
 from kvql_server.engines import base
 from kvql_server.engines.base import Snapshot
+from kvql_server.model.key_ranges import Keys
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.sql.costing import count_steps
-from kvql_server.statements.watching import events, positions
+from kvql_server.statements.watching import events, positions, replicas, rights
+from kvql_server.statements.watching.positions import Start, View
 from kvql_server.statements.watching.watcher import Position, Watcher, Watching, compacted, dropped
 from kvql_server.transaction import Transaction
 
@@ -28,14 +31,19 @@ async def watch(transaction: Transaction, call: Call) -> Result:
         raise errors.error(
             errors.ACTIVE_TRANSACTION, "WATCH cannot run inside a transaction", hint="run COMMIT or ROLLBACK first"
         )
+    if command.replica and (command.HasField("where") or not command.whole):
+        raise errors.error(errors.INVALID, "a watch for a replica needs whole pairs, and allows no condition")
     namespace = call.namespace(command.namespace)
-    if call.request.HasField("resume"):
-        positions.resume(command, call.request.resume, namespace)
+    view = positions.resume(command, call.request.resume, namespace) if call.request.HasField("resume") else None
     record = await call.access.with_pairs(transaction, call.principal, namespace)
     since = await call.access.catalog.since(transaction, namespace)
     _check_position(command, call, namespace, since, transaction.revision)
     if command.HasField("from_revision") and command.from_revision < record.since >= since > 0:
         raise compacted(f"namespace {namespace} was not public at revision {command.from_revision}", begun=False)
+    reach = transaction.reach(namespace)
+    keys = None if reach is None else reach.reads
+    if view is not None:
+        _check_view(call, namespace, record, keys, view)
     where = command.where if command.HasField("where") else None
     condition = await time_slices.aside(
         call.work,
@@ -52,9 +60,10 @@ async def watch(transaction: Transaction, call: Call) -> Result:
     snapshot = _snapshot(call, since) if command.initial else None
     position = _position(command, since, transaction, snapshot)
     call.work.saw(position.revision)
-    reach = transaction.reach(namespace)
     condition.limit(reach)
-    watcher = Watcher(call, namespace, record, since, condition, position, snapshot, reach)
+    size = call.engine.size(record.storage_of(namespace)) if command.replica and keys is None else (0, 0)
+    start = Start(call.clock.now(), transaction.revision, *size)
+    watcher = Watcher(call, namespace, record, since, condition, position, snapshot, start, reach)
     call.watches.enter(watcher)
     columns = events.WHOLE if command.whole else events.EXPIRING if condition.expiring else events.COLUMNS
     return Result(columns, Watching(watcher), -1)
@@ -79,6 +88,20 @@ def _check_position(command: pb.WatchCommand, call: Call, namespace: str, since:
         )
     if command.after_key and not command.HasField("from_revision"):
         raise errors.error(errors.INVALID, "after_key needs from_revision")
+
+
+def _check_view(call: Call, namespace: str, record: Namespace, keys: Keys | None, view: View) -> None:
+    """Raise 72000 if a watch cannot continue, because rights or columns have changed while its client was away."""
+    command = call.request.watch
+    if view.prefixes != rights.prefixes_of(keys):
+        rights.check_change(namespace, view.prefixes, keys, ends_on_grant=command.end_on_grant)
+    if not command.replica:
+        return
+    replicas.check_shape(namespace, record, view.shape)
+    if view.server != call.watches.id:
+        # the store may have been restored since, so send all pairs of that revision
+        command.initial = True
+        command.after_key = ""
 
 
 def _snapshot(call: Call, since: int) -> Snapshot:

@@ -31,6 +31,7 @@ from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.runtime import time_of
 from kvql_server.sql.history.commits import PURGED
+from kvql_server.statements.watching import replicas
 
 COLUMNS: Final = (
     ResultColumn("event", Type.TEXT), ResultColumn("revision", Type.INTEGER), ResultColumn("key", Type.TEXT),
@@ -106,7 +107,10 @@ class Condition:
         self.path = path
         self.whole = request.watch.whole
         self.expiring = request.tell_expiry and not self.whole
-        self.asked = bytes([self.whole, self.expiring]) + asked
+        self.is_replica = request.watch.replica
+        self.columns: replicas.NamedColumns | None = None
+        """Makes the events of a replica, if the table has a column ``key`` or ``value``."""
+        self.asked = bytes([self.whole, self.expiring, self.is_replica]) + asked
         self.keys: Keys | None = None
         """The keys that the user may read; None for all."""
         self._asked = self.asked
@@ -123,11 +127,6 @@ class Condition:
     def more(self, entry: Any) -> Row:
         """Return what the client wants to know of a pair, in addition to the usual columns."""
         return (entry,) if self.whole else (time_of(entry.expires_at),) if self.expiring else ()
-
-    def readable(self, page: Page) -> Page:
-        """Return those of the pairs that the user may read."""
-        keys = self.keys
-        return page if keys is None else _some(page, [key in keys for key in page.keys])
 
     def shown(self, rows: list[Row]) -> list[Row]:
         """Return those of the events in ``rows`` that the user may see."""
@@ -150,6 +149,10 @@ def condition(call: Call, namespace: str, record: Namespace, where: pb.Expressio
     scope = Scope.of(namespace, record, call.dialect, strangers=_STRANGERS)
     builder = Builder(scope, now, call.settings.expression_steps_max, call.places, user=call.principal.name)
     builder.shows_notices = False
+    if call.request.watch.replica:
+        made = Condition(builder, FULL, "", b"%d" % replicas.shape_of(namespace, record), call.request)
+        made.columns = replicas.named_columns(namespace, record, builder)
+        return made
     if where is None:
         return Condition(builder, FULL, "", b"", call.request)
     path, code = expressions.condition_of(builder, where, 0)
@@ -221,6 +224,8 @@ async def rows(changes: Sequence[CommitChange], where: Condition, work: Work) ->
         asked = [pair for pair in asked if pair[1].key in keys]
     if not asked:
         return []
+    if where.columns is not None:
+        return where.columns.changed(asked)
     answers = iter(await where.of(_states(asked), work))
     out: list[Row] = []
     for commit, change in asked:
@@ -240,7 +245,7 @@ async def rows(changes: Sequence[CommitChange], where: Condition, work: Work) ->
                 event,
                 commit.revision,
                 change.key,
-                None if old is None else old.value,
+                None if old is None or where.is_replica else old.value,
                 None if new is None else new.value,
                 commit.user or None,
             )
@@ -276,6 +281,8 @@ def _some(page: Page, chosen: Sequence[bool]) -> Page:
 def initial(page: Page, where: Condition, revision: int) -> list[Row]:
     """Return an INITIAL event for each pair of a page. These are the pairs that existed at ``revision``, when the watch
     began."""
+    if where.columns is not None:
+        return where.columns.initial(page, revision)
     if where.whole:
         return InitialPairs(page.keys, page.entries, revision)  # type: ignore[return-value]  # the service encodes it like rows
     rows: list[Row] = [(INITIAL, revision, key, None, entry.value, entry.updated_by or None) for key, entry in page]

@@ -17,6 +17,26 @@ from kvql.v1 import kvql_pb2 as pb
 _LENGTH_MAX: Final = 4_096
 
 
+class View(NamedTuple):
+    """What decides the events of a watch, apart from its statement and the commits."""
+
+    prefixes: tuple[str, ...]
+    """The keys that the user may read, from ``rights.prefixes_of``."""
+    shape: int = 0
+    """For a replica: the result of ``replicas.shape_of``."""
+    server: str = ""
+    """For a replica: the id of the server's process."""
+
+
+class Start(NamedTuple):
+    """The fields that only the first ``Progress`` of a call has."""
+
+    now: int
+    newest: int
+    pairs: int = 0
+    pair_bytes: int = 0
+
+
 class Progress(NamedTuple):
     """How far a watch has come. The message ``Progress`` in kvql.proto describes most of the fields."""
 
@@ -26,16 +46,19 @@ class Progress(NamedTuple):
     initial: bool = False
     key: str = ""
     namespace: str = ""
+    view: View | None = None
+    """None in the positions of releases up to 0.4.0."""
     time: int = 0
+    start: Start | None = None
 
     @property
     def position(self) -> str:
-        return with_checksum(msgspec.msgpack.encode(self[:-1]).hex())
+        return with_checksum(msgspec.msgpack.encode(self[:-2]).hex())
 
 
-def resume(command: pb.WatchCommand, position: str, namespace: str) -> None:
-    """Make a WATCH continue at a position that an earlier one has reported. Raises error 22023 if the position is
-    damaged or belongs to another namespace."""
+def resume(command: pb.WatchCommand, position: str, namespace: str) -> View | None:
+    """Make a WATCH continue at a position that an earlier one has reported, and return the view of that one. Raises
+    error 22023 if the position is damaged or belongs to another namespace."""
     text = position.rpartition(".")[0]
     try:
         if len(position) > _LENGTH_MAX or with_checksum(text) != position:
@@ -56,3 +79,4 @@ def resume(command: pb.WatchCommand, position: str, namespace: str) -> None:
         raise errors.error(
             errors.INVALID, f"the position belongs to a watch of namespace {progress.namespace}, not {namespace}"
         )
+    return progress.view

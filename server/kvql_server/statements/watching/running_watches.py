@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections import Counter
 from typing import TYPE_CHECKING, Final, TypeVar
@@ -80,6 +81,8 @@ class Watches:
     """All running WATCH statements of a server."""
 
     def __init__(self, settings: Settings) -> None:
+        self.id: Final = os.urandom(8).hex()
+        """Differs after each start of a server. A copied folder has the id of its original, but other commits."""
         self._settings = settings
         self._running: set[Watcher] = set()
         self._of_user: Counter[str] = Counter()

@@ -10,7 +10,7 @@ If a namespace has many watches, each one waits for a short time after it has re
 events of several commits in one message.
 
 A watch checks that its user may still read the namespace: before it sends events, and every second while there are
-none.
+none. If the user may read fewer keys than before, the watch ends (``rights``).
 """
 
 from __future__ import annotations
@@ -33,9 +33,9 @@ from kvql_server.request.context import Call, Pages
 from kvql_server.request.errors import engine_error
 from kvql_server.sql.expressions.execution import placed
 from kvql_server.sql.reading import pairs
-from kvql_server.statements.watching import altered_rows, events
+from kvql_server.statements.watching import altered_rows, events, replicas, rights
 from kvql_server.statements.watching.commit_parts import CommitParts
-from kvql_server.statements.watching.positions import Progress
+from kvql_server.statements.watching.positions import Progress, Start, View
 from kvql_server.statements.watching.running_watches import Batch, may_rest
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.converted import as_it_was
@@ -44,6 +44,8 @@ CHECK_S: Final = 1.0
 """The time between two checks of the user's rights while a watch has no events to send, in seconds."""
 EVENTS: Final = 512
 """The maximum number of changed pairs that a watch turns into events at a time."""
+_OWED_S: Final = 0.005
+"""The time between two looks of a replica's watch for a commit that readers see already, but watches do not yet."""
 
 
 class Position(NamedTuple):
@@ -79,6 +81,7 @@ class Watcher:
         where: events.Condition,
         position: Position,
         snapshot: Snapshot | None,
+        start: Start,
         reach: Reach | None = None,
     ) -> None:
         """Create a watch that begins at ``position``. If the client also wants the existing pairs, they are read from
@@ -95,6 +98,16 @@ class Watcher:
         self._where = where
         self._reach = reach
         self._position = position
+        self._start = start
+        self._view = View(rights.prefixes_of(where.keys))
+        if where.is_replica:
+            self._view = View(self._view.prefixes, replicas.shape_of(namespace, record), call.watches.id)
+        self._owed = start.newest if where.is_replica else 0
+        """A revision that the client waits for, or 0. It is reported as soon as the watch has reached it."""
+        self._is_inside_commit = bool(position.after_key) and snapshot is None
+        """Whether the client has events of a commit, but no report of its end."""
+        self.follows_rights = False
+        """Whether the watch goes on with fewer keys, if rights are taken away. Only for clients that keep no pairs."""
         self._snapshot = snapshot
         self._pairs: AsyncIterator[Page] | None = None
         self._commits: CommitParts | None = None
@@ -159,18 +172,21 @@ class Watcher:
     @property
     def start(self) -> Progress:
         """Return the progress report for the start of the watch."""
-        return self._reached(*self._position[:2])
+        return self._reached(*self._position[:2])._replace(start=self._start)
 
     def _progress(self, revision: int, key: str = "", until: int = 0) -> Progress:
         """Return a progress report. ``until`` is the time up to which the client then has all changes, in microseconds
         since 1970; 0 if it is not known."""
         self._reported_at = time.monotonic()
+        self._is_inside_commit = False
+        if revision >= self._owed and self._snapshot is None:
+            self._owed = 0
         self._until = max(self._until, until)  # a commit that was under way can be older than the last report
         return self._reached(revision, key, self._until)
 
     def _reached(self, revision: int, key: str, until: int = 0) -> Progress:
         store, initial = self._call.engine.store_id, self._snapshot is not None
-        return Progress(store, self._since, revision, initial, key, self.namespace, until)
+        return Progress(store, self._since, revision, initial, key, self.namespace, self._view, until)
 
     @property
     def _known_until(self) -> int:
@@ -182,7 +198,12 @@ class Watcher:
     def _due_s(self) -> float:
         """The number of seconds until the next progress report, if there are no events."""
         interval_s: float = self._call.watches.progress_s(self._call.request.watch.progress_ms)
-        return self._reported_at + interval_s - time.monotonic()
+        left_s = self._reported_at + interval_s - time.monotonic()
+        if self._is_inside_commit:
+            return 0.0
+        if self._owed:
+            return 0.0 if self._call.engine.shown_revision(self._storage) >= self._owed else min(left_s, _OWED_S)
+        return left_s
 
     async def _initial(self) -> Shown:
         """Return events for the next pairs that existed when the watch began. After the last pair, return the event
@@ -198,7 +219,6 @@ class Watcher:
             found = await events.matching(page, self._where, work)
             if found:
                 await self._check()
-            if found := self._where.readable(found):
                 return Shown(events.initial(found, self._where, revision), self._progress(revision, found.keys[-1]))
         await self._check()
         self._snapshot.close()
@@ -234,12 +254,13 @@ class Watcher:
                 break
             rows = await self._next_rows()
             whole = changes[self._at][0].revision > self._seen if self._at < len(changes) else not self._has_more
-            if self._at == len(changes) < EVENTS and self._may_rest and whole:
+            if self._at == len(changes) < EVENTS and self._may_rest and whole and not self._owed:
                 self._rests_until = self._call.watches.rest_until(self.namespace, sent=bool(rows))
             if rows or (due and whole):
                 await self._check()
                 progress = self._progress(self._seen, until=changes[self._at - 1][0].time) if whole else None
-                return Shown(self._where.shown(rows), progress)
+                self._is_inside_commit = not whole
+                return Shown(self._where.shown(rows) if self.follows_rights else rows, progress)
             await self._call.work.turn()
         if not due:
             return None
@@ -366,11 +387,14 @@ class Watcher:
         try:
             record = await call.access.existing(transaction, call.principal, self.namespace)
             self._may_rest = may_rest(record, call.engine.history_defaults)
-            self._where.limit(transaction.reach(self.namespace))
             since = await call.access.catalog.since(transaction, self.namespace)
-            if self._since and since != self._since:
+            # two tables that one transaction has created have the same ``since``, and can exchange their names
+            if self._since and (since != self._since or record.storage_of(self.namespace) != self._storage):
                 raise dropped(self.namespace, again=since > 0)
             self._since = since
+            self._check_keys(transaction.reach(self.namespace))
+            if self._where.is_replica and record is not self._record:
+                replicas.check_shape(self.namespace, record, self._view.shape)
             if call.request.watch.HasField("where") and _last_change(record) > _last_change(self._record):
                 message, hint = f"the columns of table {self.namespace} have changed", "start the watch again"
                 raise errors.error(errors.NOT_SUPPORTED, message, hint=hint)
@@ -385,6 +409,17 @@ class Watcher:
             raise
         finally:
             transaction.close()
+
+    def _check_keys(self, reach: Reach | None) -> None:
+        before = self._where.keys
+        keys = None if reach is None else reach.reads
+        if keys == before:
+            return
+        if not self.follows_rights:
+            prefixes = ("",) if before is None else tuple([start for start, _ in before.ranges])
+            rights.check_change(self.namespace, prefixes, keys, ends_on_grant=self._call.request.watch.end_on_grant)
+        self._where.limit(reach)
+        self._view = self._view._replace(prefixes=rights.prefixes_of(keys))
 
     def look_again(self) -> None:
         """Make the watch check again, without delay, whether its user may still read the namespace."""
