@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from kvql import ast as ast
     from kvql.dbapi import *  # noqa: F403 - the names in ``_HOME``
     from kvql.errors import MetadataWarning as MetadataWarning
+    from kvql.errors import ReplicaWarning as ReplicaWarning
     from kvql.errors import ResultWarning as ResultWarning
     from kvql.errors import TransactionWarning as TransactionWarning
     from kvql.mapping import Store as Store
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from kvql.migrations.api import migrate as migrate
     from kvql.parser import parse as parse
     from kvql.pool import ConnectionPool as ConnectionPool
+    from kvql.replica.listeners import Change as Change
     from kvql.syntax.lark_grammar import grammar as grammar
     from kvql.syntax.parsing import parse_expression as parse_expression
     from kvql.syntax.parsing import parse_statement as parse_statement
@@ -44,11 +46,12 @@ _HOME: Final = {
         "TimestampFromTicks STRING BINARY NUMBER DATETIME ROWID Watch Event Position",
         "kvql.errors": "Warning Error InterfaceError DatabaseError DataError OperationalError IntegrityError "
         "InternalError ProgrammingError NotSupportedError KeyNotFound MetadataWarning ResultWarning "
-        "TransactionWarning",
+        "ReplicaWarning TransactionWarning",
         "kvql.mapping": "open Store",
         "kvql.migrations.api": "migrate",
         "kvql.parser": "parse",
         "kvql.pool": "ConnectionPool",
+        "kvql.replica.listeners": "Change",
         "kvql.syntax.printing": "unparse",
         "kvql.values.times": "INFINITY MINUS_INFINITY",
         "kvql.syntax.lark_grammar": "grammar",

@@ -125,6 +125,10 @@ class TransactionWarning(Warning, RuntimeWarning):
     """The writes of a finished block were discarded, or a rollback came too late."""
 
 
+class ReplicaWarning(Warning, RuntimeWarning):
+    """A replica is old because its server is away, has gone back to a restored store, or cannot copy its table."""
+
+
 class Error(Exception):
     """Base class of all KVQL errors. ``str(error)`` is the text that the shell prints.
 

@@ -28,6 +28,7 @@ _LEFT_OUT: Final = (
     "kvql.client.files",
     "kvql.files",
     "kvql.pygments_lexer",
+    "kvql.replica",
     "kvql.sqlalchemy_dialect",
     "kvql.syntax",
     "kvql.transport",

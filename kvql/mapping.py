@@ -2,33 +2,52 @@
 
 Each operation is a statement on a connection of a pool, so threads can share a ``Store``. The statements report a
 missing key by an empty result, because an error would abort an open transaction.
+
+A store with a replica reads from it, unless the thread holds a connection. When it gives the connection back, it
+waits until the replica has caught up, so that no later read is older than what the connection has written or seen.
 """
 
 from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Callable, ItemsView, Iterator, MutableMapping, Sequence, ValuesView
-from contextlib import ExitStack, contextmanager
+import weakref
+from collections.abc import Callable, ItemsView, Iterator, KeysView, MutableMapping, Sequence, ValuesView
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from datetime import timedelta
 from decimal import Decimal
 from numbers import Real
 from types import TracebackType
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvql import errors
+from kvql.client.opening import access_of
 from kvql.dbapi import Attempts, Connection, Row
 from kvql.names import in_quotes
 from kvql.pool import ConnectionPool
+from kvql.replica.one_state import Listed, Place, calling_place
+from kvql.replica.options import MAX_BYTES, Options, checked_options
 from kvql.transport.target import MEMORY, parse_target
 from kvql.values.texts import shorten
 
+if TYPE_CHECKING:
+    from kvql.replica.listeners import Change, Functions
+    from kvql.replica.local_reads import Replica
+    from kvql.replica.pairs import Pair
+    from kvql.replica.threads import Owner
+
+F = TypeVar("F", bound="Callable[[Change], object]")
 PAGE_ROWS: Final = 500
 Coder = Callable[[Any], Any]
 _RETRIES: Final = 100
 """How often an operation that reads and then writes a pair is repeated after a conflict."""
 _MISSING: Final[Any] = object()
 _MAY_NOT_CREATE: Final = (errors.PERMISSION_DENIED, errors.READ_ONLY, errors.NOT_SUPPORTED)
+_UNANSWERED: Final = (errors.CANNOT_CONNECT, errors.CONNECTION_LOST, errors.OUTCOME_UNKNOWN, errors.LOGIN_FAILED)
+_CONNECT_S: Final = 10.0
+_DIRECT: Final = (0, 0.0, 0)
+"""The result of ``Replica.state`` for a store that reads from the server."""
+_ADD: Final = "INSERT (key, value, key.ttl) VALUES (?, ?, ?) ON CONFLICT DO NOTHING RETURNING key"
 _INCR: Final = (
     "INSERT (key, value, key.ttl) VALUES (?, ?, ?) "
     "ON CONFLICT DO UPDATE SET value = coalesce(value, 0) + EXCLUDED.value "
@@ -42,13 +61,21 @@ def open(
     namespace: str | None = None,
     encoder: Coder | None = None,
     decoder: Coder | None = None,
+    replica: bool = False,
+    max_stale: float | timedelta | None = None,
+    max_bytes: int = MAX_BYTES,
     **options: Any,
 ) -> Store:
     """Open a namespace of a folder, a server or ``:memory:`` as a dict. The default namespace is ``main``.
 
     A namespace that does not exist is created, with ``keys = 'text'``. ``options`` are those of ``ConnectionPool``.
     ``encoder`` turns each value into one that KVQL can store, and ``decoder`` turns each stored value back.
+
+    With ``replica``, a store on a server reads from a copy of the namespace in this process. Its reads fail with 08006
+    if the copy is older than ``max_stale`` seconds, and with 53400 if it needs more than ``max_bytes``. Other targets
+    ignore these three arguments.
     """
+    limits = checked_options(max_stale, max_bytes)
     for name, coder in (("encoder", encoder), ("decoder", decoder)):
         if coder is not None and not callable(coder):
             raise TypeError(f"{name} must be a function, not {type(coder).__name__}")
@@ -57,18 +84,31 @@ def open(
         options.setdefault("max_size", 1)
     pool = ConnectionPool(target, namespace=namespace, autocommit=True, **options)
     try:
-        return Store(pool, namespace, encoder=encoder, decoder=decoder)
+        store = Store(pool, namespace, encoder=encoder, decoder=decoder)
     except BaseException:
         pool.close()
         raise
+    if replica and pool._parsed.remote:
+        try:
+            store._add_replica(limits).open()
+        except BaseException:
+            store.close()
+            raise
+    return store
 
 
 def _unchanged(value: Any) -> Any:
     return value
 
 
+def _stop_all(owners: list[Owner]) -> None:
+    for owner in owners:
+        owner.stop()
+
+
 class _Held(threading.local):
     connection: Connection | None = None
+    listed: Listed | None = None
 
 
 class Store(MutableMapping[str, Any]):
@@ -91,10 +131,13 @@ class Store(MutableMapping[str, Any]):
                 raise
 
     def __getstate__(self) -> tuple[Any, ...]:
-        return self._pool, self._namespace, self._encode, self._decode
+        state = self._pool, self._namespace, self._encode, self._decode
+        return state if self._replica is None else (*state, self._replica.options)
 
     def __setstate__(self, state: tuple[Any, ...]) -> None:
-        self._set_up(*state)  # the pickles of earlier releases have no encoder and decoder
+        self._set_up(*state[:4])  # the pickles of earlier releases have no encoder and decoder
+        if state[4:]:
+            self._add_replica(state[4])  # the first read loads it
 
     def _set_up(
         self, pool: ConnectionPool, namespace: str, encoder: Coder = _unchanged, decoder: Coder = _unchanged
@@ -105,26 +148,67 @@ class Store(MutableMapping[str, Any]):
         self._decode = decoder
         self._held = _Held()
         self._name = in_quotes(self._namespace)
+        self._replica: Replica | None = None
+        self._functions: Functions | None = None
+        self._registering = threading.Lock()
+        self._threads: list[Owner] = []
+
+    def _add_replica(self, limits: Options) -> Replica:
+        from kvql.replica.local_reads import Replica  # it needs gRPC
+
+        pool = self._pool
+        login = {name: pool._options.get(name) for name in ("user", "password", "ca")}
+        insecure = pool._options.get("insecure", False)
+        access = access_of(pool._parsed, **login, insecure=insecure, timeout=min(pool._timeout, _CONNECT_S))
+        self._replica = Replica(access, self._namespace, limits)
+        self._own(self._replica)
+        return self._replica
+
+    def _own(self, owner: Owner) -> None:
+        """End a thread when the store is closed or freed."""
+        if not self._threads:
+            weakref.finalize(self, _stop_all, self._threads)
+        self._threads.append(owner)
+
+    def connection(self) -> AbstractContextManager[Connection]:
+        """Lend a connection for statements. Inside ``transaction``, it is the connection of the transaction.
+
+        Until the end of the block, this thread's reads use the connection, and not the replica."""
+        return self._connection(commits_last=False)
 
     @contextmanager
-    def connection(self) -> Iterator[Connection]:
-        """Lend a connection for statements. Inside ``transaction``, it is the connection of the transaction."""
+    def _connection(self, *, commits_last: bool = True) -> Iterator[Connection]:
+        """``commits_last`` means that the block reads nothing after a commit."""
         if self._held.connection is not None:
             yield self._held.connection
             return
-        with self._pool.connection() as connection:
-            self._held.connection = connection
-            try:
-                yield connection
-            finally:
-                self._held.connection = None
+        replica = self._replica
+        before = 0 if replica is None else replica.revision
+        committed: int | None = None
+        try:
+            with self._pool.connection() as connection:
+                earlier = connection._client.last_revision
+                self._held.connection = connection
+                try:
+                    yield connection
+                finally:
+                    self._held.connection = None
+                    last = connection._client.last_revision
+                    committed = 0 if last == earlier else last
+        except Exception as e:
+            # a part of the block may have been committed, and an error such as KeyError reveals something, too
+            if replica is not None and committed is not None and getattr(e, "sqlstate", "") not in _UNANSWERED:
+                replica.catch_up(before, 0, is_last=False)
+            raise
+        if replica is not None:
+            replica.catch_up(before, committed or 0, is_last=commits_last)
 
     def transaction(self, *, read_only: bool = False, retries: int = 0) -> Attempts[Connection]:
         """Run this thread's operations in a transaction. Use it like ``Connection.transaction``."""
         return _Transaction(self, read_only, retries)
 
     def _rows(self, statement: str, parameters: Sequence[Any] = ()) -> list[Row]:
-        with self.connection() as connection:
+        with self._connection() as connection:
             cursor = connection.execute(statement, parameters)
             cursor.row_factory = None  # the program may have set one on the connection that it has borrowed
             return [] if cursor.columns is None else cursor.fetchall()
@@ -132,16 +216,28 @@ class Store(MutableMapping[str, Any]):
     # ── one pair ──────────────────────────────────────────────────────────────────────────────────────────────────
 
     def __getitem__(self, key: str) -> Any:
+        if (listed := self._held.listed) is not None:
+            pair = listed.pairs.pop(key, None) if listed.place == calling_place() else None
+            if pair is None or not listed.pairs:
+                self._held.listed = None
+            if pair is not None:
+                return self._decode(pair.load())
         if (value := self.get(key, _MISSING)) is _MISSING:
             raise KeyError(key)
         return value
 
     def get(self, key: str, default: Any = None) -> Any:
         # the inherited method would take a KeyError of the decoder for a missing key
+        replica = self._replica
+        if replica is not None and self._held.connection is None and (found := replica.find(_checked(key))) is not None:
+            return self._decode(found[0].load()) if found else default
         rows = self._rows("SELECT value WHERE key = ?", [_checked(key)])
         return self._decode(rows[0][0]) if rows else default
 
     def __contains__(self, key: object) -> bool:
+        replica = self._replica
+        if replica is not None and self._held.connection is None and (found := replica.find(_checked(key))) is not None:
+            return bool(found)
         return bool(self._rows("SELECT key WHERE key = ?", [_checked(key)]))
 
     def __setitem__(self, key: str, value: Any) -> None:
@@ -160,6 +256,15 @@ class Store(MutableMapping[str, Any]):
             self._rows("UPSERT ? ?", [_checked(key), self._encode(value)])
         else:
             self._rows("UPSERT ? ? TTL ?", [_checked(key), self._encode(value), _duration(ttl)])
+
+    def add(self, key: str, value: Any, ttl: float | timedelta | None = None) -> bool:
+        """Store a pair unless the key exists, and return whether it was stored. Only one caller can get True."""
+        return bool(self._rows(_ADD, [_checked(key), self._encode(value), _duration(ttl)]))
+
+    def touch(self, key: str, ttl: float | timedelta | None = None) -> bool:
+        """Let a pair expire ``ttl`` seconds from now, or never. Return whether the key exists."""
+        statement = f"UPDATE {self._name} SET key.ttl = ? WHERE key = ? RETURNING key"
+        return bool(self._rows(statement, [_duration(ttl), _checked(key)]))
 
     def incr(self, key: str, by: float | Decimal = 1, ttl: float | timedelta | None = None) -> Any:
         """Add to a number atomically, and return the sum. A new key starts at 0, and only a new key gets ``ttl``."""
@@ -207,24 +312,35 @@ class Store(MutableMapping[str, Any]):
     def setdefault(self, key: str, default: Any = None) -> Any:
         """Store ``default`` unless the key exists, and return the stored value. Concurrent callers get the same one."""
         insert = "INSERT (key, value) VALUES (?, ?) ON CONFLICT DO NOTHING RETURNING value"
-        while (value := self.get(key, _MISSING)) is _MISSING:
-            if rows := self._rows(insert, [key, self._encode(default)]):
-                return self._decode(rows[0][0])
+        with self._connection():  # only the server knows whether the key exists now
+            while (value := self.get(key, _MISSING)) is _MISSING:
+                if rows := self._rows(insert, [key, self._encode(default)]):
+                    return self._decode(rows[0][0])
         return value
 
     # ── many pairs ────────────────────────────────────────────────────────────────────────────────────────────────
 
     def __len__(self) -> int:
-        return int(self._rows("COUNT")[0][0])
+        count = self._replica.count() if self._replica is not None and self._held.connection is None else None
+        return int(self._rows("COUNT")[0][0]) if count is None else count
 
     def __iter__(self) -> Iterator[str]:
+        if (pairs := self._copied()) is not None:
+            return (key for key, _ in pairs)
         return (key for (key,) in self._scan("key"))
+
+    def keys(self) -> KeysView[str]:
+        return KeysView(self) if self._replica is None else _CopiedKeys(self, calling_place())
 
     def items(self) -> ItemsView[str, Any]:
         return _Items(self)
 
     def values(self) -> ValuesView[Any]:
         return _Values(self)
+
+    def _copied(self) -> list[tuple[str, Pair]] | None:
+        """Return the pairs of the replica in their order, or None if the server must be asked."""
+        return self._replica.in_order() if self._replica is not None and self._held.connection is None else None
 
     def _scan(self, columns: str) -> Iterator[Row]:
         """Read a page at a time, so that a slow loop holds no connection and meets no statement timeout."""
@@ -239,16 +355,79 @@ class Store(MutableMapping[str, Any]):
         """Store many pairs with few messages. Outside a transaction, a pair that fails does not stop the others."""
         pairs = dict(other.items() if isinstance(other, Store) else other, **more)
         rows = [(_checked(key), self._encode(value)) for key, value in pairs.items()]
-        with self.connection() as connection:
+        with self._connection() as connection:
             connection.executemany("UPSERT ? ?", rows)
 
     def clear(self) -> None:
         self._rows(f"DELETE FROM {self._name}")
 
+    # ── changes ───────────────────────────────────────────────────────────────────────────────────────────────────
+
+    @property
+    def revision(self) -> int:
+        """The revision whose state the replica has. Without a replica, the newest revision of the store."""
+        if (state := self._state()) is not None:
+            return state[0]
+        with self._connection() as connection:
+            return connection.execute("SELECT 1").revision
+
+    @property
+    def age(self) -> float:
+        """The seconds since the replica was last known to have all commits. Without a replica, 0."""
+        return (self._state() or _DIRECT)[1]
+
+    @property
+    def restores(self) -> int:
+        """How often the replica has found a restored or another store, and so has left its history. Otherwise 0."""
+        return (self._state() or _DIRECT)[2]
+
+    def _state(self) -> tuple[int, float, int] | None:
+        return None if self._replica is None else self._replica.state()
+
+    def on_change(self, function: F) -> F:
+        """Call ``function`` with a ``Change`` whenever the pairs have changed, until the store is closed.
+
+        A thread of the store calls it, after reads show the change. Its exceptions are logged. Return ``function``, so
+        that this can be a decorator. Without a replica, this starts a watch."""
+        if not callable(function):
+            raise TypeError(f"on_change needs a function, not {type(function).__name__}")
+        self._pool._check_open()
+        with self._registering:
+            if self._functions is None:
+                self._functions = self._listen()
+            self._functions.append(function)
+        return function
+
+    def _listen(self) -> Functions:
+        from kvql.replica.listeners import Functions, Listeners, Notices
+
+        functions = Functions()
+        if self._replica is not None:
+            self._replica.load()
+        listeners = Listeners(functions)
+        try:
+            if self._replica is None:
+                with self._connection() as connection:
+                    client = connection._client.sibling()
+                self._own(Notices(self._pool, client, listeners))
+        except BaseException:
+            listeners.stop()
+            raise
+        self._own(listeners)
+        if self._replica is not None:
+            self._replica.listeners = listeners
+        return functions
+
     # ── the end ───────────────────────────────────────────────────────────────────────────────────────────────────
 
     def close(self) -> None:
-        """Close the connections. A second call does nothing."""
+        """Close the connections, and end the threads of the store. A second call does nothing."""
+        if self._threads:
+            from kvql.replica import threads
+
+            _stop_all(self._threads)
+            for owner in self._threads:
+                threads.join(owner)
         self._pool.close()
 
     def __enter__(self) -> Store:
@@ -258,11 +437,28 @@ class Store(MutableMapping[str, Any]):
         self.close()
 
 
+class _CopiedKeys(KeysView[str]):
+    _mapping: Store
+
+    def __init__(self, store: Store, place: Place | None) -> None:
+        super().__init__(store)
+        self._place = place
+
+    def __iter__(self) -> Iterator[str]:
+        store = self._mapping
+        if self._place is None or self._place != calling_place() or (pairs := store._copied()) is None:
+            return iter(store)
+        store._held.listed = Listed(self._place, dict(pairs)) if pairs else None
+        return (key for key, _ in pairs)
+
+
 class _Items(ItemsView[str, Any]):
     _mapping: Store
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         store = self._mapping
+        if (pairs := store._copied()) is not None:
+            return ((key, store._decode(pair.load())) for key, pair in pairs)
         return ((key, store._decode(value)) for key, value in store._scan("key, value"))
 
 
@@ -283,7 +479,7 @@ class _Transaction(Attempts[Connection]):
         # no reference to ``self``: if a signal keeps ``__exit__`` from running, freeing this object ends the loan
         self._lent = lent = ExitStack()
         super().__init__(
-            lambda begin: lent.enter_context(store.connection())._begin(begin), retries=retries, read_only=read_only
+            lambda begin: lent.enter_context(store._connection())._begin(begin), retries=retries, read_only=read_only
         )
 
     def __enter__(self) -> Connection:

@@ -57,6 +57,7 @@ SOAKS: Final[dict[str, Soak]] = {
     "backups": Soak(
         "tests.soak.backups", "a server, its backup and restores, all killed: each restore is one revision"
     ),
+    "replica": Soak("tests.kvql.replica.run", "replicas, also under gunicorn, while servers are killed and restored"),
     "attacks": Soak("tests.soak.attacks", "attacks on the server, several at once: another user goes on working"),
     "model": Soak("tests.soak.model", "both engines against dictionaries, by hypothesis", 0.5),
     "memory": Soak("tests.soak.memory", "steady writes on four ports: the server's memory levels off"),

@@ -1,13 +1,12 @@
-"""Follow a namespace over the network, to keep a copy of its pairs."""
+"""Read a watch with whole pairs over the network, to keep a copy of a namespace (``kvql.replica.feed``)."""
 
 from __future__ import annotations
 
-import time
 from typing import Any, Final, NamedTuple
 
-from kvql.codec import decode_values
-from kvql.transport.fetching import Rows
-from kvql.transport.watch import WatchExchange
+from kvql.codec import decode_error, decode_values
+from kvql.transport import cancelled
+from kvql.transport.stream import OwnStream
 from kvql.v1 import kvql_pb2 as pb
 
 
@@ -26,25 +25,50 @@ class PairEvent(NamedTuple):
     """The time as ``datetime``, or None."""
 
 
+class Message(NamedTuple):
+    events: list[PairEvent]
+    progress: pb.Progress | None
+    """None if further messages must follow before the events are whole commits, or a whole page of INITIAL."""
+    size: int
+    """The bytes of the values in the message."""
+
+
 _COLUMNS: Final = (0, 1, 2, 4, 6, 12)
 """The columns of such a watch that ``PairEvent`` contains."""
+_VALUE: Final = 4
 
 
-class Following(WatchExchange):
-    """A watch that returns each row as ``PairEvent``, and shows how old a copy of the namespace is."""
+class Following(OwnStream):
+    """One call of Watch. It does not reconnect, because its reader must know when the server is away."""
 
-    heard_s = 0.0
-    """When the server's last message arrived, on the clock of ``time.monotonic``."""
-    time_us = 0
-    """The server's clock at that time, in microseconds since 1970; 0 until LIVE has arrived."""
+    async def begin(self) -> None:
+        """Connect if necessary, with one attempt for each address, and send the request."""
+        self._stub, metadata = await self._transport.ready(lambda: True)
+        if self._stopped:
+            raise cancelled()
+        self._transport.keep(self)
+        self._call = self._stub.Watch(self._request, metadata=metadata)
 
-    def _take(self, response: pb.Response) -> Rows:
-        self.heard_s = time.monotonic()
-        self.time_us = response.progress.time or self.time_us
-        return super()._take(response)
+    async def next(self) -> Message:
+        response = await self._read()
+        if response.HasField("error"):
+            raise decode_error(response.error)
+        progress = response.progress if response.HasField("progress") else None
+        if not response.HasField("rows"):
+            return Message([], progress, 0)
+        return Message(_events(response.rows), progress, response.rows.columns[_VALUE].ByteSize())
 
-    def _decode(self, rows: pb.Rows) -> Rows:
-        columns = [decode_values(rows.columns[number]) for number in _COLUMNS]
-        count = len(columns[2])
-        # a column with a single value stands for as many equal values
-        return list(map(PairEvent, *[column * count if len(column) < count else column for column in columns]))
+    async def leave_server(self) -> None:
+        """Close the connection of this call. The next one tries the other servers first."""
+        await self._transport.lost(self._stub)
+
+    def close(self) -> None:
+        self.stop()
+        self._finish()
+
+
+def _events(rows: pb.Rows) -> list[PairEvent]:
+    columns = [decode_values(rows.columns[number], intervals=True) for number in _COLUMNS]
+    count = len(columns[2])
+    # a column with a single value stands for as many equal values
+    return list(map(PairEvent, *[column * count if len(column) < count else column for column in columns]))

@@ -16,8 +16,8 @@ from kvql.errors import Error
 from kvql.result import Result, ResultColumn
 from kvql.transport import cancelled, repeats
 from kvql.transport.exchange import columns_of
-from kvql.transport.failures import no_answer
-from kvql.transport.fetching import Fetching, Rows, position_after
+from kvql.transport.failures import no_answer, too_old
+from kvql.transport.fetching import Fetching, Rows
 from kvql.transport.stream import OwnStream
 from kvql.v1 import kvql_pb2 as pb
 
@@ -113,15 +113,11 @@ class WatchExchange(OwnStream, Fetching):
             self._columns = columns_of(response.rows_header)
         if response.HasField("error"):
             raise decode_error(response.error)
-        rows = self._decode(response.rows) if response.HasField("rows") else []
-        if response.HasField("progress"):
-            self._fetched = response.progress.position
-        elif rows and self._fetched is not None:
-            self._fetched = position_after(self._fetched, rows[-1])
-        return rows
-
-    def _decode(self, rows: pb.Rows) -> Rows:
-        return decode_rows(rows)
+        if response.HasField("rows_header") and self._request.watch.end_on_grant and not response.progress.now:
+            self.stop()
+            raise too_old("end_on_grant")
+        rows = decode_rows(response.rows) if response.HasField("rows") else []
+        return self._arrived(self._request, rows, response.progress if response.HasField("progress") else None)
 
     async def _resume(self, cause: Error) -> None:
         """Reconnect and continue after the last event.

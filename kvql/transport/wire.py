@@ -25,7 +25,6 @@ from kvql.transport import FRESH_S, OnCommit, core, forks, repeats, warn_unclose
 from kvql.transport.channel import Channel
 from kvql.transport.exchange import SessionExchange
 from kvql.transport.failures import GRACE_S, no_answer
-from kvql.transport.following import Following
 from kvql.transport.login import Access, Login
 from kvql.transport.session import Conversation
 from kvql.transport.single_keys import Waiting
@@ -134,7 +133,7 @@ class WireTransport:
             self._has_temporary |= schema_of(new) == TEMPORARY
         is_watch = own_stream and request.HasField("watch")
         if is_watch or (own_stream and not self._has_temporary and may_be_large(request)):
-            kind = Following if request.watch.whole else WatchExchange if is_watch else StreamExchange
+            kind = WatchExchange if is_watch else StreamExchange
             self.keep(stream := kind(self, request))
             return stream
         queued = self._conversation.add(request)

@@ -144,7 +144,7 @@ def _loads(text: str) -> Any:
         ) from None
 
 
-def _unrounded(text: str) -> float | Decimal:
+def unrounded(text: str) -> float | Decimal:
     near = float(text)
     if len(text) <= _FLOAT_DIGITS and "e" not in text and "E" not in text:
         return near
@@ -172,7 +172,7 @@ def _reader(parse_float: Callable[[str], Any]) -> Callable[[str], Any]:
 
 
 _exact: Final = _reader(Decimal)
-_for_users: Final = _reader(_unrounded)
+_for_users: Final = _reader(unrounded)
 
 
 def _refuse_constant(name: str) -> Any:

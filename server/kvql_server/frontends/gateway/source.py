@@ -9,13 +9,15 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import Struct
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.transport.following import Following
+from kvql.replica.feed import Feed
+from kvql.transport.following import PairEvent
 from kvql.transport.wire import Access, WireTransport
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import GATEWAY
@@ -160,48 +162,32 @@ class Source(Struct):
 
     async def _keep(self, transport: WireTransport, copy: Copy) -> None:
         """Keep a copy up to date, until the namespace is dropped or is not public any more."""
-        name, position = copy.public.name, None
+        name = copy.public.name
+        feed = Feed(name, copy, self._clock, pb.WatchCommand(progress_ms=_PROGRESS_MS))
         while True:
-            request = pb.Request(namespace=name, resume=position)
-            request.watch.whole, request.watch.progress_ms = True, _PROGRESS_MS
-            request.watch.initial = position is None
-            exchange: Any = transport.submit(request, own_stream=True)
-            pause_s = _RETRY_S
             try:
-                await self._take_all(exchange, copy)
+                await feed.follow(transport, lambda events, _: self._apply(copy, events))
             except Full:
                 _LOG.error("namespace %s is not served: the copies would need more than --memory", name)
                 self._clear(copy)
-                position, pause_s = None, _FULL_S
+                await asyncio.sleep(_FULL_S)
             except Error as e:
                 if e.sqlstate in _GONE:
                     self._drop(copy)
                     return
                 self._check_login(e)
-                _LOG.warning("namespace %s cannot be followed: %s", name, e.message)
-                position = exchange.position or position
-                if e.sqlstate == errors.COMPACTED:
-                    position = None
-                    copy.load_again()
-            finally:
-                exchange.abandon()
-            await asyncio.sleep(pause_s)
+                if feed.failures == 1:
+                    _LOG.warning("namespace %s cannot be followed: %s", name, e.message)
+                await asyncio.sleep(feed.pause_s)
 
-    async def _take_all(self, exchange: Following, copy: Copy) -> None:
-        """Apply all changes to the copy. This ends only with an error."""
-        rows: Any = (await exchange.result()).rows
-        while True:
-            has_loaded = copy.apply(rows)
-            if has_loaded:
-                _LOG.info("serving namespace %s, pairs: %d", copy.public.name, len(copy.pairs))
-            if self._memcached is not None and has_loaded:
-                self._memcached.clear()
-            elif self._memcached is not None:
-                self._memcached.delete(copy.public.name, changed_keys(rows))
-            if exchange.time_us:
-                copy.time_us = exchange.time_us
-                self._clock.report(exchange.time_us, exchange.heard_s)
-            rows = await exchange.more() if await exchange.ready(_PROGRESS_MS / 1000) else []
+    def _apply(self, copy: Copy, events: Sequence[PairEvent]) -> None:
+        has_loaded = copy.apply(events)
+        if has_loaded:
+            _LOG.info("serving namespace %s, pairs: %d", copy.public.name, len(copy.pairs))
+        if self._memcached is not None and has_loaded:
+            self._memcached.clear()
+        elif self._memcached is not None:
+            self._memcached.delete(copy.public.name, changed_keys(events))
 
 
 def _log_failure(task: asyncio.Task[None]) -> None:

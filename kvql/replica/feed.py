@@ -1,0 +1,176 @@
+"""Bring the commits of a namespace to its copy: whole, in order, and across connections."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from typing import Any, Final
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.replica.copies import PAIR_BYTES, Copy, Full, ServerClock
+from kvql.transport import repeats
+from kvql.transport.failures import too_old
+from kvql.transport.following import Following, Message, PairEvent
+from kvql.transport.wire import WireTransport
+from kvql.v1 import kvql_pb2 as pb
+
+SILENCE_S: Final = 5.0
+"""A server that brings nothing new for this time is left. The time doubles until one has brought the copy up to date,
+because a server is also silent while it sorts a very large commit."""
+_SILENCE_MAX_S: Final = 80.0
+_CALL_S: Final = 30.0
+"""The time after which a call is replaced. Only the first answer of a call shows how late the later ones are."""
+_BROKEN: Final = (errors.CONNECTION_LOST, errors.SHUTTING_DOWN, errors.UNAVAILABLE)
+_NO_POSITION: Final = (errors.COMPACTED, errors.INVALID, errors.NO_SUCH_NAMESPACE, errors.NOT_SUPPORTED)
+"""The errors after which the watch cannot continue where it was."""
+
+Apply = Callable[[list[PairEvent], pb.Progress], None]
+
+
+class Feed:
+    """The position of one copy in the history of its namespace. Use it in one event loop."""
+
+    def __init__(self, namespace: str, copy: Copy[Any], clock: ServerClock, options: pb.WatchCommand) -> None:
+        self._namespace = namespace
+        self._copy = copy
+        self._clock = clock
+        self._options = options
+        self.position: str | None = None
+        """None if the copy must be loaded. It changes together with the copy, under its lock."""
+        self.is_current = False
+        """Whether the copy has all commits that were made before the present call began."""
+        self.has_gone_back = False
+        """Whether the store had fewer commits than the copy. The owner of the copy resets this."""
+        self.failures = 0
+        """The number of calls in a row that have failed."""
+        self.heard_s = time.monotonic()
+        """When the server last brought something new, on the clock of ``time.monotonic``."""
+        self._silence_s = SILENCE_S
+        self._call: Following | None = None
+        self._start = pb.Progress()
+        self._ends_s = 0.0
+        self._pending: list[PairEvent] = []
+        """The events of commits whose end has not arrived."""
+        self._pending_bytes = 0
+
+    @property
+    def pause_s(self) -> float:
+        """The time to wait after a failure."""
+        return 0.0 if self.failures < 2 else repeats.pause_s(self.failures / 4)
+
+    def hurry(self) -> None:
+        """Let ``follow`` return as soon as that wastes nothing. The next call then checks for all earlier commits."""
+        self._ends_s = 0.0
+        if self._call is not None and self.is_current and not self._pending:
+            self._call.stop()
+
+    async def follow(self, transport: WireTransport, apply: Apply) -> None:
+        """Follow the namespace with one call, and pass its events to ``apply``, which must give them to the copy.
+
+        Call this again when it returns, and after ``pause_s`` when it raises an ``Error``. After Full, clear the copy.
+        """
+        request = pb.Request(namespace=self._namespace, resume=self.position, watch=self._options)
+        request.watch.whole = True
+        request.watch.initial = self.position is None
+        self.is_current = False
+        self._ends_s = time.monotonic() + _CALL_S
+        self._call = call = Following(transport, request)
+        try:
+            await call.begin()
+            await self._read(call, apply)
+        except Full:
+            self.position = None
+            raise
+        except TimeoutError:
+            self.failures += 1
+            self._silence_s = min(2 * self._silence_s, _SILENCE_MAX_S)
+            address = transport.address
+            await call.leave_server()
+            raise errors.error(errors.CONNECTION_LOST, f"the server at {address} does not answer") from None
+        except Error as e:
+            if not await self._can_go_on(transport, call, e):
+                raise
+        finally:
+            self._call = None
+            self._pending = []
+            self._pending_bytes = 0
+            call.close()
+
+    async def _can_go_on(self, transport: WireTransport, call: Following, error: Error) -> bool:
+        """Prepare the next call after an error. Return whether the error is part of the normal course."""
+        if error.sqlstate in _NO_POSITION and self.position is not None:
+            self.has_gone_back |= error.sqlstate == errors.INVALID  # the revision is in the future
+            self.position = None
+            return True
+        if error.sqlstate == errors.TOKEN_INVALID:
+            transport.refused()
+        elif error.sqlstate in _BROKEN:
+            await call.leave_server()
+        if error.sqlstate in (errors.TOKEN_INVALID, errors.CANCELLED) and self.is_current:
+            return True
+        self.failures += 1
+        return error.sqlstate == errors.TOKEN_INVALID and self.failures == 1
+
+    async def _read(self, call: Following, apply: Apply) -> None:
+        loop = asyncio.get_running_loop()
+        async with asyncio.timeout(self._silence_s) as silence:
+            asked_s = time.monotonic()
+            self._begin((await call.next()).progress, asked_s)
+            while not (self.is_current and not self._pending and time.monotonic() >= self._ends_s):
+                known_us = self._copy.time_us
+                message = await call.next()
+                if not self._take(message, apply):
+                    return
+                # a server that is cut off from its MongoDB still answers, but its time stands still
+                if message.events or self._copy.time_us != known_us:
+                    self.heard_s = time.monotonic()
+                    silence.reschedule(loop.time() + self._silence_s)
+
+    def _begin(self, start: pb.Progress | None, asked_s: float) -> None:
+        """Take the first message of a call."""
+        assert start is not None
+        if start.now:
+            self._clock.report(start.now, time.monotonic(), asked_s)
+        elif self._options.replica:
+            raise too_old("replica=True")
+        # the server's estimate also counts its indexes, and texts beyond ASCII twice
+        if max(start.pairs * PAIR_BYTES, start.pair_bytes // 2) > self._copy.memory.limit:
+            raise Full
+        self._start = start
+        if start.initial and not start.key:
+            with self._copy.lock:
+                self._copy.load_again()
+                self.position = None
+
+    def _take(self, message: Message, apply: Apply) -> bool:
+        """Apply the events that a message completes. Return false if the copy must be loaded instead."""
+        self._pending += message.events
+        progress, copy = message.progress, self._copy
+        if progress is None:
+            self._pending_bytes += message.size + PAIR_BYTES * len(message.events)
+            if self._pending_bytes <= copy.memory.limit:
+                return True
+            if copy.is_loading:
+                raise Full
+            self.position = None
+            return False
+        events, self._pending = self._pending, []
+        self._pending_bytes = 0
+        if progress.time:
+            self._clock.report(progress.time, time.monotonic())
+        with copy.lock:
+            if not progress.initial:
+                self._note_time(progress)
+            apply(events, progress)
+            self.position = progress.position
+        return True
+
+    def _note_time(self, progress: pb.Progress) -> None:
+        if not self.is_current and progress.revision >= self._start.newest:
+            self.is_current = True
+            self.failures = 0
+            self._silence_s = SILENCE_S
+            self._copy.time_us = self._start.now or self._copy.time_us
+        self._copy.time_us = max(self._copy.time_us, progress.time)

@@ -1,0 +1,27 @@
+"""The arguments of ``kvql.open`` that concern a replica."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from typing import Final, NamedTuple
+
+from kvql import errors
+
+MAX_BYTES: Final = 256 << 20
+
+
+class Options(NamedTuple):
+    max_stale_s: float
+    max_bytes: int
+
+
+def checked_options(max_stale: float | timedelta | None, max_bytes: int) -> Options:
+    seconds = max_stale.total_seconds() if isinstance(max_stale, timedelta) else max_stale
+    if seconds is None:
+        seconds = float("inf")
+    if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not seconds > 0:
+        hint = "pass a number of seconds above 0, or None"
+        raise errors.error(errors.INVALID, f"invalid max_stale={max_stale!r}", hint=hint)
+    if isinstance(max_bytes, bool) or not isinstance(max_bytes, int) or max_bytes <= 0:
+        raise errors.error(errors.INVALID, f"invalid max_bytes={max_bytes!r}", hint="pass a whole number above 0")
+    return Options(seconds, max_bytes)

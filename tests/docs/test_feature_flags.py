@@ -1,0 +1,53 @@
+"""Types ``docs/guides/feature-flags.md`` into two terminals."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from tests import needs
+from tests.docs.test_server_page import ROOT, open_terminal  # noqa: F401 - pytest finds the fixture by this import
+from tests.docs.test_tutorial import compare, run, steps
+from tests.servers import BIN, wait_until
+from tools.processes import free_ports
+
+PAGE = (ROOT / "docs" / "guides" / "feature-flags.md").read_text(encoding="utf-8")
+
+
+def test_each_failure_has_its_test() -> None:
+    tests = "".join(path.read_text(encoding="utf-8") for path in (ROOT / "tests" / "kvql" / "replica").glob("test_*"))
+    rows = re.findall(r"^\| (?!failure ).*\| (.*) \|$", PAGE, re.MULTILINE)
+    assert len(rows) > 10 and all(rows)
+    assert not [name for row in rows for name in row.split(", ") if f"def {name.strip('`')}(" not in tests]
+
+
+@pytest.mark.long
+def test_the_guide_works_as_printed(open_terminal, tmp_path, request):  # noqa: F811 - it requests the imported fixture
+    needs.program("curl", "apt-get install curl")
+    server, client = open_terminal(), open_terminal()
+    for terminal in (server, client):
+        terminal.setwinsize(50, 200)
+        run(terminal, f"cd; export PATH={BIN}:$PATH PAGER=cat")
+
+    @request.addfinalizer
+    def stop() -> None:
+        run(client, "kill $service; wait")
+        server.sendcontrol("c")
+        server.expect_exact("$ ")
+
+    ports = dict(zip(("7443", "8000"), free_ports(2), strict=True))
+    page = re.sub("|".join(ports), lambda port: str(ports[port[0]]), PAGE)
+    for label, text in re.findall(r"^```(.+?)\n(.*?)^```", page, re.MULTILINE | re.DOTALL):
+        if label == "sh server":
+            server.send(text)
+            server.expect_exact("--password-file")
+        elif label == "console":
+            for command, shown in steps(text, "$ "):
+                if command.startswith("curl"):  # a person types more slowly than a change travels
+                    wait_until(lambda command=command, shown=shown: run(client, command).strip() == shown.strip())
+                else:  # the shell prints the numbers of its jobs
+                    compare(shown, re.sub(r"^\[1\].*\n?", "", run(client, command), flags=re.MULTILINE))
+        else:
+            _, name = label.split(" file=")
+            (tmp_path / name).write_text(text, encoding="utf-8")

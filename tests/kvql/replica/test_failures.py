@@ -1,0 +1,327 @@
+"""Each row of the table in docs/guides/feature-flags.md: what a read returns after a failure.
+
+The clock of the server is an hour ahead.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+import time
+import warnings
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import kvql
+from kvql.replica import feed, local_reads
+from kvql.transport import repeats
+from kvql.transport.following import Following
+from tests.cluster import clocks
+from tests.kvql.client.proxy import Proxy
+from tests.kvql.replica.parts import frozen, opened, outcome, restart_with, tool, wait_for_error, wait_for_pairs
+from tests.servers import PASSWORD, WAIT_S, Server, wait_until
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture(scope="module")
+def own(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
+    folder = tmp_path_factory.mktemp("replicas")
+    program = folder / "kvql-server"
+    program.write_text(f'#!/bin/sh\nexec "{sys.executable}" "{clocks.__file__}" 3600 1 "$@"\n')
+    program.chmod(0o700)
+    server = Server(folder, keeps_port=True, programs=folder).start()
+    yield server
+    server.stop()
+
+
+@pytest.fixture
+def admin(own: Server) -> Iterator[Any]:
+    if own.process.poll() is not None:  # a test has failed while the server was away
+        own.start()
+    own.drop_namespaces()
+    with own.connect("shop") as connection:
+        connection.execute("PUT a 1, b 2")
+        yield connection
+
+
+@pytest.fixture
+def warned() -> Iterator[list[warnings.WarningMessage]]:
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("ignore")
+        warnings.simplefilter("always", kvql.ReplicaWarning)
+        yield caught
+
+
+def test_a_killed_server(own: Server, admin: Any, warned: list[Any]) -> None:
+    with opened(own, "shop") as store, opened(own, "shop", max_stale=1) as strict:
+        changes: list[kvql.Change] = []
+        store.set("soon", 3, ttl=2)
+        store.on_change(changes.append)
+        revision = store.revision
+        own.kill()
+        own.stop()
+        wait_until(lambda: store["a"] == 1 and warned)
+        assert "reads go on" in str(warned[0].message) and warned[0].filename == __file__
+        wait_for_pairs(store, {"a": 1, "b": 2})
+        wait_until(lambda: store.age > 1 and strict.age > 1)
+        assert (len(warned), len(store), store.get("soon"), store.revision) == (1, 2, None, revision)
+        reads = (lambda: strict["a"], lambda: "x" in strict, strict.__len__, lambda: list(strict.items()))
+        assert set(map(outcome, reads)) == {"OperationalError 08006"}
+        own.start()
+        admin.execute("UPSERT a 5")
+        for each in (store, strict):
+            wait_for_pairs(each, {"a": 5, "b": 2})
+        wait_until(lambda: {key for change in changes for key in change.keys} >= {"a", "soon"})
+        assert store.restores == 0 and not any(change.reloaded for change in changes)
+
+
+def test_a_frozen_server(own: Server, admin: Any, warned: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(feed, "SILENCE_S", WAIT_S)  # nothing may depend on the connection
+    monkeypatch.setattr(local_reads, "WARNS_S", 1.5)
+    with opened(own, "shop") as store, opened(own, "shop", max_stale=1) as strict:
+        with frozen(own):
+            warned.clear()
+            wait_until(lambda: store["a"] == 1 and store.age > 2)
+            assert (store["a"], len(warned), outcome(lambda: strict["a"])) == (1, 1, "OperationalError 08006")
+        wait_until(lambda: store.age < 1 and outcome(lambda: strict["a"]) == "1")
+
+
+def test_another_server_takes_over(own: Server, admin: Any, warned: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:
+    """The first address hangs. ``test_run`` has real takeovers."""
+    monkeypatch.setattr(feed, "SILENCE_S", 1.0)
+    first = Proxy(own.port)
+    url = f"kvql://admin@localhost:{first.port},localhost:{own.port}/shop"
+    with kvql.open(url, password=PASSWORD, ca=own.ca, replica=True) as store:
+        first.answers.clear()
+        admin.execute("UPSERT a 5")
+        wait_for_pairs(store, {"a": 5, "b": 2})
+        first.close()
+
+
+@pytest.mark.parametrize("revision", ["lower", "equal", "higher"])
+def test_a_restored_store(own: Server, admin: Any, warned: list[Any], revision: str, tmp_path: Path) -> None:
+    """The second restore has the id of the first, and the server has new commits before the replica reaches it."""
+    tool("backup", own.data, tmp_path / "backup")
+    proxy = Proxy(own.port)
+    with opened(own, "shop", port=proxy.port) as store:
+        changes: list[kvql.Change] = []
+        store.on_change(changes.append)
+        for number in (1, 2) if revision == "lower" else (1, 2, 3):
+            with own.connect("shop") as writer:
+                for n in range(9):
+                    writer.execute("UPSERT a ?", [10 + n])
+                lost = writer.last_revision
+            wait_for_pairs(store, {"a": 18, "b": 2})
+            if number == 3:
+                break
+            proxy.answers.clear()
+            restart_with(own, tmp_path / "backup")
+            with own.connect("shop") as writer:
+                writer.execute("UPSERT a 0")
+                while revision != "lower" and writer.last_revision < lost + 5 * (revision == "higher"):
+                    writer.execute("UPSERT a 0")
+            proxy.cut()
+            wait_for_pairs(store, {"a": 0, "b": 2})
+            assert store.restores == number == len([one for one in warned if "restored" in str(one.message)])
+            wait_until(lambda number=number: len([change for change in changes if change.restored]) == number)
+    proxy.close()
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_purge_while_it_is_away(own: Server, admin: Any, warned: list[Any], restarts: bool) -> None:
+    proxy = Proxy(own.port)
+    with opened(own, "shop", port=proxy.port) as store:
+        proxy.target = 0
+        proxy.cut()
+        admin.execute("PURGE FROM shop WHERE key = 'a'")
+        if restarts:
+            own.stop()
+            own.start()
+        proxy.target = own.port
+        wait_until(lambda: store.revision >= admin.last_revision)
+        assert (dict(store.items()), store.restores) == ({"b": 2}, 0)
+    proxy.close()
+
+
+def test_a_restore_that_only_lacks_a_pair(own: Server, admin: Any, warned: list[Any], tmp_path: Path) -> None:
+    own.stop()
+    shutil.copytree(own.data, tmp_path / "copy")
+    own.start()
+    proxy = Proxy(own.port)
+    with opened(own, "shop", port=proxy.port) as store:
+        store["c"] = 3
+        proxy.target = 0
+        restart_with(own, tmp_path / "copy")
+        with own.connect("other") as writer:
+            while writer.execute("UPSERT a 0").revision < store.revision + 5:
+                pass
+        proxy.target = own.port
+        wait_until(lambda: store.restores == 1)
+        assert store == {"a": 1, "b": 2}
+    proxy.close()
+
+
+def test_a_write_before_the_restore_is_noticed(own: Server, admin: Any, warned: list[Any], tmp_path: Path) -> None:
+    tool("backup", own.data, tmp_path / "backup")
+    with opened(own, "shop") as store:
+        store.update({f"k{n}": n for n in range(20)})
+        restart_with(own, tmp_path / "backup")
+        store["c"] = 3
+        assert (dict(store.items()), store.restores) == ({"a": 1, "b": 2, "c": 3}, 1)
+
+
+def test_a_missing_namespace(own: Server, admin: Any) -> None:
+    with opened(own, "shop", "user") as store:
+        assert outcome(store.__len__) == "ProgrammingError 3F000"
+        for away, back in [
+            ("SELECT 1", "GRANT READ ON NAMESPACE shop TO user"),
+            ("DROP NAMESPACE shop", "RESTORE NAMESPACE shop"),
+            ("REVOKE READ ON NAMESPACE shop FROM user", "GRANT READ ON NAMESPACE shop TO user"),
+        ]:
+            admin.execute(away)
+            wait_for_error(store, "3F000")
+            assert store._replica._copy.pairs == {}
+            admin.execute(back)
+            wait_for_pairs(store, {"a": 1, "b": 2})
+
+
+@pytest.mark.parametrize("is_connected", [True, False])
+def test_changed_rights(own: Server, admin: Any, warned: list[Any], is_connected: bool) -> None:
+    grant, revoke = "GRANT READ ON NAMESPACE shop {} TO user", "REVOKE READ ON NAMESPACE shop {} FROM user"
+    only = "WHERE KEY LIKE '{}%'".format
+    admin.execute(grant.format(only("a")))
+    proxy = Proxy(own.port)
+    with opened(own, "shop", "user", port=proxy.port) as store:
+        assert store == {"a": 1}
+        for statement, pairs in [
+            (grant.format(only("b")), {"a": 1, "b": 2}),
+            (revoke.format(only("a")), {"b": 2}),
+            (grant.format(""), {"a": 1, "b": 2}),
+            (f"BEGIN; {revoke.format('')}; {grant.format(only('a'))}; COMMIT", {"a": 1}),
+        ]:
+            if not is_connected:
+                proxy.answers.clear()
+            admin.executescript(statement)
+            if not is_connected:
+                proxy.cut()
+            wait_for_pairs(store, pairs)
+        assert store.restores == 0
+    proxy.close()
+
+
+def test_a_dropped_user(own: Server, admin: Any, warned: list[Any]) -> None:
+    create = "CREATE USER ann PASSWORD 'a long password'; GRANT READ ON NAMESPACE shop TO ann"
+    admin.executescript(create)
+    with opened(own, "shop", "ann", password="a long password") as store:
+        admin.execute("DROP USER ann")
+        wait_for_error(store, "28P01")
+        assert store._replica._copy.pairs == {}
+        admin.executescript(create)
+        wait_for_pairs(store, {"a": 1, "b": 2})
+
+
+def test_an_ended_session(own: Server, admin: Any, warned: list[Any]) -> None:
+    admin.execute("GRANT READ ON NAMESPACE shop TO user")
+    with opened(own, "shop", "user") as store:
+        sessions = [row[0] for row in admin.execute("SHOW SESSIONS") if row[1] == "user"]
+        for session in sessions:
+            admin.execute(f"CANCEL {session}")
+        admin.execute("ALTER SYSTEM ROTATE KEY")
+        admin.execute("UPSERT a 5")
+        wait_for_pairs(store, {"a": 5, "b": 2})
+        assert len(sessions) == 2
+
+
+def test_lost_history(own: Server, admin: Any, warned: list[Any]) -> None:
+    admin.execute("ALTER NAMESPACE shop SET (history = '0s')")
+    proxy = Proxy(own.port)
+    with opened(own, "shop", port=proxy.port) as store:
+        changes: list[kvql.Change] = []
+        store.on_change(changes.append)
+        proxy.target = 0
+        proxy.cut()
+        admin.execute("DELETE a")
+        admin.executemany("UPSERT ? ?", [("c", "x" * 500_000)] * 9 + [("c", 3)])
+        proxy.target = own.port
+        wait_for_pairs(store, {"b": 2, "c": 3})
+        wait_until(lambda: changes)
+        assert changes[0][1:] == ({"a", "c"}, True, False)
+    proxy.close()
+
+
+def test_a_write_whose_event_never_arrives(
+    own: Server, admin: Any, warned: list[Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    proxy = Proxy(own.port)
+    with opened(own, "shop", replica=False) as store, opened(own, "shop", port=proxy.port) as cut_off:
+        monkeypatch.setattr(store, "_replica", cut_off._replica)
+        monkeypatch.setattr(repeats, "RETURN_S", 0.3)
+        proxy.answers.clear()
+        with pytest.raises(kvql.OperationalError, match=r"40003: revision \d+ was committed"):
+            store["a"] = 5
+        assert store["a"] == 1
+        proxy.answers.set()
+        wait_for_pairs(store, {"a": 5, "b": 2})
+    proxy.close()
+
+
+def test_an_older_server(own: Server, admin: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    read = Following._read
+
+    async def of_release_4(self: Following) -> Any:
+        response = await read(self)
+        response.progress.now = 0
+        return response
+
+    monkeypatch.setattr(Following, "_read", of_release_4)
+    with pytest.raises(kvql.NotSupportedError, match="the server is too old for replica=True"):
+        opened(own, "shop")
+
+
+def test_expiry_follows_the_clock_of_the_server(own: Server, admin: Any) -> None:
+    with opened(own, "shop") as store:
+        store.set("later", 1, ttl=1800)
+        with store.connection() as con:
+            assert con.execute("SELECT now()").fetchone()[0].timestamp() > time.time() + 3000
+        assert "later" in store and store.age < 1800
+
+
+FORKS = """
+import json, os, sys, threading, time, kvql
+options = json.loads(sys.argv[1])
+store, changed = kvql.open(**options, replica=True), threading.Event()
+store.on_change(lambda change: "child" in change.keys and changed.set())
+store["a"] = 1
+for n in range(3):
+    if (child := os.fork()) == 0:
+        assert store["a"] == 1 + n
+        with kvql.open(**options) as other:
+            other["a"] = 2 + n
+        while store["a"] != 2 + n:
+            time.sleep(0.01)
+        store["child"] = n
+        assert store["child"] == n and changed.wait(100)
+        sys.exit()
+    assert os.waitpid(child, 0)[1] == 0
+    while store.get("child") != n:
+        time.sleep(0.01)
+    assert changed.wait(100)
+    changed.clear()
+if (child := os.fork()) == 0:
+    sys.exit()
+print(os.waitpid(child, 0)[1], store["a"])
+"""
+
+
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="this system has no fork")
+def test_a_fork(target: dict[str, Any]) -> None:
+    command = [sys.executable, "-W", "ignore", "-c", FORKS, json.dumps(target)]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_S)
+    assert (done.stdout, done.stderr, done.returncode) == ("0 4\n", "", 0)
