@@ -1,10 +1,12 @@
-"""ROW=undo: measure RESTORE REVISION of a small commit in a long history, and of an UPDATE of a million rows.
+"""ROW=undo: measure RESTORE REVISION of a small commit in a long history, of an UPDATE of a million rows, and of
+10,000 commits that WHERE chooses among 100,000.
 
 ``python -m bench.undo COUNT`` measures with another number of commits and rows.
 """
 
 from __future__ import annotations
 
+import random
 import sys
 import tempfile
 from functools import partial
@@ -18,7 +20,9 @@ from tests.golden.harness import KVQL
 METHOD = (
     "CPU time, in a folder; median of three. A small undo is the first statement after the store was opened; its "
     "modules are loaded already. The other commits are in the same namespace. The large statements are whole commands, "
-    "on a table with a primary key, UNIQUE and a foreign key; one row is written between the two."
+    "on a table with a primary key, UNIQUE and a foreign key; one row is written between the two. In an incident, "
+    "every tenth commit is a bad one. Each commit updates a time stamp and a counter in a random row of 10,000, from "
+    "Python with autocommit, and the undo has WHERE, COUNTERS and KEEP LATER."
 )
 ROUNDS = 3
 _TABLES = """
@@ -75,13 +79,44 @@ def _large(count: int) -> list[Figure]:
     ]
 
 
+def _incident(commits: int) -> dict[str, float]:
+    """Return the seconds for making the bad commits among some, and for undoing them."""
+    rows = commits // 10
+    chance = random.Random(1)
+    making_us = 0.0
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        kvql.connect(folder, autocommit=True) as good,
+        kvql.connect(folder, autocommit=True, application_name="bad") as bad,
+    ):
+        good.execute("CREATE TABLE people (id integer PRIMARY KEY, plan text, visits integer, updated_at integer)")
+        good.execute("INSERT INTO people SELECT n, 'pro', 0, 0 FROM generate_series(1, ?) AS n", [rows])
+        for number in range(commits):
+            values = [number + 1, chance.randint(1, rows)]
+            if number % 10:
+                good.execute("UPDATE people SET visits = visits + 1, updated_at = ? WHERE id = ?", values)
+            else:
+                text = "UPDATE people SET plan = 'free', visits = visits + 5, updated_at = ? WHERE id = ?"
+                making_us += cpu_us(partial(bad.execute, text, values))
+        undo = "RESTORE REVISION 1 TO ? WHERE application = 'bad' COUNTERS (people.visits) ON CONFLICT KEEP LATER"
+        undoing_us = cpu_us(partial(good.execute, undo, [good.last_revision]))
+        found = good.execute("SELECT sum(visits), count(*) FILTER (WHERE plan = 'pro') FROM people").fetchall()
+        assert found == [(commits - rows, rows)]
+    return {"kvql": undoing_us / 1e6, "making them": making_us / 1e6}
+
+
+def chosen(commits: int) -> Figure:
+    rounds = [_incident(commits) for _ in range(ROUNDS)]
+    return compare(f"undo {commits // 10:,} chosen commits among {commits:,}", "s", rounds, more_is_better=False)
+
+
 def measure(count: int = 1_000_000) -> list[Figure]:
     few, many = _small(1_000), _small(count)
     figures = []
     for age, place in (("recent", "after"), ("old", "before")):
         rounds = [{"kvql": one, "1,000 others": other} for one, other in zip(many[age], few[age], strict=True)]
         figures.append(compare(f"undo a commit {place} {count:,} others", "ms", rounds, more_is_better=False))
-    return figures + _large(count)
+    return [*figures, *_large(count), chosen(count // 10)]
 
 
 if __name__ == "__main__":

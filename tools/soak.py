@@ -73,6 +73,7 @@ SOAKS: Final[dict[str, Soak]] = {
         0.5,
     ),
     "fuzz": Soak("tests.soak.fuzz", "statements and wire messages from the grammar, mutated", 0.5),
+    "incidents": Soak("tests.soak.incidents", "bad commits between good ones, undone and compared with a twin", 0.5),
     "properties": Soak("tests.soak.properties", "the property tests of `make test`, with other examples"),
     "machine": Soak("tests.soak.machine", "the whole server against dictionaries, by hypothesis"),
 }

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import io
 import re
+import shlex
+import subprocess
 from contextlib import closing
+from pathlib import Path
 
+import pytest
 from kvql_shell.commands.dispatch import Shell
 from kvql_shell.config import Target
 from kvql_shell.display.output import Output
@@ -13,19 +17,34 @@ from kvql_shell.render import Format, Style
 from kvql_shell.session import Access, Session
 
 from tests.docs.test_tutorial import ROOT, compare, steps
+from tests.golden.harness import KVQL
 
 PAGE = (ROOT / "docs" / "operations" / "undo.md").read_text(encoding="utf-8")
+FIRST, SECOND = [
+    re.findall(r"^```\w.*?\n(.*?)^```", story, re.MULTILINE | re.DOTALL)
+    for story in PAGE.split("## A release was wrong")
+]
 
 
-def test_the_guide_works_as_printed() -> None:
-    mistake, *blocks = re.findall(r"^```kvql.*?\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
+def type_in(target: str, setup: str, blocks: list[str]) -> None:
     assert blocks
     out = io.StringIO()
-    with closing(Session(Access(Target(":memory:")))) as session:
+    with closing(Session(Access(Target(target)))) as session:
         shell = Shell(session, Output(out, out, Format.TABLE, Style()))
         shell.ask = lambda question: True
-        shell.run(mistake)
+        shell.run(setup)
         for statement, shown in steps("".join(blocks), "> "):
             start = out.tell()
             shell.run(statement)
             compare(shown, out.getvalue()[start:])
+
+
+def test_the_guide_works_as_printed() -> None:
+    type_in(":memory:", FIRST[0], FIRST[1:])
+
+
+@pytest.mark.long
+def test_the_story_of_a_release_works_as_printed(tmp_path: Path) -> None:
+    for command in SECOND[0].splitlines():
+        subprocess.run([KVQL, *shlex.split(command)[1:]], cwd=tmp_path, check=True, capture_output=True)
+    type_in(str(tmp_path / "shop"), "", SECOND[1:])

@@ -65,8 +65,8 @@ class Script:
         printed = _OWN_APPLICATION.sub("", printed)
         if not self.revisions:
             return printed
-        numbers = r"(?:(?<=revision )|(?<=revisions )|(?<=with AS OF REVISION )|(?<=RESTORE REVISION ))"
-        numbers += r"\d+(?:(?:, | to | TO )\d+)*(?=[ :]|$)"
+        numbers = r"(?:(?<=revision )|(?<=revisions )|(?<=with AS OF REVISION )|(?<=RESTORE REVISION )|(?<=BETWEEN ))"
+        numbers += r"\d+(?:(?:, | to | TO | AND )\d+)*(?=[ :]|$)"
 
         def named(found: re.Match[str]) -> str:
             return re.sub(r"\d+", lambda n: _named(int(n[0]) - before, n[0]), found[0])

@@ -33,6 +33,8 @@ class Commits:
     only the ``chosen`` ones, and if it ``is_mixed``, others lie between them."""
 
     catalogs: Sides[Definitions]
+    earliest: Definitions
+    """The definitions at the revision ``before``, also for a mixed part."""
 
     def __init__(
         self,
@@ -88,8 +90,9 @@ class Commits:
         self._defined_from, _ = await self.call.engine.find_oldest(SYSTEM_NAMESPACE)
         now = await catalogs.read(transaction.look, transaction.time, turn)
         after = await self.catalog_at(self.last)
+        self.earliest = await self.catalog_at(self.before)
         # the chosen commits of a mixed part change no definitions
-        self.catalogs = Sides(after if self.is_mixed else await self.catalog_at(self.before), after, now)
+        self.catalogs = Sides(after if self.is_mixed else self.earliest, after, now)
         self.call.work.take(self.last - self.before)
         self._found = bytearray(self.last - self.before)
         defines = await self._search(SYSTEM_NAMESPACE)

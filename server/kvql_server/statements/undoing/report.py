@@ -63,6 +63,7 @@ class Tally:
 
     def __init__(self) -> None:
         self.count = 0
+        self.of_pairs = 0
         self.first: list[Conflict] = []
         self.columns = Counter[tuple[str, str]]()
         self.samples: dict[tuple[str, str], Conflict] = {}
@@ -71,6 +72,7 @@ class Tally:
 
     def add(self, conflict: Conflict) -> None:
         self.count += 1
+        self.of_pairs += conflict.key is not None
         if len(self.first) < NAMED_MAX:
             self.first.append(conflict)
         if len(self.revisions) < _REVISIONS_MAX:
@@ -83,8 +85,15 @@ class Tally:
 
     def absorb(self, other: Tally) -> None:
         self.count += other.count
+        self.of_pairs += other.of_pairs
         self.first += other.first[: NAMED_MAX - len(self.first)]
         self.columns.update(other.columns)
+
+    @property
+    def by_kind(self) -> str:
+        if self.of_pairs in (0, self.count):
+            return ""
+        return f" ({counted(self.of_pairs, 'row')}, {counted(self.count - self.of_pairs, 'definition')})"
 
     @property
     def by_column(self) -> str:
@@ -248,7 +257,7 @@ class Report:
             tables = listed([f"{counted(count, 'pair')} of {name}" for name, count in self.left.items()])
             notices.append(Notice(f"not undone, because they belong to a skipped definition: {tables}"))
         if self.skipped.count:
-            message = f"{counted(self.skipped.count, 'conflict')} skipped: {self.skipped}"
+            message = f"{counted(self.skipped.count, 'conflict')} skipped{self.skipped.by_kind}: {self.skipped}"
             notices.append(Notice(message, self.hint or None))
         if self.overwritten.count:
             notices.append(Notice(f"{counted(self.overwritten.count, 'conflict')} overwritten: {self.overwritten}"))

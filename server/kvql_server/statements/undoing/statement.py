@@ -70,7 +70,7 @@ class Undo:
             for need in await undo.prepare():
                 needs[need.relation.id] = max(need, needs.get(need.relation.id, need), key=lambda one: one.right)
             self._newest = self._newest or undo
-            earlier[1:] = [undo.commits.catalogs.before]  # those of the newest part and of the oldest
+            earlier[1:] = [undo.commits.earliest]  # those of the newest part and of the oldest
         if command.counters:
             now = await catalogs.read(transaction.look, transaction.time, self._call.work.turn)
             self._counters = await counters.resolve(self.commits, command.counters, now, earlier)

@@ -71,7 +71,7 @@ class Validation:
 
     async def _check_keys(self, record: Namespace) -> None:
         """If some rows were written under another primary key, let its index enforce it instead of their keys."""
-        before = self._commits.catalogs.before.stored(self._id)
+        before = self._commits.earliest.stored(self._id)
         origins = [self._now, *([before.record] if before else [])]
         if not record.keyed or all(_key_form(one) == _key_form(record) for one in origins):
             return

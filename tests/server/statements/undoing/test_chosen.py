@@ -151,6 +151,16 @@ def test_a_child_does_not_go_to_a_parent_that_took_the_key_in_between(store: Sto
     )
 
 
+def test_rows_come_back_over_a_new_type_of_their_key(store: Store) -> None:
+    store(
+        store.release(
+            ["!DELETE FROM tickets WHERE id = 1", "ALTER TABLE tickets ALTER id TYPE numeric(4,1)", "!DELETE s2"]
+        )
+    )
+    assert store("SELECT body FROM tickets WHERE id = 1") == [("late",)]
+    assert store.first.refusal("INSERT INTO tickets (id) VALUES (1)").sqlstate == "23505"
+
+
 def test_a_table_that_was_dropped_in_between_conflicts(store: Store) -> None:
     undo = store.release(["!DELETE FROM tickets", "DROP TABLE tickets", "!DELETE s2"])
     assert "tickets: it was dropped later" in store.first.refusal(undo).message

@@ -42,7 +42,7 @@ def test_a_swapped_table_keeps_its_rows(live: Store, skip: str) -> None:
     error = live.first.refusal(undo)
     assert "because of 3 conflicts" in error.message
     notices = said(live, undo + skip)
-    assert "4 conflicts skipped" in notices and error.hint in notices
+    assert "4 conflicts skipped (3 rows, 1 definition)" in notices and error.hint in notices
     assert "4 pairs of live, 5 pairs of the dropped table live" in notices
     assert live(f"{error.hint}; SELECT (SELECT count(*) FROM live), (SELECT count(*) FROM live_old)") == [(7, 5)]
 
