@@ -157,13 +157,13 @@ class _Postgres(Dialect):
     has_exact_types = True
     has_time_zones = True
     has_json_scalars = True
-    rechecks_partial_keys = True
     folds_intervals = False
     nan_is_null = False
     nulls_are_largest = True
     assigns_items_from_one = True
 
     casts_on_assignment = True
+    rechecks_partial_keys = True
     assigns_bits = False
     trims_excess_spaces = True
     insert_creates_namespaces = False

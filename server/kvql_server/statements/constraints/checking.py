@@ -171,7 +171,8 @@ class _Checker:
                     await self.validate(child, key.name)
 
     def _rechecks(self, key: Constraint) -> bool:
-        return key.match_full and key.not_valid and self._rules.dialect.rechecks_partial_keys
+        is_wanted = self._rules.dialect.rechecks_partial_keys and not self._keys_off
+        return is_wanted and key.match_full and key.not_valid
 
     # ── rounds ────────────────────────────────────────────────────────────────────────────────────────────────
 
