@@ -18,7 +18,7 @@ from kvql_server.engines.base import ERASURE_MARK, Change
 from kvql_server.engines.journal_records import LATER, Erased, Step
 
 OWN_COMMIT: Final = 0
-"""Among the ``steps`` of a mark, this stands for the commit that has the mark."""
+"""Among the ``transitions`` of a mark, this stands for the commit that has the mark."""
 _NULL: Final = msgspec.Raw(b"null")
 _members: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
@@ -30,7 +30,7 @@ class Erasure(msgspec.Struct, array_like=True):
     key: str
     states: list[tuple[int, int]] = []
     """The first and the last revision of some successive states. These go, with the steps before and after them."""
-    steps: list[int] = []
+    transitions: list[int] = []
     """The revisions of further steps that go, because they lead from an erased state to one that stays."""
     blanks: dict[int, list[str]] = {}
     """For the revision of a state that stays, the members that become null."""
@@ -45,7 +45,7 @@ class Erasure(msgspec.Struct, array_like=True):
     def losses(self, step: Step) -> tuple[bool, bool]:
         """Return whether a step of this key loses its old state, and its new one."""
         loses_old = step.previous is not None and self.covers(step.previous.revision)
-        loses_new = step.entry is not None and (self.covers(step.revision) or step.revision in self.steps)
+        loses_new = step.entry is not None and (self.covers(step.revision) or step.revision in self.transitions)
         return loses_old, loses_new
 
     def blanked(self, entry: Any) -> Any:
@@ -87,7 +87,7 @@ class Erasures(NamedTuple):
             meta = step.meta if is_own else replace(step.meta, comment="")
             told = Change(step.key, step.entry, None) if is_own else None
             # a watcher that misses the end of an erased beginning has an outdated row, as after a missed deletion
-            rows = -1 if loses_old and step.revision in erasure.steps else loses_new - loses_old
+            rows = -1 if loses_old and step.revision in erasure.transitions else loses_new - loses_old
             steps.append(Erased(step.revision, meta, "", None, None, rows=rows, told=told))
         return steps
 
@@ -98,7 +98,7 @@ def of_commit(marks: Iterable[str], revision: int) -> list[Erasures]:
         erasure = _decode(mark.removeprefix(ERASURE_MARK))
         by_key = found.setdefault(erasure.storage, Erasures(revision, erasure.storage, {})).by_key
         if erasure.key:
-            erasure.steps = [revision if step == OWN_COMMIT else step for step in erasure.steps]
+            erasure.transitions = [revision if step == OWN_COMMIT else step for step in erasure.transitions]
             by_key[erasure.key] = erasure
     return list(found.values())
 

@@ -112,13 +112,13 @@ class Plan:
         for life in self.lives:
             of(life.key).states.append((life.first, life.last.revision))
         for key, revisions in self._arrivals.items():
-            of(key).steps.extend(sorted(revisions))
+            of(key).transitions.extend(sorted(revisions))
         for life, state in self._beginnings.items():
             if life not in self.lives:
                 of(life.key).states.append((life.first, state.entry.revision))
                 is_continued = state.end == NOW or state is not life.states[-1]
                 if is_continued:
-                    of(life.key).steps.append(OWN_COMMIT if state.end == NOW else state.end)
+                    of(life.key).transitions.append(OWN_COMMIT if state.end == NOW else state.end)
         for life, blanks in self._blanks.items():
             if life not in self.lives:
                 of(life.key).blanks.update({revision: sorted(members) for revision, members in blanks.items()})
