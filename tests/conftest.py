@@ -81,7 +81,7 @@ def pytest_collection_finish() -> None:
 @pytest.fixture(autouse=True)
 def _clean_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     """Ignore the user's own settings."""
-    for name in ("KVQL_URL", "KVQL_PASSWORD", "KVQL_CA", "NO_COLOR"):
+    for name in ("KVQL_URL", "KVQL_PASSWORD", "KVQL_CA", "KVQL_APPLICATION_NAME", "NO_COLOR"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("KVQL_CONFIG", "/dev/null")
 

@@ -34,11 +34,13 @@ def undo(client: Client, table: str, version: int, name: str) -> Undone:
     _reset_record(client, in_quotes(table), version, revision)
     if _OLDER_TABLE.match(statements):  # the undo drops the table, which must be as this commit has created it
         client.run(f"ALTER TABLE {in_quotes(table)} DROP COLUMN IF EXISTS fingerprint")
+    statement = f"RESTORE REVISION {revision}"
     try:
-        notices = list(client.run(f"RESTORE REVISION {revision}").notices)
+        notices = list(client.run(statement).notices)
     except errors.Error as e:
         if e.sqlstate in (errors.COMPACTED, errors.NOT_READY):
-            raise errors.error(e.sqlstate, f"{name} stays applied: {e.message}", hint=e.hint) from None
+            hint = e.hint and (e.hint if e.hint.startswith("RESTORE") else f"run {statement} yourself; {e.hint}")
+            raise errors.error(e.sqlstate, f"{name} stays applied: {e.message}", hint=hint) from None
         raise
     return Undone(version, name, revision, notices)
 
@@ -57,7 +59,10 @@ def _commit_of(client: Client, table: str, version: int, name: str) -> tuple[int
     counts = changes.to_python().get(table, {})
     if comment == records.BASELINE:
         raise errors.error(errors.NOT_READY, f"{name} cannot be undone: --baseline has only recorded it", hint=by_hand)
-    if counts.get("inserted") != 1 or not _RECORDING.search(statements or ""):
+    if statements is None:  # before 0.4.0, the history had no definitions either
+        message = f"{name} cannot be undone: the history lacks the statements of revision {revision}"
+        raise errors.error(errors.COMPACTED, message, hint=by_hand)
+    if counts.get("inserted") != 1 or not _RECORDING.search(statements):
         message = f"{name} cannot be undone: its record comes from revision {revision}, and not from kvql migrate"
         raise errors.error(errors.NOT_READY, message, hint=by_hand)
     return revision, statements

@@ -58,7 +58,7 @@ def test_scripts_are_undone_one_by_one_with_their_data(folder, con):
 
 def test_the_script_that_ran_last_is_undone_even_without_its_file(folder, con):
     kvql.migrate(folder, con)
-    (folder / "000_late.kvql").write_text("DELETE FROM users")
+    (folder / "000_late.kvql").write_text("CREATE TEMP TABLE t AS SELECT 1 AS n; DELETE FROM users")
     kvql.migrate(folder, con)
     for path in folder.iterdir():
         path.unlink()

@@ -49,7 +49,8 @@ class Commit(NamedTuple):
 async def described(sight: Sight, parts: Mapping[str, Summary], of: str) -> Commit | None:
     """Return the commit that has these parts in its storages. Return None if the user sees nothing of it, or nothing
     in the namespace ``of``."""
-    first = max(parts.values(), key=lambda part: bool(part.meta.comment))  # an erased change lacks the comment
+    # An erased change lacks the comment, and the definitions lack the statements if a table of the commit was purged.
+    first = max(parts.values(), key=lambda part: (bool(part.meta.comment), len(part.meta.statements)))
     changes: dict[str, dict[str, Any]] = {}
     for storage, summary in parts.items():
         if storage != SYSTEM_NAMESPACE:

@@ -6,6 +6,7 @@ import asyncio
 import os
 import pwd
 import subprocess
+from contextlib import closing
 
 import pytest
 import redis
@@ -13,6 +14,11 @@ from kvql_server.engines.base import Put, PutRun, Transaction
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.os_files import OsFiles
 from kvql_server.transaction import write_set
+from kvql_shell.commands.dispatch import Shell
+from kvql_shell.config import Target
+from kvql_shell.display.output import Output
+from kvql_shell.render import Format
+from kvql_shell.session import Access, Session
 
 import kvql
 import kvql.aio
@@ -261,3 +267,11 @@ def test_a_folder_that_release_0_4_shares_gets_no_origin(tmp_path, monkeypatch):
         con.execute("PUT a 1")
         con.executemany("PUT ? 1", [("b",), ("c",)])
         assert [row[5:] for row in con.execute("SHOW HISTORY VERBOSE")] == [("PUT ? ?", None, None, None)] * 3
+
+
+def test_the_prompt_sets_and_ends_a_comment():
+    output = Output.standard(Format.TSV)
+    with closing(Session(Access(Target(":memory:")))) as session:
+        for entry in ("\\comment 'it''s 17'", "PUT a 1", "\\comment", "PUT b 1"):
+            Shell(session, output).run(entry)
+        assert [row[4] for row in session.client.run("SHOW HISTORY").rows] == [None, "it's 17"]

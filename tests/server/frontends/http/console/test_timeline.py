@@ -44,3 +44,35 @@ def test_the_preview_shows_conflicts(console, admin, choice):
     console["dialog .primary"].click()
     expect(console[".commit pre"]).to_contain_text("RESTORE REVISION")
     assert admin.query(TOTALS).rows == ([[7], *before[1:]] if choice == "Keep" else before)
+
+
+def test_a_filter_leads_to_one_undo(console, admin):
+    admin.run("CREATE TABLE stock (id int PRIMARY KEY, n int, seen int); INSERT INTO stock VALUES (1, 5, 0), (2, 5, 0)")
+    for number in range(60):
+        admin.run(f"UPDATE stock SET n = {number}, seen = 1 WHERE id = {number % 2 + 1}", application_name="<i>shop's")
+        admin.run(f"PUT k{number} 1", namespace="other", application_name="good")
+    admin.run("UPDATE stock SET seen = 2 WHERE id = 1")
+    console.press("Alt+t")
+    console[".commits button"].nth(2).click()
+    console.click("application: <i>shop's")
+    expect(console[".commits .application"]).to_have_text(["<i>shop's"] * 50)
+    console.click("Undo these")
+    expect(console["dialog h2"]).to_have_text("Undo 60 commits")
+    expect(console["dialog"]).to_contain_text("60 by admin with application")
+    console.click("Merge by cell")
+    expect(console["dialog .statement"]).to_contain_text("KEEP LATER")
+    console["dialog .primary"].click()
+    expect(console["#toast"]).to_contain_text("60 commits undone")
+    assert admin.query("SELECT * FROM stock").rows == [[1, 5, 2], [2, 5, 0]]
+    assert admin.query("COUNT", namespace="other").rows == [[60]]
+    assert admin.query("SHOW HISTORY VERBOSE LIMIT 1").rows[0][6] == "kvql console"
+
+
+def test_a_row_leads_to_its_commits(console, admin):
+    admin.run(f"{MISTAKE}; UPDATE orders SET total = 7 WHERE key = 'o1001'; DELETE FROM orders WHERE key = 'o1002'")
+    console["#namespaces button"].first.click()
+    console["#table"].get_by_text("o1001").click()
+    console.click("Commits")
+    expect(console[".commits .counts"]).to_contain_text(["1 updated", "3 updated", "inserted"])
+    console["[aria-label=Key]"].fill("o1002")
+    expect(console[".commits .counts"]).to_contain_text(["1 deleted", "3 updated", "inserted"])

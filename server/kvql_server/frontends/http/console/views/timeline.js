@@ -154,24 +154,12 @@ async function undoFound() {
     const where = key ? [`revision IN (${found.map(([revision]) => revision).join(", ")})`] : conditions();
     if (table.value && !key) where.push(`changes -> ${literal(table.value)} IS NOT NULL`);
     const statement = `RESTORE REVISION ${found.at(-1)[0]} TO ${found[0][0]}\nWHERE ${where.join(" AND ")}`;
-    undo(counted(found.length, "commit"), statement, showTimeline, byOrigin(found));
+    undo(counted(found.length, "commit"), statement, showTimeline);
   } catch (error) {
     if (error.name !== "AbortError") fill(detail, message(error));
   } finally {
     undoAll.disabled = false;
   }
-}
-
-/** Returns a sentence that counts commits by their user and application. */
-function byOrigin(found) {
-  const counts = new Map();
-  for (const [, , user, , , , application] of found) {
-    const name = `${user ?? "the server"}${application ? ` (${application})` : ""}`;
-    counts.set(name, (counts.get(name) ?? 0) + 1);
-  }
-  const parts = [...counts].sort((a, b) => b[1] - a[1]).map(([name, count]) => `${number(count)} by ${name}`);
-  const rest = parts.length > TABLES_MAX ? ", and others" : "";
-  return `${parts.slice(0, TABLES_MAX).join(", ")}${rest}. Each commit is undone with all its rows.`;
 }
 
 async function load({ before, waitMs = 0 } = {}) {

@@ -17,7 +17,7 @@ const CHOICES = {
 };
 
 /** Opens the dialog for a RESTORE REVISION, whose commits are called `what`. Calls `onDone` after they were undone. */
-export function undo(what, statement, onDone, about) {
+export function undo(what, statement, onDone) {
   const restart = latest();
   const content = el("div.content", { tabindex: 0, role: "group", "aria-label": "Changes" });
   const buttons = Object.entries(CHOICES).map(([name, [value, title]]) =>
@@ -48,7 +48,6 @@ export function undo(what, statement, onDone, about) {
       fill(
         content,
         el("pre.statement", text),
-        about && el("p.muted", about),
         result.notices?.map((notice) => message(notice, "notice")),
         shownConflicts(conflicts),
         shownChanges(changes, result),
