@@ -1,4 +1,4 @@
-"""What a client says about itself, for the history of its commits. Nobody checks these texts."""
+"""Hold the texts that a client gives for the history of its commits. Nobody checks them."""
 
 from __future__ import annotations
 

@@ -119,7 +119,7 @@ def _row(commit: Commit) -> dict[str, Any]:
 
 
 def _with_key(row: Json, changed: Changed) -> Json:
-    """Add a key to the row of its commit. Of two members with one name, the later one counts."""
+    """Add a key to the row of its commit. If two members have one name, the later one counts."""
     members = [] if changed.columns is None else [changed.columns.text[1:-1]]
     members += [row.text[1:-1], Json.dump({KEY.name: changed.key}).text[1:-1]]
     return Json(f"{{{', '.join(filter(None, members))}}}")
