@@ -31,6 +31,7 @@ from tests.spilling import SERVER_PREFIX
 
 STATEMENTS = 14
 """The number of statements in a round."""
+KINDS = ["commits"] * 4 + ["bulk commits", "purges"] * 2 + ["deletions", "merges", "erasures"]
 FAILING = 0.15
 KILLING = 0.01
 
@@ -99,9 +100,12 @@ class Run:
         self.step += 1
         n, low = self.step, self.rng.randrange(1000)
         _, rows, has_side, _ = self.states[-1]
-        kind = self.rng.choice(["commits"] * 4 + ["bulk commits"] * 2 + ["deletions", "merges", "purges", "purges"])
+        kind = self.rng.choice(KINDS)
         if kind == "merges":
             return kind, "VACUUM", (rows, has_side)
+        if kind == "erasures":
+            kept = {key: value for key, value in rows.items() if not low <= key < low + 100}
+            return kind, f"PURGE FROM t WHERE id >= {low} AND id < {low + 100}", (kept, has_side)
         if kind == "purges" and has_side:
             return kind, "DROP NAMESPACE side PURGE", (rows, False)
         if kind == "purges":

@@ -34,8 +34,9 @@ def rewind(folder: str, choice: Choice, show: Callable[[str], None], *, is_parti
     revision = choice.moment.revision
     if choice.moment.time is not None:
         revision = _revision_at(folder, found, choice.moment.time, choice)
-    if revision is not None and revision >= found.revision and revision:
-        _cut_log(folder, found, revision)
+    # the history needs no commit of the log either, and one of them may be a PURGE
+    _cut_log(folder, found, max(revision or 0, found.revision))
+    if revision and revision >= found.revision:
         return []
     try:
         return _compute(folder, found, choice, show, is_partial=is_partial)
@@ -129,7 +130,7 @@ def _compute(
     shutil.rmtree(later)
     warnings = [
         f"no point has revision {revision} itself, so it was computed from the history of revision "
-        f"{choice.point.revision}: data that was purged until then is missing, and users are as they were then"
+        f"{found.revision}: data that was purged until then is missing, and users are as they were then"
     ]
     if empty:
         warnings.append(f"left empty, because their history is too short: {', '.join(empty)}")

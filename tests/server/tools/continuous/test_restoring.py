@@ -72,6 +72,16 @@ def test_erased_rows_are_only_in_earlier_points(con, data, backup, tmp_path):
         assert any(b"secret200" in path.read_bytes() for path in folder.iterdir()) == (revision == first)
 
 
+def test_a_computed_state_ignores_the_log_and_says_what_it_may_lack(con, data, backup, tmp_path):
+    revision = con.last_revision
+    con.execute("DELETE FROM t WHERE id = 1")
+    con.execute("VACUUM")
+    con.execute("DROP NAMESPACE t")
+    backup.send(data)
+    (warning,) = backup.restore(tmp_path / "back", revision).warnings
+    assert f"computed from the history of revision {revision + 1}:" in warning and len(rows(tmp_path / "back")) == 200
+
+
 def test_a_state_that_the_backup_lacks_is_refused(con, data, backup, tmp_path):
     con.execute("ALTER NAMESPACE t SET (history = '0s')")
     first = backup.send(data).revision
