@@ -94,7 +94,7 @@ class LocalTransport:
     A lane is a series of requests that run in order. The connection that opened the store also closes it.
     """
 
-    submit_single_key: Callable[[SingleKeyStatement, str, int], Future[Result]] | None = None
+    submit_single_key: Callable[[SingleKeyStatement, str, int, Claims], Future[Result]] | None = None
     server_version: Final = __version__
 
     def __init__(self, store: LocalStore, namespace: str | None = None, *, owner: bool = True) -> None:

@@ -49,7 +49,7 @@ class WireTransport:
     """A connection to a server. Use it only in the event loop that opened it. It implements ``Transport``."""
 
     direct: Callable[[pb.Request], Result] | None = None
-    submit_single_key: Callable[[SingleKeyStatement, str, int], asyncio.Future[Result]] | None
+    submit_single_key: Callable[[SingleKeyStatement, str, int, Claims], asyncio.Future[Result]] | None
     submit_group: Final = None
 
     def __init__(self, access: Access, namespace: str) -> None:

@@ -156,7 +156,8 @@ def encode_steps(namespace: str, steps: list[Step]) -> bytes:
 
 def journals_payload(kept: list[Kept]) -> bytes:
     """Encode the last block of a checkpoint: how far the history of each namespace reaches back."""
-    return _encode([JournalRow(one.namespace, one.floor, one.floor_time, _runs_of(one)) for one in kept])
+    rows = [(one.namespace, one.floor, one.floor_time, _runs_of(one)) for one in kept]
+    return _encode([row if row[-1] else row[:-1] for row in rows])
 
 
 def _runs_of(kept: Kept) -> list[RunMeta]:
