@@ -36,6 +36,7 @@ from bench import (
     queries,
     record,
     redis_clients,
+    replica,
     shards,
     short,
     start,
@@ -97,6 +98,7 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
     "where": (queries.where, "ratio of the first: time for a fifth of the terms, so 0.2 is linear."),
     "stream": (queries.stream, "peak of resident memory while all rows are read over TLS."),
     "watch": (watching.measure, "durable over TLS; the peer of the last rows is the same load with nobody watching."),
+    "replica": (replica.measure, replica.METHOD),
     "turns": (turns.measure, "over TLS, the reader in a process of its own; medians of three rounds."),
     "edge": (edge.measure, "values of 1 KiB, one nginx worker; wrk, nginx and the servers share the machine."),
     "http": (
@@ -129,6 +131,7 @@ def main(names: list[str]) -> int:
         "redis-cli",
         "sqlite3",
         *(["etcd"] if {"gets", "repeats"} & set(chosen) else []),
+        *(["memcached"] if "replica" in chosen else []),
         *(["wrk"] if "edge" in chosen else []),
     ):
         print(f"not installed: {', '.join(missing)}; the peers belong to the measurement", file=sys.stderr)

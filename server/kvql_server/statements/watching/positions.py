@@ -18,7 +18,7 @@ _LENGTH_MAX: Final = 4_096
 
 
 class View(NamedTuple):
-    """What decides the events of a watch, apart from its statement and the commits."""
+    """The facts that decide the events of a watch, apart from its statement and the commits."""
 
     prefixes: tuple[str, ...]
     """The keys that the user may read, from ``rights.prefixes_of``."""

@@ -30,6 +30,8 @@ _LOOKED_S: Final = 0.000_1
 """How long a watch pauses before it looks for new commits, in seconds. The pause is multiplied by the number of watches
 of the namespace, so that all watches together use at most a quarter of the server's time. ``_SENT_S`` applies if the
 watch has just sent events, and ``_LOOKED_S`` if there were none."""
+_REPLICA_SENT_S: Final = 0.000_8
+"""The same for replicas. Each worker of a service has one, so their cost must stay below that of the writes."""
 _REST_MIN_S: Final = 0.002
 """The shortest pause of a watch before it looks for new commits, in seconds. If the computed pause is shorter, the
 watch does not pause. So if there are only a few watches, they send every event immediately."""
@@ -103,11 +105,12 @@ class Watches:
             batch.shared = True
             asyncio.get_running_loop().call_later(_SHARED_S, self._batches.pop, position, None)
 
-    def rest_until(self, namespace: str, *, sent: bool) -> float:
+    def rest_until(self, namespace: str, *, sent: bool, is_replica: bool = False) -> float:
         """Return the time until which a watch should pause after it has read all commits, on the clock of
         ``time.monotonic``. All watches of a namespace get the same time. So they read the same commits and can share
         their events."""
-        rest_s = min((_SENT_S if sent else _LOOKED_S) * self._of_namespace[namespace], _REST_MAX_S)
+        sent_s = _REPLICA_SENT_S if is_replica else _SENT_S
+        rest_s = min((sent_s if sent else _LOOKED_S) * self._of_namespace[namespace], _REST_MAX_S)
         return 0.0 if rest_s < _REST_MIN_S else (time.monotonic() // rest_s + 1) * rest_s
 
     def progress_s(self, asked_ms: int) -> float:

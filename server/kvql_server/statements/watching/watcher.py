@@ -255,7 +255,9 @@ class Watcher:
             rows = await self._next_rows()
             whole = changes[self._at][0].revision > self._seen if self._at < len(changes) else not self._has_more
             if self._at == len(changes) < EVENTS and self._may_rest and whole and not self._owed:
-                self._rests_until = self._call.watches.rest_until(self.namespace, sent=bool(rows))
+                self._rests_until = self._call.watches.rest_until(
+                    self.namespace, sent=bool(rows), is_replica=self._where.is_replica
+                )
             if rows or (due and whole):
                 await self._check()
                 progress = self._progress(self._seen, until=changes[self._at - 1][0].time) if whole else None
