@@ -52,6 +52,7 @@ class Commits:
         first, self.last, self.is_mixed = part or whole
         self.before = first - 1
         self.chosen = chosen
+        self.has_other_parts = False
         is_one = whole.first == whole.last
         self.title = f"revision {whole.last}" if is_one else f"revisions {whole.first} to {whole.last}"
         self.written: list[Id] = []

@@ -75,6 +75,8 @@ class PairMerge:
                     return None
                 return self._with_expiry(await values.merged(before, after, now, later), before, after, now)
         clash = await self._later_change(key, episode, values, now, is_same=is_same)
+        if clash.conflict and await self._trails.is_transient(key, episode):
+            return None
         if clash.columns and after is not None and now is not None:
             # the row that the commits have put in the place of another is merged like an updated one
             if before is not None and (later.keeps or all(name in self._rules.counters for name in clash.columns)):

@@ -79,6 +79,7 @@ class Undo:
     def _undo_of(self, part: Part) -> PartUndo:
         chosen = self._selection.chosen
         commits = Commits(self._transaction, self._call, self._command, self.commits.user, part, chosen)
+        commits.has_other_parts = len(self._selection.parts) > 1
         return PartUndo(self._schema, commits)
 
     async def run(self) -> Result:

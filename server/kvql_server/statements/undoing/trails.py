@@ -62,8 +62,11 @@ def is_successor(earlier: Entry, later: Entry) -> bool:
 class Trails:
     """The trails of one storage. Ask for ascending keys where possible."""
 
-    def __init__(self, commits: Commits, storage: str) -> None:
+    def __init__(self, commits: Commits, storage: str, since: int | None = None) -> None:
+        """By default, the trails begin with the part."""
         self._commits = commits
+        self._since = commits.before if since is None else since
+        self._whole: Trails | None = None
         self._storage = storage
         self._work = commits.call.work
         self._known: dict[str, list[Step]] = {}
@@ -112,7 +115,7 @@ class Trails:
     ) -> AsyncIterator[list[_Group]]:
         """Yield the keys of a range with their states; with ``revisions``, only those that one of these has written."""
         commits = self._commits
-        pages: AsyncIterator[Page] = commits.transaction.snapshot.history(self._storage, start, end, commits.before)
+        pages: AsyncIterator[Page] = commits.transaction.snapshot.history(self._storage, start, end, self._since)
         current = ""
         states: list[Any] = []
         is_wanted = False
@@ -144,7 +147,7 @@ class Trails:
         previous = None
         for state in states:
             entry = None if type(state) is Removed else state
-            if state.revision > self._commits.before:
+            if state.revision > self._since:
                 steps.append(Step(state.revision, state.updated_at, previous, entry, entry is None and state.expired))
             previous = entry
         return steps
@@ -184,6 +187,25 @@ class Trails:
                 found.append(Episode(step.before, step.after, step.revision - 1, step.revision, step.time))
                 goes_on = True
         return [one for one in found if one.before is not None or one.after is not None]
+
+    async def is_transient(self, key: str, episode: Episode) -> bool:
+        """Return whether an episode lies between a chosen insertion and a chosen deletion, with no other change in
+        between. Within one part, these cancel each other; across parts, they must not conflict either."""
+        if not self._commits.chosen or not self._commits.has_other_parts:
+            return False
+        if self._whole is None:
+            self._whole = Trails(self._commits, self._storage, min(self._commits.chosen) - 1)
+        steps = await self._whole.of(key)
+        own = [at for at, step in enumerate(steps) if episode.since < step.revision <= episode.until]
+        if not own:
+            return False
+        start, end = own[0], own[-1]
+        while start and steps[start].before is not None:
+            start -= 1
+        while end + 1 < len(steps) and steps[end].after is not None:
+            end += 1
+        is_closed = steps[start].before is None and steps[end].after is None
+        return is_closed and all(self.is_chosen(step.revision) for step in steps[start : end + 1])
 
     async def undos(self) -> dict[int, range]:
         """Return the commits since the first chosen one that were undos themselves, each with its range."""

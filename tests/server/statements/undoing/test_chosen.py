@@ -42,6 +42,14 @@ RELEASES = [
     ["!DELETE s2", "CREATE TABLE t (n int PRIMARY KEY); INSERT INTO t VALUES (1)", "!UPDATE t SET n = 2"],
     # the bad release migrates too
     [
+        "!INSERT INTO tickets (id) VALUES (7)",
+        "PUT a 1",
+        "!CREATE INDEX by_body ON tickets (body)",
+        "PUT b 1",
+        "!DELETE FROM tickets WHERE id = 7",
+        "INSERT INTO tickets (id, body) VALUES (7, 'other')",
+    ],
+    [
         "!UPDATE orders SET total = 1 WHERE id = 1",
         "UPDATE orders SET state = 'a'",
         "!ALTER TABLE orders ALTER total TYPE int USING total * 100",
