@@ -30,7 +30,8 @@ _EVIDENCE_MAX: Final = 3
 
 async def refusal(commits: Commits, report: Report) -> Error:
     tally = report.skipped
-    revisions = tally.revisions or await _later_definitions(commits, tally.first)
+    unexplained = [conflict for conflict in tally.first if not any(conflict.revisions)]
+    revisions = tally.revisions | await _later_definitions(commits, unexplained)
     message = f"cannot undo {commits.title} because of {counted(tally.count, 'conflict')}"
     if revisions:
         named = ", ".join(map(str, sorted(revisions)[:NAMED_MAX]))

@@ -17,13 +17,13 @@ from kvql_server.statements.undoing import cells
 from kvql_server.statements.undoing.commits import Commits
 from kvql_server.statements.undoing.identities import Moment, unguarded
 from kvql_server.statements.undoing.links import Written
-from kvql_server.statements.undoing.report import Conflict, Report
+from kvql_server.statements.undoing.report import NAMED_MAX, Conflict, Report
 from kvql_server.statements.undoing.rows import PairUndo, Undos
 from kvql_server.transaction.index_use import pages_of
 
 
 class _Other(NamedTuple):
-    """A row that is in the way, with the revision that has written it, or 0."""
+    """A row that is in the way, with the revision that has written it, or 0. A missing row has no title."""
 
     title: str
     revision: int = 0
@@ -115,8 +115,8 @@ class Dependencies:
             if reference not in strangers:
                 if key.match_full and 0 < new.count(None) < len(new):
                     self._withdraw(row, f"{key.name} would be partly NULL")
-            elif (other := strangers[reference]) is None:
-                self._withdraw(row, f"the row that it references by {key.name} no longer exists")
+            elif not (other := strangers[reference]).title:
+                self._withdraw(row, f"the row that it references by {key.name} no longer exists", other.revision)
             else:
                 self._withdraw(row, f"{other.title} is not the row that it referenced", other.revision)
 
@@ -150,13 +150,13 @@ class Dependencies:
             async for page in pages_of(whole.entries, self._turn):
                 found = values_of(self._table.rows([entry.value for entry in page]), key.columns)
                 strangers = await self._strangers(parent, key, [(values, moment) for values in found])
-                for other in filter(None, strangers.values()):
+                for other in [one for one in strangers.values() if one.title]:
                     reason = f"{other.title} is not the row that it referenced"
                     self._report.withdraw(own.id, Conflict(own.name, reason, revisions=[other.revision]))
 
     async def _strangers(
         self, parent: PairUndo, key: Constraint, references: list[tuple[Values, Moment]]
-    ) -> dict[tuple[Values, Moment], _Other | None]:
+    ) -> dict[tuple[Values, Moment], _Other]:
         """Return the references that do not lead to the rows of their moments: each with the row to which it leads."""
         transaction, columns = self._transaction, key.parent_columns
         wanted = [one for one in dict.fromkeys(references) if None not in one[0]]
@@ -166,10 +166,11 @@ class Dependencies:
             entries = dict(zip(holders, await transaction.get_many(parent.name, list(holders.values())), strict=True))
         if transaction.reads_committed:  # as for an INSERT, the parents are locked, and their other columns may change
             await (await self._table_of(parent)).lacking(transaction, columns, values, self._turn)
-        found: dict[tuple[Values, Moment], _Other | None] = {}
+        found: dict[tuple[Values, Moment], _Other] = {}
         for reference, moment in wanted:
             if (entry := entries.get(reference)) is None:
-                found[reference, moment] = None
+                is_named = self._report.fails and len(found) < NAMED_MAX and reference in holders
+                found[reference, moment] = _Other("", await parent.last_change(holders[reference]) if is_named else 0)
                 continue
             holder = holders[reference]
             if not await parent.identities.is_as_then(holder, entry, columns, moment, parent.written):

@@ -188,6 +188,11 @@ class PairUndo:
         with unguarded(transaction):
             return await transaction.get_many(self.name, keys)
 
+    async def last_change(self, key: str) -> int:
+        """Return the last commit that has changed a pair since the undone ones began, and that stays, or 0."""
+        steps = await self._trails.of(key)
+        return max([step.revision for step in steps if not self._trails.is_chosen(step.revision)], default=0)
+
     async def _all_rows(self) -> AsyncIterator[list[States]]:
         """Yield the rows that exist now, and the others that the commits have changed."""
         storage, work = self.id[0], self._schema.call.work

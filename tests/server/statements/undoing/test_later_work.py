@@ -34,6 +34,15 @@ def test_an_error_counts_by_column_and_its_hint_runs(store: Store) -> None:
     assert store("SELECT state, note FROM orders") == [("new", "2"), ("paid", "2"), ("sent", "3")]
 
 
+@pytest.mark.parametrize(
+    "later", ["DELETE FROM orders WHERE id = 3", "ALTER TABLE lines ADD CHECK (item <> 'urn')", "DROP TABLE lines"]
+)
+def test_other_conflicts_name_their_revision_too(store: Store, later: str) -> None:
+    undo = store.happen("DELETE FROM lines")
+    store(later)
+    assert f" with revision {store.revision}: " in store.first.refusal(undo).message
+
+
 def test_the_later_revisions_of_many_rows_are_found(store: Store) -> None:
     store("INSERT INTO lines SELECT 1, n, 'a' FROM generate_series(10, 109) AS n")
     undo = store.happen("UPDATE lines SET item = 'b'")
