@@ -118,8 +118,8 @@ class _Table:
 
     def item(self, row: Mapping[str, Any], episode: Episode | None, columns: Collection[str] | None = None) -> Item:
         """Return the keys of a row, with its values in some ``columns`` or in all."""
-        keys = set()
-        values = set()
+        keys: set[str] = set()
+        values: set[str] = set()
         named = set()
         for name, cell in row.items():
             if cell is None or not (name in self._keys or columns is None or name in columns):
@@ -147,7 +147,9 @@ def _texts(cell: Any) -> list[str]:
     if not isinstance(cell, msgspec.Raw):
         return [cell.text if type(cell) is Json else cell if type(cell) is str else display(cell)]
     text = bytes(cell).decode()
-    members = [bytes(one).decode() for one in cells.of_row(Json(text)).values()] if text.startswith("{") else [text]
+    members = [text]
+    if text.startswith("{"):
+        members = [bytes(one).decode() for one in cells.of_row(Json(text)).values() if one is not None]
     return [one.strip('"') for one in members if one != "null"]
 
 
@@ -219,7 +221,7 @@ class Copies:
 
     async def _lost_rows(self, undo: PairUndo) -> AsyncIterator[Item]:
         table = await _Table.of(self._commits, undo.id, is_before=True)
-        items = []
+        items: list[Item] = []
         async for key, episode in _episodes(self._commits, undo.id):
             if key not in undo.skipped or episode.before is None or len(items) > _LOST_MAX:
                 continue

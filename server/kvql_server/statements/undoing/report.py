@@ -145,7 +145,7 @@ class Report:
         """The result of DRY RUN."""
         self.notices: list[Notice] = []
         self.hint = ""
-        """What to do about the skipped conflicts."""
+        """The hint of the notice about skipped conflicts."""
         self.pairs = 0
         self.expired = 0
         for conflict in withdrawn.values():

@@ -115,7 +115,7 @@ class Selection:
         return {revision: found[revision] for revision in sorted(found, reverse=True)}
 
     async def _matching(self, commits: dict[int, _Parts]) -> dict[int, Commit]:
-        """Return the commits that satisfy the condition. Of those that it cannot tell apart, test only one."""
+        """Return the commits that satisfy the condition. Test only one of each group that it cannot tell apart."""
         condition = self._condition
         reads = self._inputs
         is_by_meta = reads - {"revision", "time", ""} <= _OF_META
