@@ -153,7 +153,7 @@ def test_restore_and_history_use_the_new_names(tmp_path, in_memory):
         con.executescript("""
             DELETE FROM posts WHERE id = 'a'; ALTER TABLE posts RENAME title TO heading;
             ALTER TABLE posts ADD title text DEFAULT 'new'""")
-        assert rows(con, "SELECT heading FROM HISTORY OF posts WHERE id = 'a'") == [("one",)]
+        assert rows(con, "SELECT heading FROM HISTORY OF posts WHERE id = 'a'") == [("one",), (None,)]
         con.execute(f"RESTORE FROM posts WHERE heading = 'one' AS OF REVISION {before}")
         assert rows(con, "SELECT heading, title FROM posts") == [("one", "new"), ("two", "new")]
 
@@ -175,8 +175,8 @@ def test_the_past_is_read_by_the_primary_key_while_it_gave_the_keys(con):
         assert rows(con, f"SELECT title FROM {source}") == [("one",)]
         assert "point 'a'" in rows(con, f"EXPLAIN SELECT title FROM {source}")[0][1]
     con.executescript("DELETE FROM posts; ALTER TABLE posts DROP CONSTRAINT posts_pkey, ADD PRIMARY KEY (secret)")
-    for source in ["HISTORY OF posts", f"posts AS OF REVISION {before}"]:
-        assert rows(con, f"SELECT title FROM {source} WHERE secret = 'x'") == [("one",)]
+    assert rows(con, "SELECT title FROM HISTORY OF posts WHERE secret = 'x'") == [("one",), (None,)]
+    assert rows(con, f"SELECT title FROM posts AS OF REVISION {before} WHERE secret = 'x'") == [("one",)]
 
 
 def shift_clock(monkeypatch, seconds):
@@ -219,7 +219,7 @@ def test_dropped_values_leave_the_disk_when_their_history_ends(tmp_path, monkeyp
     for _ in range(2):
         with after(11) as con:
             assert rows(con, "SELECT * FROM posts") == [("kept", "stays"), ("updated", "new")]
-            assert rows(con, "SELECT secret FROM HISTORY OF posts WHERE id = 'deleted'") == [("stays",)]
+            assert rows(con, "SELECT secret FROM HISTORY OF posts WHERE id = 'deleted'") == [("stays",), (None,)]
             with pytest.raises(kvql.Error, match="72000"):
                 rows(con, past)
         assert on_disk() == []

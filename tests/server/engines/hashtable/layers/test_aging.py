@@ -319,7 +319,7 @@ class Life:
             notes = [(time, shop.orders[number]["note"]) for time, shop in self.past if number in shop.orders]
             ever = list(dict.fromkeys(note for _, note in notes))
             owed = {note for time, note in notes if time > max(self.crowded_at, self.now - self.history_s + MINUTE)}
-            rows = self.con.execute("SELECT note FROM HISTORY OF orders WHERE id = ?", [number])
+            rows = self.con.execute("SELECT note FROM HISTORY OF orders WHERE id = ? AND value IS NOT NULL", [number])
             found = list(dict.fromkeys(note for (note,) in rows))
             assert found == ever[-len(found) :] and owed <= set(found)
 
