@@ -140,6 +140,12 @@ class Archiving(Protocol):
     def limit_history_memory(self, size: int) -> None:
         """Keep about so many bytes of history in memory, over all namespaces. The rest is read from files."""
 
+    def is_disk_full(self) -> bool:
+        """Return whether little more than the spare space of the disk is free."""
+
+    def needs_space_of(self, namespace: str) -> bool:
+        """Return whether the disk would be full even without all history, and a dropped namespace should give way."""
+
 
 def archiving(engine: Engine) -> Archiving | None:
     return cast(Archiving, engine) if engine.abilities.has_layers else None

@@ -68,6 +68,13 @@ def has_files(path: str) -> bool:
         return True  # the opening reports why the folder cannot be read
 
 
+def keep_ballast(path: str) -> None:
+    """Reserve the space with which the store in a folder can free a disk that other files have filled."""
+    from kvql_server.engines.disk.os_files import StoreFiles
+
+    StoreFiles().keep_ballast(path)
+
+
 def beside_others(path: str, clock: Clock, *, read_only: bool, wait_s: float) -> ManagedEngine:
     """Open the store in a folder that other programs may use, too. If its file system cannot do this, lock them out."""
     from kvql_server.engines.disk.program_lock import CannotShare

@@ -13,10 +13,12 @@ from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
 from heapq import heappush, nlargest
+from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 from kvql import errors
 from kvql_server.catalog.records import DROPPED, Catalog
+from kvql_server.engines import management
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Pause, Put, PutRun, Write
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.sizes import pair_bytes, run_bytes
@@ -50,6 +52,7 @@ class Space:
         self._dropped_bytes = 0
         """The size, in bytes, of the pairs in dropped namespaces when it was last measured."""
         self._was_full = False
+        self._disk_look_s = 0.0
 
     def limit(self, max_bytes: int) -> None:
         self._pairs_max = max_bytes * 4 // 5
@@ -169,6 +172,8 @@ class Space:
     async def make_room(self) -> bool:
         """Delete some history or dropped namespaces if they take too much memory. Returns whether there is more to
         delete now."""
+        if self._catalog.dropped_storages and (storage := self._in_the_way()) is not None:
+            return await self._remove_early(storage, "the disk is full")
         if not self._max_bytes:
             return False
         spare = self._look()
@@ -186,26 +191,38 @@ class Space:
         left = min(excess, PAGE_BYTES, held[most] - second) if most else min(excess, PAGE_BYTES)
         theirs = [storage for storage in spare if self._owner(storage) == most]
         for storage in nlargest(PAGE_NAMESPACES, theirs, key=spare.__getitem__):
-            if not await self._remove_some(storage, most):
+            if not await self._remove_some(storage):
                 return False
             left -= spare[storage]
             if left <= 0:
                 break
         return True
 
+    def _in_the_way(self) -> str | None:
+        """Return the largest dropped namespace, if writes need its disk space. Look only once a second."""
+        files = management.archiving(self._engine)
+        if files is None or monotonic() < self._disk_look_s:
+            return None
+        self._disk_look_s = monotonic() + 1
+        largest = max(self._catalog.dropped_storages, key=lambda storage: self._engine.size(storage)[1])
+        return largest if files.needs_space_of(largest) else None
+
     def _owner(self, storage: str) -> str:
         return self._catalog.owners.get(storage, "")
 
-    async def _remove_some(self, storage: str, owner: str) -> bool:
+    async def _remove_some(self, storage: str) -> bool:
         """Delete some history of a namespace, or everything if the namespace was dropped. Returns False if nothing can
         be deleted now."""
-        from kvql_server.statements.admin import dropped
-
-        key = self._catalog.dropped_storages.get(storage)
-        if key is None:
+        if storage not in self._catalog.dropped_storages:
             self._engine.trim_history(storage)
             return True
+        return await self._remove_early(storage, "max_bytes is reached")
+
+    async def _remove_early(self, storage: str, why: str) -> bool:
+        from kvql_server.statements.admin import dropped
+
+        key = self._catalog.dropped_storages[storage]
         name = key.removeprefix(DROPPED).partition("/")[0]
-        logger("kvql.server").warning("max_bytes is reached: removing dropped namespace %s of %s early", name, owner)
+        logger("kvql.server").warning("%s: removing dropped namespace %s of %s early", why, name, self._owner(storage))
         heappush(self._catalog.ends, (0, key))
         return await dropped.remove_due(self._engine, self._catalog)

@@ -44,6 +44,7 @@ from kvql.codec import (
 from kvql.errors import Error
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
+from kvql_server.engines import management
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Put
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.peers import PROVISIONAL
@@ -82,6 +83,7 @@ _UNSENT: Final[tuple[Any, ...]] = (
 """The fields of a request that may differ when the client sends it again. They are left out of the hash by which the
 server notices that a different request has the same idempotency key."""
 
+_FEW_BYTES: Final = 256
 _State = tuple[int, bytes, int, int, int, bytes]
 
 
@@ -92,7 +94,18 @@ class Overtaken(Exception):
 class Key:
     """The idempotency key or repeat key of a request. Reads and writes the result that is stored under this key."""
 
-    __slots__ = ("_account", "_before", "_bytes_max", "_hash", "_put", "_sequence", "_stored_at", "name", "own")
+    __slots__ = (
+        "_account",
+        "_before",
+        "_bytes_max",
+        "_engine",
+        "_hash",
+        "_put",
+        "_sequence",
+        "_stored_at",
+        "name",
+        "own",
+    )
 
     def __init__(self, call: Call, name: str, own: bytes, sequence: int, hash_: bytes) -> None:
         self.name = name
@@ -102,6 +115,7 @@ class Key:
         self._sequence = sequence
         self._hash = hash_
         self._bytes_max = call.settings.outcome_bytes_max
+        self._engine = call.engine
         self._account = call.lane.account
         self._before: Entry | None = None
         """The result that was stored under this idempotency key before, or None."""
@@ -217,6 +231,12 @@ class Key:
         self._account.keep_outcome(self._size(self._put))
         self._put = None
 
+    def _has_room(self, size: int) -> bool:
+        """Return whether rows of this size are stored. On a full disk, those of DELETE would use up the spare space."""
+        if size > self._bytes_max:
+            return False
+        return size <= _FEW_BYTES or (files := management.archiving(self._engine)) is None or not files.is_disk_full()
+
     def _reply(self, result: Result) -> bytes:
         """Encode the rows, notices and errors of a result. If the rows are too large, only the names of their columns
         are kept."""
@@ -227,7 +247,7 @@ class Key:
             assert isinstance(result.rows, list)
             reply.rows_header.CopyFrom(encode_header(result.columns))
             rows = encode_rows(result.rows, len(result.columns))
-            if rows.ByteSize() <= self._bytes_max:
+            if self._has_room(rows.ByteSize()):
                 reply.rows.CopyFrom(rows)
         encode_notices(result.notices, reply.done.notices)
         reply.done.committed = result.committed

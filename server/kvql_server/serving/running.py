@@ -37,7 +37,7 @@ from kvql_server.serving import damage, http_port
 from kvql_server.serving.backup_process import BackupProcess
 from kvql_server.serving.first_users import is_public, make_users, read_users
 from kvql_server.serving.ports import Ports
-from kvql_server.serving.store import engine_failed, open_engine, open_mongodb
+from kvql_server.serving.store import engine_failed, keep_ballast, open_engine, open_mongodb
 from kvql_server.sql.history import retention
 from kvql_server.system import audit, certs, exits, hangup, systemd
 from kvql_server.system.clock import SystemClock
@@ -178,7 +178,9 @@ async def _serve_engine(
         executor.peers.meet(advertised_url(settings, host, port if port < 0 else bound), others.send)
     await server.start()
     backup.start()
-    maintenance = [asyncio.create_task(work) for work in (service.tick(), service.show_gateways())]
+    maintenance = [
+        asyncio.create_task(work) for work in (service.tick(), keep_ballast(settings), service.show_gateways())
+    ]
     place = f"unix:{host}" if port < 0 else f"{host}:{bound}"
     audit.event("start", "ok", actor="kvql-server", what=place)
     url = local_url(host, port if port < 0 else bound)

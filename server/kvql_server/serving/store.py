@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Callable
 from functools import partial
@@ -18,6 +19,7 @@ from kvql_server.system.exits import StartError
 from kvql_server.system.settings import Settings
 
 _LOG: Final = logging.getLogger("kvql.server")
+_BALLAST_S: Final = 10.0
 
 
 def open_engine(
@@ -110,6 +112,13 @@ def _open_folder(settings: Settings, clock: SystemClock, options: dict[str, Any]
     if not private_file.close_folder(folder):
         _LOG.warning("other users can read the folder %s; run as its owner: chmod 700 %s", folder, folder)
     return engine
+
+
+async def keep_ballast(settings: Settings) -> None:
+    """Reserve some disk space for a folder, and do so again after it was needed."""
+    while settings.engine == "hashtable":
+        await asyncio.to_thread(opening.keep_ballast, settings.data)
+        await asyncio.sleep(_BALLAST_S)
 
 
 def engine_failed(error: base.EngineError) -> StartError:

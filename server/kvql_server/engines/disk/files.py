@@ -105,6 +105,9 @@ class SparingFiles:
         else:
             self._spare_users.discard(threading.get_ident())
 
+    def release_ballast(self, folder: str) -> None:
+        """Free the space that the store keeps in a file, if other files have taken its spare space."""
+
 
 def write_all(file: File, data: bytes, offset: int) -> None:
     """Write all of ``data``. If the disk is nearly full, one write stores only a part, and the next one fails."""

@@ -11,7 +11,7 @@ import os
 import stat
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Any, Final, NamedTuple, TypeVar
 from weakref import WeakSet
 
@@ -23,6 +23,9 @@ T = TypeVar("T")
 
 SPARE_BYTES = 64 << 20
 """The space that a store leaves on its disk, so that it can still remove values. On a small disk, it is an eighth."""
+BALLAST: Final = "BALLAST"
+BALLAST_BYTES: Final = 4 << 20
+"""A server keeps so much space in a file, because other programs do not leave the spare space free."""
 _FEW_FILES: Final = 32
 _ZEROS_MAX: Final = 1 << 20
 _NO_FULL_SYNC: Final = (errno.ENOTSUP, errno.EINVAL, errno.ENOTTY)
@@ -401,6 +404,24 @@ class StoreFiles(OsFiles, SparingFiles):
 
     def open(self, path: str) -> OsFile:
         return _SparingFile(os.open(path, os.O_RDWR | os.O_CLOEXEC), path, self)
+
+    def release_ballast(self, folder: str) -> None:
+        space = self.space(folder)
+        if space is not None and space.free < space.spare // 2:
+            with suppress(OSError):
+                os.unlink(os.path.join(folder, BALLAST))
+
+    def keep_ballast(self, folder: str) -> None:
+        """Create that file, unless it exists or the disk is nearly full."""
+        path = os.path.join(folder, BALLAST)
+        space = self.space(folder)
+        if space is None or space.free < 2 * space.spare or os.path.exists(path):
+            return
+        with suppress(OSError), closing(self.create(path)) as file:
+            try:
+                file.allocate(0, min(BALLAST_BYTES, space.spare // 2))
+            except OSError:  # a quota
+                os.unlink(path)
 
 
 class _SparingFile(OsFile):

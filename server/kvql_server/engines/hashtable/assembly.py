@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from kvql_server.engines import base
 from kvql_server.engines.disk import manifest
-from kvql_server.engines.disk.files import Files, Reader, cannot_open
+from kvql_server.engines.disk.files import Files, Reader, SparingFiles, cannot_open
 from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.log import Log, SyncMode
 from kvql_server.engines.disk.os_files import OsFiles, OsReader, StoreFiles
@@ -123,6 +123,8 @@ def for_program(
         if not read_only:
             manifest.refuse_nested(path)
             reader.make_folder(path)
+            if isinstance(reader, SparingFiles):
+                reader.release_ballast(path)
         elif not _has_store(reader, path):
             raise base.Unusable(f"there is no store in {path}")
         lock = ProgramLock(path, read_only=read_only, wait_s=wait_s)
@@ -200,6 +202,8 @@ def _open(
     path = source.folder
     try:
         source.files.make_folder(path)
+        if isinstance(source.files, SparingFiles):
+            source.files.release_ballast(path)
         lock = source.files.lock(path)
     except OSError as e:
         raise cannot_open(path, e) from None

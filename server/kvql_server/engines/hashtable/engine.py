@@ -12,6 +12,8 @@ from msgspec.structs import replace
 from kvql_server.engines import base
 from kvql_server.engines.base import CommitOutcome
 from kvql_server.engines.disk import manifest
+from kvql_server.engines.disk.files import MeasuredFiles
+from kvql_server.engines.hashtable.saving.room import WORTH_BYTES
 
 if TYPE_CHECKING:
     from kvql_server.engines.bulk import Bulk
@@ -115,6 +117,21 @@ class HashTableEngine:
     def limit_history_memory(self, size: int) -> None:
         assert self._store.resident is not None
         self._store.resident.history_max = size
+
+    def is_disk_full(self, *, without_history: bool = False) -> bool:
+        files = self._folder.files
+        space = files.space(self._folder.path) if isinstance(files, MeasuredFiles) else None
+        if space is None or self._store.archive is None:
+            return False
+        history = sum(one.bytes for one in self._store.archive.histories.values()) if without_history else 0
+        return space.free + history < space.spare * 3 // 2
+
+    def needs_space_of(self, namespace: str) -> bool:
+        store = self._store
+        if store.resident is None or self.size(namespace)[1] < WORTH_BYTES:
+            return False
+        will_free = store.purged or any(map(store.resident.stack.has_values, store.abandoned))
+        return not will_free and self.is_disk_full(without_history=True)
 
     def scrub(self, namespace: str, scrubs: Sequence[Scrub] | None) -> None:
         if scrubs:

@@ -256,6 +256,8 @@ class Resident:
         for journal in store.journals.values():
             if journal.implied is not None or (journal.keep_us and (journal.sweeps or journal.bytes > _JOURNAL_BYTES)):
                 self.shed(journal)
+            elif journal.sweeps and journal.namespace in store.abandoned:
+                journal.forget(stack.revision)  # the purged table keeps its layers open, and so their disk space
 
     def tidy(self, unwanted: Collection[Table] = ()) -> None:
         """Load the indexes that are much used. Free memory if the budget is exceeded: first caches and histories, then

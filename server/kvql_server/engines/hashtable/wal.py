@@ -350,6 +350,8 @@ class WriteAheadLog:
         if not isinstance(files, SparingFiles):
             yield
             return
+        if is_allowed:
+            files.release_ballast(self.folder.path)
         # a server's worker must not change how the event loop reserves space
         is_appender = not self.store.threads.is_working
         before = files.uses_spare

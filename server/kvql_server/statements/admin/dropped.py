@@ -20,7 +20,7 @@ import msgspec
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.result import Notice, Result
+from kvql.result import Notice, Result, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NAMESPACE_LENGTH_MAX, Json, display
 from kvql_server.catalog.auth import ADMIN, refused, restoring
@@ -85,6 +85,10 @@ async def put_away(
     found = decode_entry(entry, Namespace)
     keep_us = 0 if purge else retention.of(found, call.engine.history_defaults)[0]
     now, storage = call.clock.now(), found.storage_of(name)
+    files = management.archiving(call.engine)
+    gives_way = bool(keep_us) and files is not None and files.needs_space_of(storage)
+    if gives_way:
+        keep_us = 0
     record = msgspec.structs.replace(found, storage=storage, created_at=found.created_at or entry.created_at)
     number = now
     while await transaction.get(SYSTEM_NAMESPACE, kept := f"{DROPPED}{name}/{number:020}") is not None:
@@ -100,6 +104,8 @@ async def put_away(
     transaction.put(SYSTEM_NAMESPACE, kept, encode(dropped), None)
     transaction.put(SYSTEM_NAMESPACE, STORAGE + storage, Json.dump({}), None)
     transaction.writes.statements = statement_lines.with_storages(transaction.writes.statements, (storage,))
+    if gives_way:
+        return [WarningNotice(f"the disk is full, so namespace {name} is removed at once, and cannot be restored")]
     if not keep_us or not call.dialect.suggests_undo:
         return []
     time = display(timedelta(microseconds=keep_us))

@@ -24,6 +24,8 @@ from kvql_server.system.logs import logger
 ERASURE_WAITS: Final = "erasure-waits"
 """The name of a file that exists while erasure waits for room. It is empty, so that it fits on a full disk."""
 UNLIMITED: Final = 2**62
+WORTH_BYTES: Final = 256 << 10
+"""The size of deleted or dropped pairs from which their early removal helps on a full disk."""
 
 
 class NoRoom(OSError):

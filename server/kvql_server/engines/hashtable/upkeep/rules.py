@@ -89,6 +89,8 @@ class State(Struct, frozen=True, kw_only=True):
     """Whether the unsaved history alone needs more memory than a server allows for all."""
     is_overdue: bool = False
     """Whether the layers or the log have values that must leave the disk."""
+    has_space_to_free: bool = False
+    """Whether the disk of a server is full, and pairs were deleted that only a save can remove from it."""
     has_purged: bool = False
     is_erasing: bool = False
     has_new_index: bool = False
@@ -138,7 +140,7 @@ def _tends_history(state: State, limits: Limits) -> bool:
 def _erases(state: State, limits: Limits) -> bool:
     if limits.has_worker:
         # erasing can take long, so a server that stops leaves it to its next start
-        return state.is_overdue and not state.is_erasing and not limits.is_closing
+        return (state.is_overdue or state.has_space_to_free) and not state.is_erasing and not limits.is_closing
     return state.is_overdue or state.has_purged
 
 

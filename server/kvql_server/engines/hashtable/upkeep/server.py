@@ -15,6 +15,7 @@ from kvql_server.engines import base
 from kvql_server.engines.hashtable.layers import choosing
 from kvql_server.engines.hashtable.saving import erasing, merges
 from kvql_server.engines.hashtable.saving.layers import LayerSaver
+from kvql_server.engines.hashtable.saving.room import WORTH_BYTES
 from kvql_server.engines.hashtable.upkeep import is_working, rules, tend_tables
 from kvql_server.engines.hashtable.upkeep.observing import LOOK_US, log_size, observe
 from kvql_server.engines.hashtable.upkeep.rules import Job, State
@@ -29,6 +30,7 @@ REST: Final = 3
 BULK_REST: Final = 0.25
 """The same during a bulk commit, for which the writers of its tables wait."""
 _HISTORY_JOB_BYTES: Final = 16 << 20
+_FULL_BYTES: Final = 1 << 20
 _ERASURES_MAX: Final = 3
 """A merge between two steps of an erasure can copy a purged key as a removed one, which needs a further erasure. If
 layers are still left after so many, they belong to later statements."""
@@ -59,6 +61,8 @@ class ServerRunner:
         self._is_erasing = saver.merger.is_erasing  # this loads the merger before two threads use it
         self._is_overrun = False
         self._has_excess_history = False
+        self._most_bytes = sum(saver.stack.totals(name).bytes for name in saver.stack.namespaces)
+        """The largest size of all pairs since the last erasure."""
         self._wants_all = False
         """Whether VACUUM has asked for the next rewrite. PURGE needs only the overdue layers."""
         self._vacuumed_revision = -1
@@ -119,6 +123,7 @@ class ServerRunner:
         if store.revision != self._seen_revision:
             self._seen_revision = store.revision
             self._quiet_at = self._clock.steady() + LOOK_US
+        self._most_bytes = max(self._most_bytes, store.pair_bytes)
         resident = self._saver.resident
         with store.mutex:
             self._saver.move_tables()
@@ -179,12 +184,14 @@ class ServerRunner:
         if is_time:
             self._erasure_look_at = steady + self._look_us
             self._disk_bytes = saver.room.allowed()
+        deleted = self._most_bytes - self._store.pair_bytes
         with_history = steady >= self._history_look_at
         return replace(
             observe(saver, with_history=with_history, with_deadlines=is_time and not self._is_erasing),
             load_bytes=self._load_bytes,
             levels=saver.stack.depth if self._is_erasing else 0,
             is_busy=steady < self._quiet_at,
+            has_space_to_free=is_time and self._disk_bytes < _FULL_BYTES and deleted >= WORTH_BYTES,
             is_interval_over=steady >= self._save_at,
             # while an old snapshot keeps the tables on older layers, another save would free nothing
             has_excess_history=self._has_excess_history and saver.resident.stack is saver.stack,
@@ -239,9 +246,11 @@ class ServerRunner:
 
     def _begin_erasure(self, *, everything: bool) -> None:
         """Save, and make the first step of an erasure. The next jobs go on with it."""
+        pair_bytes = self._store.pair_bytes
         self._store.threads.inside(partial(self._wal.expire_all, self._now))
         with self._wal.using_spare():
             erasing.begin(self._saver, saves=True, with_catalog=True, everything=everything)
+        self._most_bytes = pair_bytes
         self._continue_erasure()
 
     def _continue_erasure(self) -> None:
