@@ -65,7 +65,9 @@ class Script:
         printed = _OWN_APPLICATION.sub("", printed)
         if not self.revisions:
             return printed
-        numbers = r"(?:(?<=revision )|(?<=revisions )|(?<=with AS OF REVISION )|(?<=RESTORE REVISION )|(?<=BETWEEN ))"
+        numbers = (
+            r"(?:(?<=revision )|(?<=revisions )|(?<=with AS OF REVISION )|(?<=HINT: RESTORE REVISION )|(?<=BETWEEN ))"
+        )
         numbers += r"\d+(?:(?:, | to | TO | AND )\d+)*(?=[ :]|$)"
 
         def named(found: re.Match[str]) -> str:
