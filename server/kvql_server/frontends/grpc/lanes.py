@@ -114,7 +114,7 @@ class LaneState:
         if not request.standalone:
             yield self
             return
-        alone = LaneState(self._session)
+        alone = LaneState(self._session, self.lane.origin)
         alone.waiting, self._alone = self.waiting, alone.lane
         try:
             yield alone

@@ -34,6 +34,6 @@ async def with_primary_keys(pages: AsyncIterator[Page], columns: Sequence[str]) 
         states = list(page.entries)
         for at, (key, state) in enumerate(page):
             if type(state) is Removed and key == last_key:
-                states[at] = RemovedRow(*msgspec.structs.astuple(state), only(last_row, columns))
+                states[at] = RemovedRow(**msgspec.structs.asdict(state), value=only(last_row, columns))
             last_key, last_row = key, state.value
         yield Page(page.keys, states)
