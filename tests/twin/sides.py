@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import re
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -74,6 +74,7 @@ class Side:
         self._options = options
         self._backwards = backwards
         self._log = log
+        self._made_types: dict[int, str] = {}
         self._connect()
 
     def _connect(self) -> None:
@@ -90,8 +91,17 @@ class Side:
         if raw.status != pq.ConnStatus.OK:
             self._connect()
             return Answer(error=LOST, message="the connection was lost")
-        answer = _answer(result)
+        answer = _answer(result, self._type_name)
         return self._with_cause(answer) if answer.error == "XX000" else answer
+
+    def _type_name(self, oid: int) -> str:
+        """Name a type. That of a table's rows counts as ``record``."""
+        if name := type_name(oid):
+            return name
+        if oid not in self._made_types:
+            is_row = self.ask(f"SELECT 1 FROM pg_type WHERE oid = {oid} AND typtype = 'c'").rows
+            self._made_types[oid] = "record" if is_row else "enum"
+        return self._made_types[oid]
 
     def _with_cause(self, answer: Answer) -> Answer:
         """Replace the id of an internal error by the end of its traceback, which the server has logged."""
@@ -137,7 +147,7 @@ class Side:
                 raise RuntimeError(f"{text}: {answer}")
 
 
-def _answer(result: Any) -> Answer:
+def _answer(result: Any, name_of: Callable[[int], str]) -> Answer:
     if result.status == pq.ExecStatus.FATAL_ERROR:
         code = result.error_field(pq.DiagnosticField.SQLSTATE) or LOST.encode()
         message = result.error_field(pq.DiagnosticField.MESSAGE_PRIMARY) or b""
@@ -147,7 +157,7 @@ def _answer(result: Any) -> Answer:
     for row in range(result.ntuples):
         cells = [result.get_value(row, place) for place in places]
         rows.append(tuple(None if cell is None else cell.decode(errors="replace") for cell in cells))
-    types = tuple(type_name(result.ftype(place)) or "enum" for place in places)
+    types = tuple(name_of(result.ftype(place)) for place in places)
     names = tuple(result.fname(place).decode() for place in places)
     return Answer(tuple(rows), types, names, (result.command_status or b"").decode())
 

@@ -320,7 +320,7 @@ def _computed(compute: Callable[[Context], Decimal], scale: int, *operands: Deci
 
 def _exponent(natural: Decimal) -> int:
     """Return the approximate power of ten of the number that has this natural logarithm."""
-    return int(max(-2.0 * DECIMAL_DIGITS_MAX, min(float(natural) / math.log(10), 2.0 * DECIMAL_DIGITS_MAX)))
+    return int(max(-2.0 * DECIMAL_DIGITS_MAX, min(float(natural) * 0.434294481903252, 2.0 * DECIMAL_DIGITS_MAX)))
 
 
 def _log_exponent(number: Decimal) -> int:
@@ -426,8 +426,15 @@ def power(base: Any, exponent: Any) -> Any:
         return _rounded(Decimal(not exponent), max(_DIGITS, scale_of(base)))
     if is_whole and abs(exponent) < 2**31:
         return _computed(lambda context: context.power(base, exponent), _DIGITS, base)
-    scale = _DIGITS - _exponent(_ROUGH.multiply(_ROUGH.ln(base.copy_abs()), exponent))
+    scale = _DIGITS - _exponent(_rough_log_of_power(base.copy_abs(), exponent))
     return _computed(lambda context: context.power(base, exponent), scale, base, exponent)
+
+
+def _rough_log_of_power(base: Decimal, exponent: Decimal) -> Decimal:
+    """Round as PostgreSQL does, because this decides the scale of a result that is a power of ten."""
+    unit = Decimal(1).scaleb(min(_log_exponent(base) - 8, 0))
+    product = _ROUGH.multiply(_ROUGH.ln(base).quantize(unit, ROUND_HALF_UP, _USUAL), exponent)
+    return product.quantize(unit, ROUND_HALF_UP, _USUAL) if product.adjusted() - unit.adjusted() < 20 else product
 
 
 def _with_typed_null(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:

@@ -379,10 +379,10 @@ def field_of(number: type[Decimal | float], unit: str, value: datetime | timedel
 
 def _rounded_field(unit: str, value: datetime | timedelta) -> float | None:
     """Compute ``date_part`` as PostgreSQL does. It adds up floats, so the last digit can differ from the exact one."""
-    exact: Any = field_of(float, unit, value)
+    exact = field_of(float, unit, value)
     name = _unit({one: one for one in _OF_TIME}, unit)
     if name not in _SUMMED or exact is None or math.isinf(exact):
-        return exact
+        return None if exact is None else float(exact)
     if isinstance(value, datetime):
         micros = (value.hour * 3600 + value.minute * 60 + value.second) * SECOND + value.microsecond
     else:
