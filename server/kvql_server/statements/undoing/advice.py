@@ -123,7 +123,7 @@ async def _adds_to(commits: Commits, table: Relation, column: str, span: tuple[i
     itself = rf"\(*(?:coalesce\({name}, \?\)|{name})"
     pattern = rf"\b{name} = (?:{itself} [+-] |\(SELECT count\()"
     if not table.record.fields:
-        pattern += rf"|\? \({name} [+-] |\t(?:H?INCR|DECR)"
+        pattern += r"|\t(?:H?INCR|DECR)"  # the commands of Redis
     async for page in commits.transaction.snapshot.commits(table.storage, *span):
         if any(re.search(pattern, one.meta.statements, re.IGNORECASE) for one in page):
             return True

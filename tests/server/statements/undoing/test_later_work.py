@@ -176,3 +176,11 @@ def test_a_counter_must_be_a_number(shelf: Store, counter: str, sqlstate: str) -
     undo = shelf.happen("UPDATE shelf SET pots = 0")
     for where in ("", " WHERE false"):
         assert shelf.first.refusal(f"{undo}{where} COUNTERS ({counter})").sqlstate == sqlstate
+
+
+def test_the_hint_finds_counters_in_values_and_documents(shelf: Store) -> None:
+    shelf('PUT hits 1, doc {"n": 1}')
+    count = "UPDATE main SET value = value + {0} WHERE key = 'hits'; UPDATE main SET n = n + {0} WHERE key = 'doc'"
+    undo = shelf.happen(count.format(5))
+    shelf(count.format(2))
+    assert shelf(f"{shelf.first.refusal(undo).hint}; SELECT value::text FROM main") == [('{"n": 3}',), ("3",)]

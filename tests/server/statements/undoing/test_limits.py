@@ -107,3 +107,19 @@ def test_commits_that_are_too_large_for_memory(tmp_path: Path) -> None:
             con.execute("RESTORE REVISION ?", [revision])
             assert con.execute(total).fetchall() == right, accident
             assert con.execute("SELECT id FROM items WHERE code = 77").fetchall() == [(77,)]
+
+
+@pytest.mark.long
+def test_chosen_commits_that_are_too_large_for_memory(tmp_path: Path) -> None:
+    with closing(kvql.connect(tmp_path, autocommit=True)) as con:
+        con.executescript("""
+            CREATE TABLE kinds (id int PRIMARY KEY, uses int);
+            CREATE TABLE items (id int PRIMARY KEY, kind int REFERENCES kinds, body text);
+            INSERT INTO kinds VALUES (1, 0);
+            INSERT INTO items SELECT n, 1, repeat('x', 900) FROM generate_series(1, 20000) n;
+            UPDATE kinds SET uses = uses + 5 COMMENT 'bad';
+            UPDATE kinds SET uses = uses + 1;
+            TRUNCATE items COMMENT 'bad';
+            INSERT INTO items VALUES (0, 1, '')""")
+        con.execute("RESTORE REVISION 1 TO ? WHERE comment = 'bad' COUNTERS (kinds.uses)", [con.last_revision])
+        assert con.execute("SELECT count(*), (SELECT uses FROM kinds) FROM items").fetchall() == [(20_001, 1)]
