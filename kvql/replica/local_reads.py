@@ -275,7 +275,7 @@ class Replica:
                         continue  # the call also serves those who have asked meanwhile
                     await self._feed.follow(transport, self._apply)
                     continue
-                except Exception as e:  # noqa: BLE001 - ``_failed`` logs it, or lets the reads report it
+                except Exception as e:  # noqa: BLE001 - it is logged, or the reads report it
                     pause_s = self._failed(e, pause_s if self._failure is not None else 0.0)
                 with contextlib.suppress(TimeoutError):
                     await asyncio.wait_for(self._wake.wait(), pause_s)

@@ -317,6 +317,9 @@ class Run:
                 self.counts[kind] += 1
         self._bank.commit("transfers")
         self._wait_for_readers()
+        idle_s = time.monotonic() + 1
+        with self._restoring:  # no commits: only the server's reports can keep the age low
+            wait_until(lambda: time.monotonic() - self._store.age > idle_s)
         self._is_done.set()
         for reading in self._reading:
             reading.result()

@@ -17,6 +17,7 @@ import pytest
 
 import kvql
 from kvql.replica import local_reads
+from kvql.replica.pairs import different_keys
 from tests.kvql.client.proxy import Proxy
 from tests.kvql.replica.parts import opened, outcome, wait_for_error, wait_for_pairs
 from tests.servers import Server, wait_until
@@ -136,6 +137,8 @@ def test_tables_while_they_change(shared: Server, story: str) -> None:
                 admin.executescript(step, {"last": admin.last_revision})
                 wait_until(lambda: outcome(lambda: [*replica.items()]) == outcome(lambda: [*plain.items()]))
                 agree(replica, plain, ["a", "", "1", "000000000001", "x:y%"])
+                with opened(shared, "shop") as loaded:  # after a restart, a difference would count as a restore
+                    assert not different_keys(replica._replica._copy.pairs, loaded._replica._copy.pairs)
             assert replica.restores == 0
 
 
