@@ -65,18 +65,18 @@ def beside(commits: Commits, report: Report) -> str:
         stem = table.name[: len(table.name) - len(own_name(table.name)) + NAMESPACE_LENGTH_MAX - 10]
         names = (f"{stem}_old{number if number > 1 else ''}" for number in count(1))
         free = next(name for name in names if name not in now.named and name not in now.sequences)
-        statements.append(f"RESTORE NAMESPACE {_spelt(commits, table.name)} AS {_spelt(commits, free)}")
+        statements.append(f"RESTORE NAMESPACE {_spelt(table.name)} AS {_spelt(free)}")
     return "; ".join(statements)
 
 
-def _name(commits: Commits, name: str) -> str:
+def _name(name: str) -> str:
     """PostgreSQL's rules read a name without quotes in lower case."""
-    return in_quotes(name) if commits.call.request.postgres and name != name.lower() else quoted(name)
+    return in_quotes(name) if name != name.lower() else quoted(name)
 
 
-def _spelt(commits: Commits, table: str) -> str:
+def _spelt(table: str) -> str:
     parts = (schema_of(table), own_name(table)) if "." in table else (table,)
-    return ".".join([_name(commits, part) for part in parts])
+    return ".".join([_name(part) for part in parts])
 
 
 async def _fitting(commits: Commits, report: Report) -> str:
@@ -90,7 +90,7 @@ async def _fitting(commits: Commits, report: Report) -> str:
         if (table, column) not in columns and await _is_counter(commits, column, conflict):
             columns.append((table, column))
     if columns:
-        named = [f"{_spelt(commits, table)}.{_name(commits, column)}" for table, column in columns]
+        named = [f"{_spelt(table)}.{_name(column)}" for table, column in columns]
         statement += f" COUNTERS ({', '.join(named)})"
     # KEEP LATER skips all that DO NOTHING skips, so it also fits the conflicts that the later phases would find
     has_cells = bool(report.skipped.columns or report.overwritten.count) or not report.has_merged_rows
@@ -122,8 +122,6 @@ async def _adds_to(commits: Commits, table: Relation, column: str, span: tuple[i
     name = rf'(?:[\w"]+\.)*"?{re.escape(column)}"?'
     itself = rf"\(*(?:coalesce\({name}, \?\)|{name})"
     pattern = rf"\b{name} = (?:{itself} [+-] |\(SELECT count\()"
-    if not table.record.fields:
-        pattern += r"|\t(?:H?INCR|DECR)"  # the commands of Redis
     async for page in commits.transaction.snapshot.commits(table.storage, *span):
         if any(re.search(pattern, one.meta.statements, re.IGNORECASE) for one in page):
             return True
