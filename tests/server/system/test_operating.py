@@ -1,4 +1,4 @@
-"""What an operator sees of a server and can change in it: settings, a missing store, damage and free space."""
+"""A server reloads its settings, and reports a missing store, damage and free space."""
 
 import json
 import logging

@@ -54,7 +54,7 @@ def test_a_longer_limit_holds_for_an_administrator(server):
         assert (value(admin, "SHOW statement_timeout"), value(admin, f"SHOW {IDLE}")) == ("0", "1h")
         with admin.transaction():
             admin.execute("SELECT pg_sleep(2.2)")
-            time.sleep(2.2)
+            time.sleep(2.2)  # the pause itself is under test
             admin.execute("SELECT 1")
         admin.execute("RESET statement_timeout")
         assert value(admin, "SELECT setting FROM pg_settings WHERE name = 'statement_timeout'") == "2000"
@@ -176,7 +176,7 @@ def test_waiters_sleep_until_they_are_woken(monkeypatch, is_firm):
             asyncio.create_task(one.take(NAME, lock_modes.WRITE, work, is_firm=True))
             for one, work in zip(others, works, strict=True)
         ]
-        await asyncio.sleep(0.15)
+        await asyncio.sleep(0.15)  # the pause itself is under test
         # only the first one looks whether the holder of advice has become idle
         assert [sleepers.count(one) for one in others[not is_firm :]] == [1] * (19 + is_firm)
         works[-1].cancel()

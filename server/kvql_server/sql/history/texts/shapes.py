@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from kvql.dialects import dialect_of
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NAMESPACE_LENGTH_MAX
 from kvql_server.model.statement_lines import CUT, TEXT_MAX
@@ -15,7 +16,7 @@ class _Printer(Printer):
     """Also prints locking clauses. Under PostgreSQL's rules, a query without FROM reads no namespace."""
 
     def table(self, given: str, alias: str = "") -> str:
-        return "" if self._request.postgres and not given else super().table(given, alias)
+        return super().table(given, alias) if given or dialect_of(self._request).has_implicit_from else ""
 
     def select(self, select: pb.SelectCommand) -> str:
         strengths = [_name_in(pb.RowLock.Strength, lock.strength).replace("_", " ") for lock in select.locks[:1]]
