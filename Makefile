@@ -153,7 +153,7 @@ golden: $(STAMP) ## rewrite the transcripts in tests/golden and tests/shell/sess
 		tests/shell/test_sessions.py --golden-rewrite -p no:xdist
 	@git --no-pager diff --stat -- tests/golden tests/shell/sessions || true
 
-bench: $(STAMP) ## measure, and rewrite the figures in docs/benchmarks.md: ROW=load|import|files|gets|put64|get64|executemany|cluster|shards|repeats|redis|commands|foreign|parse|shape|inprocess|processes|folders|memory|history|aged|long_history|timeline|undo|queries|families|prefix|where|stream|watch|replica|turns|edge|http|start|whole|bulk|layers|tables|postgres|catalog|backup|contention|crowd|all
+bench: $(STAMP) ## measure, and rewrite the figures in docs/benchmarks.md: ROW=load|import|files|gets|put64|get64|executemany|cluster|shards|repeats|redis|commands|foreign|parse|shape|inprocess|processes|folders|memory|history|aged|long_history|timeline|undo|queries|families|prefix|where|stream|watch|replica|turns|edge|http|start|whole|bulk|layers|tables|postgres|catalog|backup|contention|crowd|erasing|all
 	@$(RUN) -m bench $(ROW)
 
 twin: $(STAMP) ## compare N=20000 generated statements with a real PostgreSQL, and on every road; SEED= repeats a run, FOCUS=queries or roads narrows it
