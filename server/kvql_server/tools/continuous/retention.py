@@ -7,6 +7,7 @@ then lists the leases again. So either the restore misses the point, or retentio
 
 from __future__ import annotations
 
+import math
 import os
 import re
 import threading
@@ -58,7 +59,8 @@ def leased(points: Points, number: int) -> Iterator[None]:
 
 def prune(points: Points, keep_s: float, now_s: float) -> float | None:
     """Remove all that has ended. Return the time at which more can end, or None if that needs a new point."""
-    oldest, due_s = _oldest_kept(points, now_s - keep_s)
+    ended_s = now_s - keep_s if keep_s else math.inf  # the clock of the far end may be ahead
+    oldest, due_s = _oldest_kept(points, ended_s)
     if not oldest:
         return None
     due_s = None if due_s is None else due_s + keep_s

@@ -91,9 +91,12 @@ class Sender:
 
     @property
     def keep_s(self) -> float:
-        if self._keep_s is not None:
-            return self._keep_s
-        return KEEP_S if self._last is None else self._last.keep_s
+        return self._lasting_keep_s if self._keep_s is None else self._keep_s
+
+    @property
+    def _lasting_keep_s(self) -> float:
+        """The period for later writers. It is never 0, which an operator passes to erase purged values once."""
+        return self._keep_s or (KEEP_S if self._last is None else self._last.keep_s)
 
     def send(self) -> bool:
         """Bring the backup up to date. Return whether this took a new point."""
@@ -233,7 +236,9 @@ class Sender:
 
     def _is_newest(self, found: Manifest, files: Contents) -> bool:
         newest = self.newest
-        return newest is not None and self._has_listing(newest) and (newest.manifest, newest.files) == (found, files)
+        if newest is None or newest.point.keep_s != self._lasting_keep_s:
+            return False
+        return self._has_listing(newest) and (newest.manifest, newest.files) == (found, files)
 
     def _has_listing(self, newest: Whole) -> bool:
         return all(self._pieces.get(piece.digest) == piece for piece in newest.point.listing)
@@ -354,7 +359,7 @@ class Sender:
             previous_until=previous_until,
             first=first,
             restored_revision=0 if origin is None else origin.revision,
-            keep_s=self.keep_s,
+            keep_s=self._lasting_keep_s,
             run=self._run,
             lock=self._own.lock,
             lock_id=self._own.lock_id,

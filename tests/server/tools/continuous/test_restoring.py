@@ -7,6 +7,7 @@ import time
 import pytest
 from kvql_server.engines.base import Put, PutRun, Transaction
 from kvql_server.engines.disk import record
+from kvql_server.engines.hashtable.saving.layers import LayerSaver
 from kvql_server.tools.continuous import rewinding
 from kvql_server.tools.targets import NoBackup
 
@@ -70,6 +71,35 @@ def test_erased_rows_are_only_in_earlier_points(con, data, backup, tmp_path):
         assert len(rows(folder)) == count
         assert run("verify", folder).exit_code == 0
         assert any(b"secret200" in path.read_bytes() for path in folder.iterdir()) == (revision == first)
+
+
+def test_a_backup_in_the_middle_of_an_erasure_finishes_it(con, data, backup, tmp_path, monkeypatch):
+    def has_bytes(folder):
+        return any(b"secret200" in path.read_bytes() for path in folder.iterdir())
+
+    def after_backups(step):
+        def around(*arguments, **options):
+            folders.append(tmp_path / f"restored{len(folders)}")
+            backup.send(data)
+            backup.restore(folders[-1])
+            folders.append(tmp_path / f"copied{len(folders)}")
+            assert run("backup", data, folders[-1]).exit_code == 0
+            return step(*arguments, **options)
+
+        return around
+
+    con.execute("UPDATE t SET v = v || '.' WHERE id > 198")
+    con.execute("VACUUM")
+    folders = []
+    with monkeypatch.context() as patch:
+        patch.setattr(LayerSaver, "publish", after_backups(LayerSaver.publish))
+        con.execute("PURGE FROM t WHERE id = 200")
+    assert len(folders) >= 4 and all(map(has_bytes, folders[:2]))
+    for folder in folders:
+        assert rows(folder, "SELECT v FROM HISTORY OF t WHERE id > 198 ORDER BY v") == [("secret199",), ("secret199.",)]
+        with connect(folder) as back:
+            back.execute("PUT a 1")
+        assert not has_bytes(folder) and run("verify", folder).exit_code == 0
 
 
 def test_a_computed_state_ignores_the_log_and_says_what_it_may_lack(con, data, backup, tmp_path):

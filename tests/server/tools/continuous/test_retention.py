@@ -46,6 +46,29 @@ def test_purged_values_leave_with_their_last_point(con, data, backup):
     assert not has(backup, b"secret") and run("verify", backup.url).exit_code == 0
 
 
+def test_an_idle_backup_remembers_a_new_period(con, data, backup):
+    backup.send(data)
+    con.execute("DELETE FROM t")
+    backup.send(data)
+    assert run("backup", data, backup.url, "--keep", "30d").exit_code == 0
+    for path in backup.objects("points"):
+        os.utime(path, (time.time() - 10 * 86_400,) * 2)
+    assert backup.send(data).keep_s == 30 * 86_400 and numbers(backup)[0] == 1
+
+
+def test_erasing_at_once_ignores_the_clock_of_the_far_end_and_is_not_remembered(con, data, backup):
+    assert run("backup", data, backup.url, "--keep", "30d").exit_code == 0
+    con.execute("DROP NAMESPACE t PURGE")
+    backup.send(data)
+    os.utime(backup.objects("points")[-1], (time.time() + 60,) * 2)
+    assert run("backup", data, backup.url, "--keep", "0s").exit_code == 0
+    assert not has(backup, b"secret")
+    con.execute("PUT a 1")
+    assert run("backup", data, backup.url, "--keep", "0s").exit_code == 0
+    con.execute("PUT b 1")
+    assert backup.send(data).keep_s == 30 * 86_400 and numbers(backup) == [3, 4]
+
+
 @pytest.mark.long
 def test_retention_between_any_two_calls_of_a_restore_does_it_no_harm(con, data, backup, tmp_path):
     reader = Backup(backup.folder)
