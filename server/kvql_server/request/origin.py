@@ -13,6 +13,13 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from kvql.origin import NO_CLAIMS, Claims
 
+try:
+    import pwd  # not inside its function, because the first commit can come while Python exits
+except ImportError:  # Windows
+    _HAS_USERS = False
+else:
+    _HAS_USERS = True
+
 if TYPE_CHECKING:
     from kvql.v1 import kvql_pb2 as pb
 
@@ -42,8 +49,6 @@ def new_session() -> str:
 
 @cache
 def _name_of(user: int) -> str:
-    import pwd
-
     try:
         return " ".join(pwd.getpwuid(user).pw_name.encode(errors="replace").decode().split())
     except KeyError:  # usual in containers
@@ -80,6 +85,6 @@ class Origin:
         """The origin as a commit keeps it. Sessions that only read never compute it."""
         if not self._text:
             self._session = self._session or new_session()
-            user = _name_of(os.geteuid()) if self._is_local else ""
+            user = _name_of(os.geteuid()) if self._is_local and _HAS_USERS else ""
             self._text = f"{self._session}\t{user}\t{self._application}"
         return self._text
