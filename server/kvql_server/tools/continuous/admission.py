@@ -35,6 +35,7 @@ def admit(
         if origin is None or (origin.newest_store, origin.newest_revision) != (newest.store, newest.revision):
             raise Refused(f"another store, {newest.store}, has written to {url} meanwhile; {_TAKE_OVER}")
     elif reach < newest.revision:
+        own.change_identity()  # otherwise it would be admitted as soon as it has enough commits of its own
         raise Refused(f"{url} has revision {newest.revision}, which this store lacks; restore it, or {_TAKE_OVER}")
     elif not is_same_folder and (own.report is None or own.report.point != newest.number):
         raise Refused(f"another copy of this store has written to {url} meanwhile; {_TAKE_OVER}")

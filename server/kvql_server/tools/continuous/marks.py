@@ -93,6 +93,13 @@ class Marks:
             with open(open_lock_file(self._report_path), "r+b") as file:
                 file.write(report.encode())
 
+    def change_identity(self) -> None:
+        """Make later writers of this folder count as those of a copy. A snapshot of a disk has the same lock as its
+        original, and only a refusal shows that there are two."""
+        if self._fd is not None:
+            with suppress(OSError):
+                os.utime(self._fd)
+
     def close(self) -> None:
         if self._fd is not None:
             os.close(self._fd)

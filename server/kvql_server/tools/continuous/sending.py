@@ -123,6 +123,7 @@ class Sender:
         numbers = self._numbers()
         last = self._last_readable(numbers)
         if self._has_written and last is not None and last.run != self._run and last.number >= self._last_number:
+            self._own.change_identity()
             raise Refused(f"another process has written to {self._points.url}; only one may")
         number = numbers[-1] + 1 if numbers else 1
         pieces: list[Piece] = []

@@ -259,6 +259,27 @@ def test_an_outdated_copy_needs_take_over(con, data, backup, tmp_path, kind):
     assert rows(tmp_path / "back") == rows(copy)
 
 
+def test_a_snapshot_of_the_disk_stays_refused_when_it_is_ahead(con, data, backup, tmp_path):
+    backup.send(data)
+    con.close()
+    shutil.copytree(data, tmp_path / "snapshot", ignore=shutil.ignore_patterns("backup-*.lock"))
+    with connect(data) as later:
+        later.execute("DELETE FROM t WHERE id = 1")
+    newest = backup.send(data)
+    for path in data.iterdir():
+        if not path.match("backup-*.lock"):  # in a snapshot, the lock has its inode and its times
+            path.unlink()
+    shutil.copytree(tmp_path / "snapshot", data, dirs_exist_ok=True)
+    with connect(data) as clone:
+        for n in range(3):
+            with pytest.raises(Refused, match="--take-over"):
+                backup.send(data)
+            clone.execute("DELETE FROM t WHERE id = ?", [n + 10])
+        assert clone.last_revision > newest.revision
+    assert run("backup", data, backup.url, "--take-over").exit_code == 0
+    assert backup.send(data).number == newest.number + 1
+
+
 def test_a_moved_store_goes_on(con, data, backup, tmp_path):
     backup.send(data)
     con.close()
