@@ -67,7 +67,8 @@ def migrate(
 def _own_connection(target: str | os.PathLike[str] | Connection) -> Connection:
     """Return a new session, so that the scripts and the program do not see each other's temporary tables."""
     if isinstance(target, str | os.PathLike):
-        return connect(target, autocommit=True, application_name=first_claims(None, None, "kvql migrate").application)
+        name = first_claims(None, None, records.APPLICATION).application
+        return connect(target, autocommit=True, application_name=name)
     if not isinstance(target, Connection):
         raise TypeError(f"target must be a folder, an address or a kvql.Connection, not {type(target).__name__}")
     if target.transaction_state != "none":
@@ -75,6 +76,7 @@ def _own_connection(target: str | os.PathLike[str] | Connection) -> Connection:
         raise errors.error(errors.ACTIVE_TRANSACTION, message, hint="call commit() first")
     client = target._client.sibling()
     client.reads_committed = False  # the count of the records must be guarded
+    client.claims = client.claims.changed(client.claims.application or records.APPLICATION, None)
     return Connection(client, autocommit=True)
 
 

@@ -16,6 +16,8 @@ if TYPE_CHECKING:
     from kvql.migrations.scripts import Migration
 
 TABLE: Final = "kvql_migrations"
+APPLICATION: Final = "kvql migrate"
+"""The name in the origin of the commits, unless the user gives another."""
 BASELINE: Final = "kvql migrate --baseline"
 """The comment of a commit that records scripts without running them."""
 DEFINITION: Final = (

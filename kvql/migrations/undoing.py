@@ -13,8 +13,10 @@ from kvql.result import Notice
 if TYPE_CHECKING:
     from kvql.client import Client
 
-_RECORDING: Final = re.compile(r"INSERT INTO [^;]*applied_at\) VALUES \([?, ]+now\(\)\)|(^|; )…$")
-"""Finds the statement that records a script among those of a commit, or the mark that their list is cut."""
+_RECORDING: Final = re.compile(r"INSERT INTO [^;]*applied_at\) VALUES \([?, ]+now\(\)\)")
+"""Finds the statement that records a script among those of a commit."""
+_CUT: Final = re.compile(r"(^|; )…$")
+"""Finds the mark that the list of a commit's statements is cut."""
 _OLDER_TABLE: Final = re.compile(r"CREATE TABLE [^;]* applied_at timestamptz NOT NULL, PRIMARY KEY \(version\)\); ")
 """Matches the first statement of a commit in which 0.4.0 has created the table, without the column fingerprint."""
 
@@ -62,10 +64,24 @@ def _commit_of(client: Client, table: str, version: int, name: str) -> tuple[int
     if statements is None:  # before 0.4.0, the history had no definitions either
         message = f"{name} cannot be undone: the history lacks the statements of revision {revision}"
         raise errors.error(errors.COMPACTED, message, hint=by_hand)
-    if counts.get("inserted") != 1 or not _RECORDING.search(statements):
+    is_recorded = _RECORDING.search(statements)
+    if counts.get("inserted") != 1 or not (is_recorded or _CUT.search(statements)):
         message = f"{name} cannot be undone: its record comes from revision {revision}, and not from kvql migrate"
         raise errors.error(errors.NOT_READY, message, hint=by_hand)
+    if not is_recorded and _may_be_dump(client, quoted, revision):
+        message = f"{name} cannot be undone: revision {revision} may be the load of a dump, with its record"
+        hint = f"if SHOW HISTORY shows that it has run the script, run RESTORE REVISION {revision} yourself"
+        raise errors.error(errors.NOT_READY, message, hint=hint)
     return revision, statements
+
+
+def _may_be_dump(client: Client, table: str, revision: int) -> bool:
+    """Return whether a commit that has inserted one record, and whose last statements are not known, may be another's.
+    A dump has all records."""
+    if list(client.run(f"SELECT version FROM {table} LIMIT 1 OFFSET 1").rows):
+        return False
+    query = "SHOW HISTORY VERBOSE WHERE revision = ? AND application = ?"
+    return not list(client.run(query, [revision, records.APPLICATION]).rows)
 
 
 def _reset_record(client: Client, table: str, version: int, revision: int) -> None:

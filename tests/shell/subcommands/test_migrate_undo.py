@@ -102,6 +102,23 @@ def test_a_script_with_many_statements_is_undone(folder, con):
     assert kvql.migrate(folder, con, undo=True) == ["003_wide.kvql"] and users(con) == [(1, "ANN"), (2, "BOB")]
 
 
+@pytest.mark.parametrize("is_loaded", [False, True])
+def test_a_long_first_script_is_told_from_a_dump_in_one_transaction(tmp_path, con, is_loaded):
+    tables = "".join(f"CREATE TABLE t{n} ({'x' * 60} int, {'y' * 60} int);" for n in range(30))
+    (tmp_path / "001_wide.kvql").write_text(tables)
+    if not is_loaded:
+        kvql.migrate(tmp_path, con)
+        assert newest(con)[0][5].endswith("; …")
+        assert kvql.migrate(tmp_path, con, undo=True) == ["001_wide.kvql"]
+        return
+    con.executescript(f"""BEGIN; CREATE TABLE kvql_migrations {records.DEFINITION}; {tables}
+        INSERT INTO kvql_migrations VALUES (1, '001_wide.kvql', repeat('a', 64), '2020-01-01', NULL);
+        INSERT INTO t0 VALUES (1, 2); COMMIT""")
+    with pytest.raises(kvql.Error, match="revision 1 may be the load of a dump"):
+        kvql.migrate(tmp_path, con, undo=True)
+    assert con.execute("SELECT * FROM t0").fetchall() == [(1, 2)]
+
+
 def test_records_of_an_older_release_are_undone(folder, con, monkeypatch):
     with monkeypatch.context() as older:
         older.setattr(records, "DEFINITION", records.DEFINITION.replace(", fingerprint text", ""))
