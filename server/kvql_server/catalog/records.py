@@ -115,6 +115,11 @@ FORMULA: Final = "\0"
 """In the path ``(FORMULA, text)`` of an index, the text is an expression, encoded like the condition."""
 
 
+def first_name(storage: str) -> str:
+    """Return the name under which a table was created: that of its storage, without the random part."""
+    return re.sub(r"\.[0-9a-f]{16}$", "", storage)
+
+
 def formula_in(path: tuple[str, ...]) -> str:
     return path[1] if len(path) == 2 and path[0] == FORMULA else ""
 

@@ -10,7 +10,7 @@ import msgspec
 from kvql.values import Json
 from kvql_server.catalog import layouts
 from kvql_server.catalog.records import Namespace
-from kvql_server.engines.base import Page
+from kvql_server.engines.base import Page, Summary
 from kvql_server.engines.journal_records import Step
 from kvql_server.engines.management import Erasing
 from kvql_server.engines.sizes import pair_bytes
@@ -112,6 +112,11 @@ class Past:
             for key, present in zip(some, await self.snapshot.get_many(self.storage, some), strict=True):
                 states = [State(step.previous, step.revision) for step in steps[key]]
                 self._lives[key] = _divided(key, states if present is None else [*states, State(present, NOW)])
+
+    async def commit(self, revision: int) -> Summary | None:
+        pages = self.snapshot.commits(self.storage, revision - 1, revision)
+        commits = [commit async for page in pages for commit in page]
+        return commits[0] if commits else None
 
     def lives(self, key: str) -> list[Life]:
         """Return the lives of a key, oldest first."""

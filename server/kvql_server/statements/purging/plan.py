@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from kvql_server.engines.erasures import OWN_COMMIT, Erasure
 from kvql_server.statements.purging import moves
+from kvql_server.statements.purging.abilities import Abilities, abilities_of
 from kvql_server.statements.purging.lives import NOW, Cells, Life, Past, State
 
 
@@ -22,6 +23,15 @@ class Plan:
         self._blanks: dict[Life, dict[int, set[str]]] = {}
         self._beginnings: dict[Life, State] = {}
         """For some lives that stay, the last state that goes."""
+        self._similar: dict[Life, None] = {}
+        self.matched_by_order: set[int] = set()
+        """The commits that have changed the keys of rows which only their order tells apart."""
+        self._abilities: dict[int, Abilities] = {}
+
+    @property
+    def doubtful(self) -> list[Life]:
+        """The lives that stay, although they may belong to erased rows."""
+        return [life for life in self._similar if life not in self.lives]
 
     @property
     def changed_rows(self) -> int:
@@ -51,38 +61,66 @@ class Plan:
 
     async def _restored(self, lives: list[Life]) -> list[Life]:
         """Return the earlier lives of the same keys that have come back as these, as by an undo."""
-        past = self.past
         found = []
         for life in lives:
-            await past.work.turn()
-            earlier = [one for one in past.lives(life.key) if one.last.revision < life.first]
-            first = past.cells(life.states[0].entry) if earlier else {}
-            for other in reversed(earlier):
-                await past.work.turn()
-                if any(self._is_same(first, past.cells(state.entry)) for state in reversed(other.states)):
-                    found.append(other)
-                    break
+            await self.past.work.turn()
+            earlier = [one for one in self.past.lives(life.key) if one.last.revision < life.first]
+            if earlier and (source := await self._source(life, earlier)) is not None:
+                found.append(source)
         return found
 
-    def _is_same(self, row: Cells, other: Cells) -> bool:
-        if not self.past.record.fields:
-            return row == other
-        return all(row[name] == other[name] for name in row.keys() & other.keys())  # columns may have come and gone
+    async def _source(self, life: Life, earlier: list[Life]) -> Life | None:
+        """An insertion can repeat the last state of a row. RESTORE can bring back any state, and convert its cells."""
+        past = self.past
+        if life.first not in self._abilities:
+            commit = await past.commit(life.first)
+            self._abilities[life.first] = Abilities() if commit is None else abilities_of(past, commit)
+        can = self._abilities[life.first]
+        first = past.cells(life.states[0].entry)
+        best, best_share = earlier[-1], 0.0
+        for other in reversed(earlier):
+            for state in reversed(other.states) if can.restore else other.states[-1:]:
+                await past.work.turn()
+                share = self._equal_share(first, past.cells(state.entry))
+                if share == 1:
+                    return other
+                if share > best_share:
+                    best, best_share = other, share
+        if not can.restore:
+            return None
+        if can.only_restore and best_share > 0.5:
+            return best
+        if can.only_restore or best_share > 0.5:
+            self._similar[best] = None
+        return None
+
+    def _equal_share(self, row: Cells, other: Cells) -> float:
+        # the columns of a table may have come and gone
+        names = row.keys() & other.keys() if self.past.record.fields else row.keys() | other.keys()
+        return sum([row.get(name) == other.get(name) for name in names]) / len(names) if names else 1
 
     async def _moved(self, lives: list[Life]) -> list[Life]:
         """Return the lives that have ended when these began, and that belong to the same rows."""
-        past = self.past
-        origins = []
+        same: moves.Found = []
+        similar: moves.Found = []
         for revision, keys in _by_revision((life.created, life.key) for life in lives if life.created):
-            origins += await moves.partners(past, revision, keys, have_arrived=True)
-        await past.load([key for key, _ in origins])
-        return [life for key, entry in origins if (life := past.life_with(key, entry.revision))]
+            found = await moves.partners(self.past, revision, keys, have_arrived=True)
+            same += found.same
+            similar += found.similar
+            if found.is_by_order:
+                self.matched_by_order.add(revision)
+        self._similar |= dict.fromkeys(await self._lives_of(similar))
+        return await self._lives_of(same)
+
+    async def _lives_of(self, found: moves.Found) -> list[Life]:
+        await self.past.load([key for key, _ in found])
+        return [life for key, entry in found if (life := self.past.life_with(key, entry.revision))]
 
     async def _note_arrivals(self, deleted: list[Life]) -> None:
         """Find the rows that have only moved. They stay, so an undo of the move must not take them for insertions."""
         past = self.past
         for revision, keys in _by_revision((life.end, life.key) for life in deleted):
-            arrivals = [key for key, _ in await moves.partners(past, revision, keys, have_arrived=False)]
+            arrivals = [key for key, _ in (await moves.partners(past, revision, keys, have_arrived=False)).same]
             await past.load(arrivals)
             for key in arrivals:
                 if all(life.end != revision or life in self.lives for life in past.lives(key)):

@@ -5,9 +5,10 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack
+from typing import Final
 
 from kvql import errors
-from kvql.names import counted, listed
+from kvql.names import counted, listed, short
 from kvql.result import Notice, Result, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import layouts
@@ -29,6 +30,8 @@ from kvql_server.statements.write import update_delete
 from kvql_server.statements.write.search import Search
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.statement_writes import DELETED
+
+_NAMED_MAX: Final = 5
 
 
 async def purge(transaction: Transaction, call: Call) -> Result:
@@ -193,6 +196,7 @@ class _Purge:
             if count := plan.changed_rows:
                 verb = "would lose" if is_dry else "loses"
                 notices.append(Notice(f"the history of {counted(count, 'row')} of {name} {verb} a reference"))
+            notices += _doubts(plan)
         names = {plan.past.name for plan in plans}
         dropped = {key.split("/")[1] async for key, _ in call.access.dropped(transaction, call.principal)}
         for name in sorted(names & dropped):
@@ -202,6 +206,20 @@ class _Purge:
             message = f"the copies that a repair has left may still contain these rows: {listed(copies)}"
             notices.append(WarningNotice(message, "remove them from the folder"))
         return notices
+
+
+def _doubts(plan: Plan) -> Iterator[Notice]:
+    """Say where the history does not show which earlier versions belong to the erased rows."""
+    name = plan.past.name
+    if lives := plan.doubtful:
+        places = listed([f"key {short(life.key)} before revision {life.end}" for life in lives[:_NAMED_MAX]])
+        rows = counted(len(lives), "deleted row")
+        message = f"the history of {name} keeps {rows} that may be earlier versions, or other rows: {places}"
+        yield WarningNotice(message, "look with AS OF REVISION; to erase one, run PURGE with a condition on its values")
+    if revisions := sorted(plan.matched_by_order)[:_NAMED_MAX]:
+        message = f"the keys of equal rows of {name} have changed together in revision {listed([*map(str, revisions)])}"
+        hint = "PURGE assumes that they have kept their order; look for the old keys with HISTORY OF"
+        yield WarningNotice(message, hint)
 
 
 def _maybe_last(steps: list[Step]) -> Iterator[Step]:

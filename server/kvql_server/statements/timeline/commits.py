@@ -22,14 +22,13 @@ from kvql_server.catalog.records import (
     Namespace,
     Sequence,
     decode,
+    first_name,
 )
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Change, Summary
 from kvql_server.engines.entries import Meta
 from kvql_server.model import statement_lines
 from kvql_server.statements.timeline.sight import Sight, Table
 
-_RANDOM_PART: Final = re.compile(r"\.[0-9a-f]{16}$")
-"""The part that ``Catalog.new`` adds to the name of a storage that is taken."""
 _NAME: Final = r'"(?:[^"]|"")*"|\w+'
 _SCHEMA_NAME: Final = re.compile(rf"SET SCHEMA (?P<target>{_NAME})|(?P<qualifier>{_NAME})\.|{_NAME}")
 
@@ -46,11 +45,18 @@ class Commit(NamedTuple):
     """The tables whose pairs it has changed."""
 
 
+def fullest(parts: Mapping[str, Summary]) -> Summary:
+    """Return the part that says most about its commit. An erased change lacks the comment, and the definitions lack the
+    statements if a table of the commit was purged."""
+    if len(parts) == 1:
+        return next(iter(parts.values()))
+    return max(parts.values(), key=lambda part: (bool(part.meta.comment), len(part.meta.statements)))
+
+
 async def described(sight: Sight, parts: Mapping[str, Summary], of: str) -> Commit | None:
     """Return the commit that has these parts in its storages. Return None if the user sees nothing of it, or nothing
     in the namespace ``of``."""
-    # An erased change lacks the comment, and the definitions lack the statements if a table of the commit was purged.
-    first = max(parts.values(), key=lambda part: (bool(part.meta.comment), len(part.meta.statements)))
+    first = fullest(parts)
     changes: dict[str, dict[str, Any]] = {}
     for storage, summary in parts.items():
         if storage != SYSTEM_NAMESPACE:
@@ -185,7 +191,7 @@ class _Definitions:
                 self._add_table(self._sight.table_of(*last, self._revision), event)
         for record in dropped:
             if record.storage not in before and (table := self._sight.table_of("", record, self._revision)):
-                self.created.setdefault(_RANDOM_PART.sub("", table.storage), table)
+                self.created.setdefault(first_name(table.storage), table)
         for change in sequences:
             await self._add_sequence(change)
 
@@ -196,7 +202,7 @@ class _Definitions:
         self.tables.append(table)
         self.events[table.name] = "replaced" if table.name in self.events else event
         if event == "created":
-            self.created[_RANDOM_PART.sub("", table.storage)] = table
+            self.created[first_name(table.storage)] = table
 
     def _add_owned(self, change: Change) -> None:
         """Add a schema or an enum. Only its owner and administrators see its changes."""

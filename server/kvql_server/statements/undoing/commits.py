@@ -13,6 +13,7 @@ from kvql.names import counted, listed
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Subject, is_of_catalog, rights_on
+from kvql_server.catalog.records import first_name
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Change, Snapshot
 from kvql_server.model import statement_lines
 from kvql_server.request.context import Call
@@ -121,7 +122,7 @@ class Commits:
         for storage in sorted(self._storages - {SYSTEM_NAMESPACE, *existed}):
             if not is_temporary(storage):
                 reasons.append("a namespace was removed permanently")
-                movers |= self._movers(storage, {lost.first_name(storage)}, has_gaps=may_have_gaps)
+                movers |= self._movers(storage, {first_name(storage)}, has_gaps=may_have_gaps)
         # the copy of a purged table's rows is its only trace if a commit of its own has deleted them
         for name in sorted(
             self._traces.sources(max(gaps, default=self.last + 1)) if may_have_gaps and not reasons else ()
@@ -153,7 +154,7 @@ class Commits:
         """Return whether a name in a statement of the commits is that of a table which was not purged."""
         relations = [one for catalog in self.catalogs for one in (*catalog.live.values(), *catalog.dropped.values())]
         is_table = not (is_temporary(name) or is_of_catalog(name) or name == statement_lines.UNNAMED)
-        return not is_table or any(name in (one.name, lost.first_name(one.storage)) for one in relations)
+        return not is_table or any(name in (one.name, first_name(one.storage)) for one in relations)
 
     async def _may_have_written(self, relation: Relation, names: set[str], gaps: set[int]) -> bool:
         """Return whether there is a sign that one of the ``gaps`` has written a table whose history lacks them."""

@@ -5,7 +5,6 @@ Only the other histories have traces of this: the storages and the statements of
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection
 from typing import Final
 
@@ -13,12 +12,6 @@ from kvql_server.engines.base import Pause, Snapshot
 from kvql_server.model import statement_lines
 
 _REMOVING_NOTHING: Final = ("INSERT ", "PUT ", "UPSERT ", "UPDATE ", "CREATE ", "EXPIRE ", "PERSIST ", "COMMENT ")
-_RANDOM_PART: Final = re.compile(r"\.[0-9a-f]{16}$")
-
-
-def first_name(storage: str) -> str:
-    """Return the name under which a table was created."""
-    return _RANDOM_PART.sub("", storage)
 
 
 class Traces:

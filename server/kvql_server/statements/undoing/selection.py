@@ -25,7 +25,7 @@ from kvql_server.request.origin import parts_of
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions.execution import placed
 from kvql_server.statements.read.history_columns import ORIGIN, TOTALS
-from kvql_server.statements.timeline.commits import Commit, described
+from kvql_server.statements.timeline.commits import Commit, described, fullest
 from kvql_server.statements.timeline.condition import Condition, inputs_of
 from kvql_server.statements.timeline.sight import Sight
 from kvql_server.transaction import Transaction
@@ -125,7 +125,7 @@ class Selection:
         definitions = 0  # a change of the catalog can change the names that later commits show
         async for piece in self._call.work.pieces(list(commits.items())):
             for revision, parts in piece:
-                summary = next(iter(parts.values()))
+                summary = fullest(parts)
                 meta = summary.meta
                 if summary.expired or (condition is not None and meta.time not in condition.times):
                     continue
@@ -134,7 +134,7 @@ class Selection:
                     kind = revision
                     definitions += SYSTEM_NAMESPACE in parts
                 elif not is_by_meta:
-                    counts = [(storage, one.inserted, one.updated, one.deleted) for storage, one in parts.items()]
+                    counts = [(name, one.inserted, one.updated, one.deleted, one.erased) for name, one in parts.items()]
                     kind = kind, definitions, meta.statements, *counts
                 groups.setdefault(kind, []).append(revision)
         members = {revisions[0]: revisions for revisions in groups.values()}
@@ -143,7 +143,7 @@ class Selection:
             await self._call.work.turn()
             parts = commits[revision]
             if is_by_meta and special.isdisjoint(parts):
-                samples.append(Commit(revision, next(iter(parts.values())).meta, {}, "", self._sight, []))
+                samples.append(Commit(revision, fullest(parts).meta, {}, "", self._sight, []))
             elif (commit := await self._described(parts)) is not None:
                 samples.append(commit)
         if condition is not None:

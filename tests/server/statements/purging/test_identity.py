@@ -1,0 +1,117 @@
+"""PURGE FROM finds the earlier versions of a row under other keys, and takes no other row for one."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.server.statements.purging.stores import Store
+
+TABLE = "CREATE TABLE t (id text PRIMARY KEY, name text, plan text); CREATE TABLE audit (n int)"
+
+
+@pytest.fixture
+def store():
+    made = Store()
+    yield made
+    made.close()
+
+
+def versions(store):
+    return store("SELECT id, name FROM HISTORY OF t WHERE key.event <> 'DELETE'")
+
+
+def warnings(store):
+    return [notice for notice in store.notices if "may be earlier" in notice or "together" in notice]
+
+
+def test_the_child_of_another_parent_is_no_earlier_version(store):
+    store("""CREATE TABLE p (id text PRIMARY KEY); INSERT INTO p VALUES ('ann'), ('bob');
+        CREATE TABLE t (id int PRIMARY KEY, p text REFERENCES p ON DELETE CASCADE, state text);
+        INSERT INTO t VALUES (1, 'bob', 'open')""")
+    both = store.revision_of("BEGIN; DELETE FROM t; INSERT INTO t VALUES (2, 'ann', 'open'); COMMIT")
+    store("PURGE FROM p WHERE id = 'ann'")
+    assert not warnings(store)
+    assert store(f"RESTORE REVISION {both}; SELECT * FROM t") == [(1, "bob", "open")]
+
+
+@pytest.mark.parametrize(
+    ("row", "is_doubtful"),
+    [("'bob', 'Ann', 'free'", True), ("'ann', 'Bob', 'free'", True), ("'ann', 'Ann', 'free'", False)],
+)
+def test_a_row_that_the_inserting_commit_has_deleted_stays(store, row, is_doubtful):
+    store(f"{TABLE}; INSERT INTO t VALUES ('bob', 'Bob', 'free')")
+    store(f"BEGIN; DELETE FROM t; INSERT INTO t VALUES ({row}); COMMIT")
+    store("UPDATE t SET plan = 'gone'; PURGE FROM t WHERE plan = 'gone'")
+    assert ["key bob before revision 4" in one for one in warnings(store)] == [True] * is_doubtful
+    assert versions(store) == [("bob", "Bob")]
+
+
+def test_a_copy_with_a_unique_value_is_the_same_row(store):
+    store("CREATE TABLE t (id text PRIMARY KEY, name text UNIQUE); INSERT INTO t VALUES ('old', 'Ann')")
+    store("BEGIN; DELETE FROM t; INSERT INTO t VALUES ('new', 'Ann'); COMMIT; PURGE FROM t WHERE id = 'new'")
+    assert versions(store) == []
+
+
+def test_keys_that_change_their_order(store):
+    store(f"{TABLE}; INSERT INTO t (id) VALUES ('Zoe'), ('aNN'); UPDATE t SET id = lower(id)")
+    store("PURGE FROM t WHERE id = 'zoe'")
+    assert not warnings(store)
+    assert versions(store) == [("aNN", None), ("ann", None)]
+
+
+def test_a_match_by_order_is_reported(store):
+    store(f"{TABLE}; INSERT INTO t (id) VALUES ('a'), ('b'); UPDATE t SET id = translate(id, 'ab', 'xy')")
+    store("DRY RUN PURGE FROM t WHERE id = 'y'")
+    assert warnings(store) == ["the keys of equal rows of t have changed together in revision 4"]
+
+
+@pytest.mark.parametrize(
+    ("beside", "left"),
+    [
+        ("INSERT INTO audit VALUES (1)", [("bob", "Bob")]),
+        ("DELETE FROM audit; INSERT INTO audit VALUES (1)", [("bob", "Bob")]),
+        ("INSERT INTO t VALUES ('cy', 'Cy', 'paid')", [("bob", "Bob"), ("cy", "Cy")]),
+        ("DELETE FROM t WHERE id = 'bob'", [("bob", "Bob")]),
+    ],
+)
+def test_a_move_beside_other_statements(store, beside, left):
+    store(f"{TABLE}; INSERT INTO t VALUES ('ann', 'Ann', 'free'), ('bob', 'Bob', 'free')")
+    change = "plan = 'x'" if " t " in beside else "plan = 'x', name = 'x'"
+    store(f"BEGIN; UPDATE t SET id = 'new', {change} WHERE id = 'ann'; {beside}; COMMIT")
+    store("PURGE FROM t WHERE id = 'new'")
+    assert not warnings(store)
+    assert versions(store) == left
+
+
+def test_an_insertion_beside_the_move_of_another_row(store):
+    store(f"{TABLE}; INSERT INTO t VALUES ('bob', 'Bob', 'free')")
+    store("BEGIN; UPDATE t SET id = 'rob'; INSERT INTO t VALUES ('ann', 'Ann', 'free'); COMMIT")
+    store("PURGE FROM t WHERE id = 'ann'")
+    assert versions(store) == [("bob", "Bob"), ("rob", "Bob")]
+
+
+def test_a_move_that_was_undone(store):
+    store(f"{TABLE}; INSERT INTO t VALUES ('ann', 'Ann', 'free'); UPDATE t SET id = 'new'; RESTORE REVISION 4")
+    store("PURGE FROM t WHERE id = 'ann'")
+    assert versions(store) == []
+
+
+def test_an_earlier_row_that_has_begun_as_empty_stays(store):
+    for name in ("Bob", "Ann"):
+        store("CREATE TABLE IF NOT EXISTS t (id int PRIMARY KEY, name text); DELETE FROM t")
+        store(f"INSERT INTO t VALUES (1, NULL); UPDATE t SET name = '{name}'")
+    store("PURGE FROM t WHERE name = 'Ann'")
+    assert versions(store) == [(1, None), (1, "Bob")]
+
+
+def test_a_row_that_came_back_with_converted_cells(store):
+    store("CREATE TABLE t (id int PRIMARY KEY, name text, n int); INSERT INTO t VALUES (1, 'Ann', 5); DELETE FROM t")
+    store("ALTER TABLE t ALTER n TYPE text; RESTORE REVISION 3; UPDATE t SET name = 'Anna'")
+    store("PURGE FROM t WHERE name = 'Anna'")
+    assert versions(store) == []
+
+
+def test_a_commit_is_chosen_by_its_comment_if_one_of_its_tables_was_erased(store):
+    store(f"{TABLE}; BEGIN; INSERT INTO audit VALUES (1) COMMENT 'job'; INSERT INTO t (id) VALUES ('bad'); COMMIT")
+    store("PURGE FROM audit WHERE n = 1")
+    assert store("RESTORE REVISION 3 TO 4 WHERE comment = 'job'; SELECT id FROM t") == []
