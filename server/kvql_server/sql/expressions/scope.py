@@ -287,7 +287,7 @@ class Scope:
     def unknown(self, name: str) -> Error:
         """Return the error 42703 for an unknown column. Its hint suggests the most similar name."""
         fields = [one.name for one in self.fields]
-        known = [*fields, *self.columns]
+        known = list(dict.fromkeys([*fields, *self.columns]))
         near = nearest_column(name, fields, self.columns)
         return errors.error(
             errors.UNKNOWN_COLUMN,

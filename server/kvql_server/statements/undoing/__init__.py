@@ -12,6 +12,7 @@ newest one on, in one transaction. ``part`` runs these phases for each:
    ``later`` and ``epochs`` supply what other commits have done to it.
 4. ``dependencies`` checks the restored rows against other rows, with ``identities``. ``validating`` checks the restored
    definitions.
+5. ``leftovers`` counts the rows that stay wrong without a conflict.
 
 ``schemas`` surrounds the last three, for schemas and enums.
 

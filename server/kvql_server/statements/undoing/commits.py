@@ -70,7 +70,7 @@ class Commits:
         """For some storages, the keys of inserted rows that may have come out of a table without history. They may be
         the last copies, so they stay."""
         self._skips = command.on_conflict in (command.DO_NOTHING, command.KEEP_LATER)
-        self._traces = lost.Traces()
+        self.traces = lost.Traces()
         self._erased = 0
         self._found = bytearray()
         """For each of the revisions, whether the history of any namespace has it."""
@@ -125,14 +125,14 @@ class Commits:
                 movers |= self._movers(storage, {first_name(storage)}, has_gaps=may_have_gaps)
         # the copy of a purged table's rows is its only trace if a commit of its own has deleted them
         for name in sorted(
-            self._traces.sources(max(gaps, default=self.last + 1)) if may_have_gaps and not reasons else ()
+            self.traces.sources(max(gaps, default=self.last + 1)) if may_have_gaps and not reasons else ()
         ):
             if not self._is_known(name):
                 reasons.append("a namespace was removed permanently")
-                movers |= self._traces.readers({name})
+                movers |= self.traces.readers({name})
         doubtful = []
         for storage, relation in existed.items():
-            if not (storage in self._storages or may_have_gaps) or await self._is_kept(relation):
+            if not (storage in self._storages or may_have_gaps) or await self.is_kept(relation):
                 continue
             names = {one.name for catalog in self.catalogs if (one := catalog.stored(relation.id))}
             if storage in self._storages or await self._may_have_written(relation, names, gaps):
@@ -160,21 +160,21 @@ class Commits:
         """Return whether there is a sign that one of the ``gaps`` has written a table whose history lacks them."""
         engine = self.call.engine
         if self.chosen is not None:
-            copies = self._traces.readers(names)
+            copies = self.traces.readers(names)
             changed = self.transaction.snapshot.changed(relation.storage)
             return bool(copies) and (changed is None or changed > min(copies))
         oldest, _ = await engine.find_oldest(relation.storage)
         if oldest in gaps and all(retention.of(relation.record, engine.history_defaults)):
             return True  # this is the last commit whose history has ended
-        if min(self._traces.readers(names), default=self.last) < max(gaps):
+        if min(self.traces.readers(names), default=self.last) < max(gaps):
             return True  # its rows were copied, and then perhaps deleted
         snapshot = self.transaction.snapshot
         return await lost.has_written(snapshot, relation.storage, self.before, gaps, self.call.work.turn)
 
     def _movers(self, storage: str, names: set[str], *, has_gaps: bool) -> set[int]:
         """Return the commits that may have inserted rows which have left a lost table."""
-        removers = self._traces.removers(storage, names)
-        return removers | self._traces.readers(names) if removers or has_gaps else set()
+        removers = self.traces.removers(storage, names)
+        return removers | self.traces.readers(names) if removers or has_gaps else set()
 
     async def _keep_inserted(self, revisions: set[int]) -> None:
         work = self.call.work
@@ -232,13 +232,13 @@ class Commits:
                 if not commit.expired:
                     is_written = True
                     self._erased += commit.erased
-                    self._traces.add(commit.revision, commit.meta.statements)
+                    self.traces.add(commit.revision, commit.meta.statements)
                     if commit.meta.statements and commit.revision <= self._defined_from:
                         self._has_lost_definitions = True
                     self._storages.update([storage], statement_lines.storages_in(commit.meta.statements))
         return is_written
 
-    async def _is_kept(self, relation: Relation) -> bool:
+    async def is_kept(self, relation: Relation) -> bool:
         oldest, _ = await self.call.engine.find_oldest(relation.storage)
         return oldest <= max(self.before, relation.record.since)
 
@@ -253,6 +253,15 @@ class Commits:
         """Name a namespace, unless the user may not know it."""
         current = self.catalogs.now.stored(relation.id) or relation
         return relation.title if rights_on(self.user, current.record).right else "another namespace"
+
+    def may_read(self, relation: Relation) -> bool:
+        """Return whether the user may read all keys of a namespace, with their history."""
+        rights = rights_on(self.user, relation.record)
+        return bool(rights.right) and not rights.published and (rights.reach is None or rights.reach.reads is None)
+
+    def is_chosen(self, revision: int) -> bool:
+        """Return whether the statement undoes a commit, in this part or in another."""
+        return self.before < revision <= self.last if self.chosen is None else revision in self.chosen
 
     def snapshot(self, revision: int) -> AbstractContextManager[Snapshot]:
         return closing(self.call.engine.snapshot(revision, pause=self.call.work.turn))

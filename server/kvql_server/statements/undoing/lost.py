@@ -23,6 +23,10 @@ class Traces:
     def add(self, revision: int, statements: str) -> None:
         self._revisions.setdefault(statements, set()).add(revision)
 
+    def statements(self) -> list[tuple[int, str]]:
+        """Return the different statements of the commits, each after the first revision that has them."""
+        return sorted([(min(revisions), statements) for statements, revisions in self._revisions.items()])
+
     def readers(self, names: Collection[str]) -> set[int]:
         """Return the commits with a statement that names a table beside another one, as a copy of its rows does."""
         return {

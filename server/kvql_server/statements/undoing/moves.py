@@ -38,6 +38,7 @@ async def skip_together(commits: Commits, report: Report, undo: PairUndo) -> Non
     sources: dict[Hashable, list[str]] = {}
     destinations: dict[Hashable, list[str]] = {}
     contents: dict[str, list[Hashable]] = {}
+    titles: dict[str, str] = {}
     # the arrivals come first, because a large deletion has none
     for is_before, found in ((False, destinations), (True, sources)):
         async for key, episode in _episodes(commits, undo.id):
@@ -51,6 +52,7 @@ async def skip_together(commits: Commits, report: Report, undo: PairUndo) -> Non
                 work.take(_ROW_BYTES)
                 found.setdefault(content, []).append(key)
                 contents.setdefault(key, []).append(content)
+                titles[key] = undo.values.title(None, entry)
     waiting = list(undo.skipped)
     while waiting:
         await work.turn()
@@ -59,9 +61,8 @@ async def skip_together(commits: Commits, report: Report, undo: PairUndo) -> Non
                 if key not in undo.skipped:
                     undo.skipped.add(key)
                     waiting.append(key)
-                    report.withdraw(
-                        (undo.id, key), Conflict(undo.name, "its row has moved to or from a skipped key", key)
-                    )
+                    reason = "its row has moved to or from a skipped key"
+                    report.withdraw((undo.id, key), Conflict(undo.name, reason, key, titles[key]))
 
 
 async def _episodes(commits: Commits, id: Id) -> AsyncIterator[tuple[str, Episode]]:
@@ -86,6 +87,8 @@ class Item(NamedTuple):
     texts: frozenset[int]
     """Those of the ``values`` that are texts, which two rows rarely share by chance. For a lost row, only the ones that
     no other removed row had."""
+    removed_at: int = 0
+    """For data that a staying commit has removed, a revision that its copies are older than."""
 
 
 class _Table:
@@ -159,12 +162,14 @@ def _hashes(items: Iterable[Hashable]) -> frozenset[int]:
 
 def _likeness(lost: Item, arrival: Item) -> int:
     """Return how much two items share, or 0 if the arrival is not a copy of the lost one."""
+    if 0 < lost.removed_at <= arrival.since:
+        return 0
     found = arrival.keys | arrival.values
     values = lost.values or lost.keys
     shared = len(values & found)
     has_keys = bool(lost.keys) and lost.keys <= found
     is_identified = has_keys or not lost.texts.isdisjoint(found)
-    if lost.since < arrival.until and arrival.since < lost.until:
+    if lost.since < arrival.until and arrival.since < lost.until and not lost.removed_at:
         is_same_shape = bool(lost.names) and lost.names <= arrival.names and lost.table != arrival.table
         is_copy = (
             2 * shared > len(values) or (2 * shared == len(values) and is_identified) or (has_keys and is_same_shape)
@@ -181,6 +186,12 @@ class _Arrival(NamedTuple):
     part: Hashable
     name: str
     key: str
+    table: _Table
+    row: Mapping[str, Any]
+
+    @property
+    def title(self) -> str:
+        return cells.row_title(self.table.relation.record, self.row)
 
 
 class Copies:
@@ -192,11 +203,19 @@ class Copies:
         self._undos = {undo.id: undo for undo in undos}
         self._target = target
         self._work = commits.call.work
+        self._counted: set[tuple[Id, str]] = set()
 
     async def lost(self) -> list[Item]:
         """Return the data that the commits have removed, and that does not come back."""
+        return await self._listed(self._lost())
+
+    async def removed_by_others(self) -> list[Item]:
+        """Return the data that the commits may have copied, and that a staying commit has then removed."""
+        return await self._listed(self._removed_by_others())
+
+    async def _listed(self, items: AsyncIterator[Item]) -> list[Item]:
         found = []
-        async for item in self._lost():
+        async for item in items:
             self._work.take(_ROW_BYTES + _VALUE_BYTES * len(item.cells))
             found.append(item)
             if len(found) > _LOST_MAX:
@@ -218,6 +237,42 @@ class Copies:
                 async for _, row in table.rows(commits.before):
                     if (item := table.item(row, None, columns)).values or columns is None:
                         yield item
+
+    async def _removed_by_others(self) -> AsyncIterator[Item]:
+        """Search only the likely sources: the tables that a statement names beside another one, those whose columns a
+        table with arrivals has too, and those that lose a column which the commits have added and filled."""
+        commits = self._commits
+        _, after, now = commits.catalogs
+        named = commits.traces.sources(commits.last + 1)
+        receivers = {id: _column_names(now.live[id]) for id in self._with_removed_rows() if id in now.live}
+        widened = self._with_removed_columns().keys() & commits.written
+        for id, source in after.live.items():
+            kept = now.stored(id)
+            others = [names for other, names in receivers.items() if other != id]
+            is_named = bool(others) and source.name in named
+            is_alike = len(source.record.fields) > 1 and any(_column_names(source) <= names for names in others)
+            if not (is_named or is_alike or id in widened) or kept is None or source.record.view is not None:
+                continue
+            if commits.may_read(kept) and await commits.is_kept(kept):
+                async for item in self._removed_from(source, has_copied_rows=is_named or is_alike):
+                    if item.values:
+                        yield item
+
+    async def _removed_from(self, source: Relation, *, has_copied_rows: bool) -> AsyncIterator[Item]:
+        commits = self._commits
+        table = await _Table.of(commits, source.id, is_before=False)
+        target = self._target.get(source.id)
+        columns = None if target is None else _missing_columns(source, target)
+        present = commits.catalogs.now.live.get(source.id)
+        if present is not None:  # the undo itself removes the table, or some of these columns
+            columns = [name for name in columns or () if name in _missing_columns(source, present)]
+        if columns is None or columns:
+            async for _, row in table.rows(commits.last):
+                yield table.item(row, None, columns)._replace(removed_at=commits.last + 1)
+        if has_copied_rows:
+            async for key, step in Trails(commits, source.storage).removals():
+                if step.before is not None:
+                    yield table.item(table.cells(key, step.before), None)._replace(removed_at=step.revision)
 
     async def _lost_rows(self, undo: PairUndo) -> AsyncIterator[Item]:
         table = await _Table.of(self._commits, undo.id, is_before=True)
@@ -270,15 +325,18 @@ class Copies:
             async for key, episode in _episodes(commits, id):
                 if episode.after is not None and not episode.is_update:
                     part = id if undo is None else None if key in undo.skipped else (id, key)
-                    yield _Arrival(table.item(table.cells(key, episode.after), episode), part, name, key)
+                    row = table.cells(key, episode.after)
+                    yield _Arrival(table.item(row, episode), part, name, key, table, row)
         for id, columns in self._with_removed_columns().items():
             table = await _Table.of(commits, id, is_before=False)
             async for key, row in table.rows(commits.last):
                 if (item := table.item(row, None, columns)).values and id not in self._report.withdrawn:
-                    yield _Arrival(item, id, table.relation.name, key)
+                    yield _Arrival(item, id, table.relation.name, key, table, row)
 
     async def keep(self, lost: Sequence[Item]) -> None:
-        """Withdraw the parts that would remove a copy of these items."""
+        """Withdraw the parts that would remove a copy of these items. If the statement does not skip, count them."""
+        if not lost:
+            return
         if len(lost) > _LOST_MAX:
             async for arrival in self._arrivals():
                 await self._keep(arrival)
@@ -318,13 +376,24 @@ class Copies:
 
     async def _keep(self, arrival: _Arrival) -> None:
         await self._work.turn()
-        if arrival.part == arrival.item.table:
-            self._report.withdraw(arrival.part, Conflict(arrival.name, "it has a copy of data that is not restored"))
-        elif arrival.part is not None:
-            undo = self._undos[arrival.item.table]
-            row = undo.values.title(None, await self._commits.transaction.snapshot.get(undo.id[0], arrival.key))
-            reason = "it is a copy of data that is not restored"
-            self._report.withdraw(arrival.part, Conflict(arrival.name, reason, arrival.key, row))
+        report, id = self._report, arrival.item.table
+        if arrival.part is None or (id, arrival.key) in self._counted:
+            return
+        if report.skips and arrival.part == id:
+            report.withdraw(id, Conflict(arrival.name, "it has a copy of data that is not restored"))
+            return
+        reason = "it is a copy of data that is not restored"
+        conflict = Conflict(arrival.name, reason, arrival.key, arrival.title)
+        if report.skips:
+            report.withdraw(arrival.part, conflict)
+        else:
+            self._work.take(_VALUE_BYTES)
+            self._counted.add((id, arrival.key))
+            report.last_copies.add(conflict)
+
+
+def _column_names(table: Relation) -> set[str]:
+    return {field.name for field in table.record.fields}
 
 
 def _missing_columns(table: Relation, other: Relation) -> list[str]:

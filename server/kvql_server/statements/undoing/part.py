@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from kvql.result import Notice
 from kvql_server.statements.admin.tables.schema import Schema
-from kvql_server.statements.undoing import advice, definitions, moves, rights, sequences, together
+from kvql_server.statements.undoing import advice, definitions, leftovers, moves, rights, sequences, together
 from kvql_server.statements.undoing.catalogs import Id, open_table
 from kvql_server.statements.undoing.commits import Commits
 from kvql_server.statements.undoing.counters import Counters
@@ -99,6 +99,8 @@ class PartUndo:
             stays_dropped = id in report.withdrawn and id in now.dropped and id not in after.live
             if stays_dropped and (count := self._call.engine.size(table.storage)[0]):
                 report.left[f"the dropped {table.title}"] += count
+            if id in report.withdrawn and id in self._changed and id in after.live and id in now.live:
+                report.notices.append(Notice(f"the definition of {now.live[id].title} is not undone"))
         report.hint = advice.beside(commits, report)
         report.notices += commits.notices
         if commits.lacks_definitions:
@@ -135,9 +137,11 @@ class PartUndo:
         for id in installed:
             await validations[id].check(target.undone_rules.get(id, set()))
         report.settle()
-        if report.skips and self._copies.removes and (all_lost := [*lost, *await self._copies.lost()]):
-            await self._copies.keep(all_lost)
+        if self._copies.removes:
+            skipped = [*lost, *await self._copies.lost()] if report.skips else []
+            await self._copies.keep([*skipped, *await self._copies.removed_by_others()])
             report.settle()
+        report.notices += await leftovers.notices(commits, {undo.id: undo for undo in tables}, target.relations)
         await self._schemas.finish(report, names.values())
         live = commits.catalogs.now.live
         others = {id: name for id, name in self._schemas.tables.items() if id not in live or id in target.relations}

@@ -102,6 +102,11 @@ class Tally:
             named.append("…")
         return f" ({', '.join(named)})" if named else ""
 
+    @property
+    def places(self) -> str:
+        named = ", ".join([conflict.place for conflict in self.first])
+        return f"{named}, …" if self.count > len(self.first) else named
+
     def __str__(self) -> str:
         rest = self.count - len(self.first)
         return "; ".join(map(str, self.first)) + (f"; and {rest:,} more" if rest else "")
@@ -137,6 +142,8 @@ class Report:
         self._kept = Tally()
         self.written_later = Tally()
         """The pairs that were undone without a conflict, although another commit has written them since."""
+        self.last_copies = Tally()
+        """The removed rows that were copies of data which other commits have removed. Skipping keeps them."""
         self.is_stuck = False
         """Whether skipping cannot resolve the conflicts."""
         self.has_merged_rows = False
@@ -231,6 +238,7 @@ class Report:
         self.overwritten.absorb(older.overwritten)
         self._kept.absorb(older._kept)
         self.written_later.absorb(older.written_later)
+        self.last_copies.absorb(older.last_copies)
         self.left.update(older.left)
         self.rows += older.rows
         self.notices += older.notices
@@ -246,10 +254,12 @@ class Report:
             notices.append(Notice(message, "RESTORE FROM … AS OF starts the time to live again"))
         notices += of_commits
         if (tally := self.written_later).count:
-            named = ", ".join([conflict.place for conflict in tally.first])
-            rest = ", …" if tally.count > len(tally.first) else ""
-            message = f"undone, although written later: {counted(tally.count, 'pair')}: {named}{rest}"
+            message = f"undone, although written later: {counted(tally.count, 'pair')}: {tally.places}"
             notices.append(Notice(message, "check them: a later commit may have meant the same values, or used them"))
+        if (tally := self.last_copies).count:
+            message = f"removed the copies of data that later commits have deleted: {counted(tally.count, 'row')}"
+            hint = "they may be the last ones; to keep them, undo with ON CONFLICT DO NOTHING instead"
+            notices.append(Notice(f"{message}: {tally.places}", hint))
         if self._kept.count:
             pairs = counted(self._kept.count, "pair")
             notices.append(Notice(f"later changes kept in {pairs}{self._kept.by_column}: {self._kept}"))

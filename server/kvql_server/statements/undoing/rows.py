@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
+from collections import Counter
 from collections.abc import AsyncIterator, Collection, MutableMapping, Sequence
 from operator import attrgetter, itemgetter
 from typing import Any, Final, TypeAlias
@@ -72,6 +73,8 @@ class PairUndo:
         self.has_counters = False
         self.removes = False
         """Whether the undo has removed a row."""
+        self.returned = Counter[int]()
+        """The numbers of the deleted rows that are back, by the revisions since which they were absent."""
         self._trails = Trails(commits, self.id[0])
         self._key_rule = rule_of(schema.transaction, name, target)
         self._words_only = words_only(schema.call, target)
@@ -133,6 +136,8 @@ class PairUndo:
                 is_written = before is not after and await self._undo(key, [(episode, self.values)], now)
                 if not is_written and now is not None and self.values.changes_all:
                     await self._keep(key, before, now)
+            if returned := self._returned_keys():
+                self.returned[commits.last] += len(returned)
             self._end_page()
 
     async def _run_mixed(self, epochs: Epochs) -> None:
@@ -159,8 +164,12 @@ class PairUndo:
                 (plain if is_plain else others).append((key, first.before, first.after, now))
             for key, _, _, now in self._write_plain(plain) + others:
                 await self._undo(key, [(one, await merger(one)) for one in found[key]], now)
+            self.returned.update([found[key][-1].until for key in self._returned_keys()])
             for key in self._end_page():
                 self.identities.note(key, found[key])
+
+    def _returned_keys(self) -> list[str]:
+        return [key for key, (old, new, _) in self._recent.items() if old is None and new is not None]
 
     def _end_page(self) -> Collection[str]:
         """Return the keys of the page that ``dependencies`` must check."""

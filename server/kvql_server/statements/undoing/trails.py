@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from kvql_server.engines.base import Change, Entry, Page, Removed
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.model import statement_lines
+from kvql_server.model.sameness import is_same_value
 from kvql_server.statements.undoing.commits import Commits
 
 _LOOK_UPS_MAX: Final = 64
@@ -65,6 +66,7 @@ class Trails:
     def __init__(self, commits: Commits, storage: str, since: int | None = None) -> None:
         """By default, the trails begin with the part."""
         self._commits = commits
+        self.is_chosen = commits.is_chosen
         self._since = commits.before if since is None else since
         self._whole: Trails | None = None
         self._storage = storage
@@ -76,11 +78,6 @@ class Trails:
         self._scanned_to = ""
         self._charged = 0
         self._undos: dict[int, range] | None = None
-
-    def is_chosen(self, revision: int) -> bool:
-        """Return whether the statement undoes a commit, in this part or in another."""
-        commits = self._commits
-        return commits.before < revision <= commits.last if commits.chosen is None else revision in commits.chosen
 
     def is_known(self, key: str) -> bool:
         """Return whether ``of`` has a trail without reading."""
@@ -206,6 +203,28 @@ class Trails:
             end += 1
         is_closed = steps[start].before is None and steps[end].after is None
         return is_closed and all(self.is_chosen(step.revision) for step in steps[start : end + 1])
+
+    async def removals(self) -> AsyncIterator[tuple[str, Step]]:
+        """Yield the deletions that stay, unless their rows have come back since."""
+        snapshot = self._commits.transaction.snapshot
+        revisions: set[int] = set()
+        async for page in snapshot.commits(self._storage, self._since, snapshot.revision):
+            await self._work.turn()
+            revisions.update([one.revision for one in page if one.deleted and not one.expired])
+        if not (revisions := {revision for revision in revisions if not self.is_chosen(revision)}):
+            return
+        async for groups in self._groups("", None, revisions):
+            for key, states in groups:
+                await self._work.turn()
+                gone: list[Step] = []
+                for step in self._steps(states):
+                    last = gone[-1].before if gone else None
+                    if step.after is None and step.revision in revisions:
+                        gone.append(step)
+                    elif step.after is not None and last is not None and is_same_value(step.after.value, last.value):
+                        gone.pop()
+                for step in gone:
+                    yield key, step
 
     async def undos(self) -> dict[int, range]:
         """Return the commits since the first chosen one that were undos themselves, each with its range."""
