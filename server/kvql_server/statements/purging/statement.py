@@ -198,9 +198,13 @@ class _Purge:
                 notices.append(Notice(f"the history of {counted(count, 'row')} of {name} {verb} a reference"))
             notices += _doubts(plan)
         names = {plan.past.name for plan in plans}
-        dropped = {key.split("/")[1] async for key, _ in call.access.dropped(transaction, call.principal)}
-        for name in sorted(names & dropped):
-            message = f"a dropped table with the name {name} may still contain these rows"
+        dropped = set()
+        async for key, one in call.access.dropped(transaction, call.principal):
+            name = key.split("/")[1]
+            if name in names or any(reference.parent in names for reference in one.namespace.foreign_keys):
+                dropped.add(name)
+        for name in sorted(dropped):
+            message = f"a dropped table with the name {name} may still contain these rows, or references to them"
             notices.append(WarningNotice(message, f"to reach it, run: RESTORE NAMESPACE {name} AS another_name"))
         if copies := self._engine.repair_copies():
             message = f"the copies that a repair has left may still contain these rows: {listed(copies)}"

@@ -115,3 +115,9 @@ def test_a_commit_is_chosen_by_its_comment_if_one_of_its_tables_was_erased(store
     store(f"{TABLE}; BEGIN; INSERT INTO audit VALUES (1) COMMENT 'job'; INSERT INTO t (id) VALUES ('bad'); COMMIT")
     store("PURGE FROM audit WHERE n = 1")
     assert store("RESTORE REVISION 3 TO 4 WHERE comment = 'job'; SELECT id FROM t") == []
+
+
+def test_a_dropped_table_with_references_is_named(store):
+    store(f"{TABLE}; CREATE TABLE orders (buyer text REFERENCES t); INSERT INTO t (id) VALUES ('ann')")
+    store("INSERT INTO orders VALUES ('ann'); DROP TABLE orders, audit; PURGE FROM t WHERE id = 'ann'")
+    assert [notice.partition(" may ")[0] for notice in store.notices] == ["a dropped table with the name orders"]
