@@ -60,15 +60,20 @@ BY_PROGRAMS = (
     INSERT INTO visits (key, n, at, page, note) VALUES
       ('a', 1, TIMESTAMP '2026-01-02T03:04:05Z', 'ü', NULL), ('b', -20, NULL, repeat('x', 300), {"a": [1, 2.50]}),
       ('c', -3, NULL, NULL, [0.25, true]), ('d', -4, NULL, '', {}), ('e', 5, NULL, 'e', NULL),
-      ('f', 6, NULL, 'f', NULL)
+      ('f', 6, NULL, 'f', NULL);
+    CREATE TABLE guests (id INTEGER PRIMARY KEY, name TEXT, plan TEXT);
+    ALTER NAMESPACE guests SET (history = '36500d');
+    INSERT INTO guests VALUES (1, 'Forgotten', 'paid'), (2, 'Bob', 'paid'); UPDATE guests SET plan = 'free'
     """,
     """
+    PURGE FROM guests WHERE id = 1; CREATE SEQUENCE tickets; SELECT setval('tickets', 40, false);
     UPDATE visits SET n = 50 WHERE n = 5; DELETE FROM visits WHERE n = 6;
     INSERT INTO shop VALUES ('filler', repeat('x', 33000)); DELETE FROM shop WHERE key = 'filler'
     """,
     "UPDATE visits SET page = 'in the log' WHERE n = 50",
 )
-"""The first program converts the checkpoint to a layer, and the second one writes enough for another layer."""
+"""The first program converts the checkpoint to a layer, and the second one erases a row and writes enough for
+another layer."""
 
 
 def main(name: str) -> None:
@@ -83,14 +88,13 @@ def main(name: str) -> None:
         finally:
             server.stop()
         for script in BY_PROGRAMS:
-            with kvql.connect(server.data, autocommit=True) as program:
+            with kvql.connect(server.data, autocommit=True, application_name="keeper") as program:
                 _run(program, script)
                 expected = content(program)
         subprocess.run([BIN / "kvql-server", "backup", server.data, folder / "backup"], check=True)
         shutil.move(server.data / "users.json", folder / "users.json")
-        shutil.copytree(
-            server.data, folder / "store", ignore=shutil.ignore_patterns("LOCK", "SHARED", "WRITE", "MERGE")
-        )
+        without_data = shutil.ignore_patterns("LOCK", "SHARED", "WRITE", "MERGE", "BALLAST")
+        shutil.copytree(server.data, folder / "store", ignore=without_data)
     lines = ",\n".join(f"  {json.dumps(pair, ensure_ascii=False)}" for pair in expected)
     (folder / "expected.json").write_text(f"[\n{lines}\n]\n", encoding="utf-8")
 

@@ -49,6 +49,18 @@ def test_a_commit_from_before_the_history_of_definitions_is_undone(tmp_path: Pat
         assert connection.execute("SELECT value FROM values1 WHERE key = 'yes'").fetchall() == [(True,)]
 
 
+@pytest.mark.parametrize("kind", ["store", "backup"])
+def test_origins_and_erased_changes_are_there(kind: str, tmp_path: Path) -> None:
+    folder = shutil.copytree(HERE / "format-12" / kind, tmp_path / "store")
+    assert not any(b"Forgotten" in path.read_bytes() for path in folder.iterdir())
+    with kvql.connect(folder, autocommit=True) as connection:
+        [commit] = connection.execute("SHOW HISTORY VERBOSE OF guests WHERE updated > 0").fetchall()
+        assert (commit[3], commit[6]) == ({"guests": {"updated": 1, "erased": 1}}, "keeper")
+        query = "SELECT name, plan FROM HISTORY OF guests"
+        assert connection.execute(query).fetchall() == [("Bob", "paid"), ("Bob", "free")]
+        assert connection.execute("SELECT nextval('tickets')").fetchall() == [(40,)]
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("made", STORES, ids=lambda path: path.name)
 def test_users_log_in(made: Path, tmp_path: Path) -> None:

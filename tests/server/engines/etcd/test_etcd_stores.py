@@ -9,6 +9,7 @@ import base64
 import json
 import random
 import threading
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -21,10 +22,12 @@ from kvql_server.engines.etcd import etcd_pb2 as pb
 from kvql_server.engines.etcd.leadership import Leadership
 from kvql_server.engines.hashtable import assembly, checkpoint_file
 from kvql_server.engines.hashtable.follower import Follower
+from kvql_server.request.origin import parts_of
 from kvql_server.system import exits
 from kvql_server.system.clock import ManualClock
 
 from bench.columns import document
+from kvql.stepping import step
 from kvql.values import Json
 from tests.folders import with_checkpoints
 from tests.hash_tables import abandon, commit, state_of
@@ -50,14 +53,31 @@ def extents(etcd: FakeEtcd, name: str) -> list[pb.KeyValue]:
     return [kv for key, kv in sorted(etcd.keys.items()) if key.startswith(b"store/extents/" + file)]
 
 
-@pytest.mark.parametrize("made", STORES, ids=lambda path: path.stem)
-def test_an_old_store_opens_and_can_be_written(made: Path, etcd: FakeEtcd) -> None:
+def restored(made: Path, etcd: FakeEtcd) -> dict[str, object]:
+    """Put a kept store into etcd, and return the pairs that it must show."""
     kept = json.loads(made.read_text(encoding="utf-8"))
     etcd.revision = 1_000
     for key, value in kept["keys"].items():
         data = base64.b64decode(value)
         etcd.keys[key.encode()] = pb.KeyValue(key=key.encode(), value=data, create_revision=1, mod_revision=1)
-    pairs = kept["pairs"]
+    return kept["pairs"]
+
+
+def test_a_kept_store_has_its_origins(etcd: FakeEtcd) -> None:
+    async def origins(snapshot: base.Snapshot) -> list[str]:
+        return [one.meta.origin async for page in snapshot.commits("a", 0, snapshot.revision) for one in page]
+
+    restored(HERE / "etcd-7.json", etcd)
+    engine = opened(etcd)
+    with closing(engine.snapshot()) as snapshot:
+        found = step(origins(snapshot))
+    assert [parts_of(one).application for one in found if one] == ["log", "checkpoint"]
+    engine.close_now()
+
+
+@pytest.mark.parametrize("made", STORES, ids=lambda path: path.stem)
+def test_an_old_store_opens_and_can_be_written(made: Path, etcd: FakeEtcd) -> None:
+    pairs = restored(made, etcd)
     follower = Follower(files(etcd), "store")
     assert follower.follow()
     assert "sound" in run("verify", URL).output
