@@ -121,13 +121,13 @@ def add_queries(request: pb.Request, bound: Parameters) -> None:
     if nested.writes and request.HasField("select"):
         request.MergeFrom(pb.Request(writing_select=request.select))
     if nested.is_newest or nested.writes:
-        request.language = NEWEST
+        request.language = max(request.language, NEWEST)
         request.inputs.extend([one.message for one in nested.inputs])
     elif request.HasField("assertion") and not nested.is_new and len(nested.queries) == own:
         request.assertion.subqueries.extend(request.queries)  # released servers understand this
         request.ClearField("queries")
     elif nested.is_new or nested.queries:
-        request.language = LANGUAGE
+        request.language = max(request.language, LANGUAGE)
 
 
 def _listed(node: ast.Expression, bound: Parameters, into: pb.Expression) -> None:

@@ -36,7 +36,7 @@ def row_write(statement: ast.RowWrite, bound: Parameters) -> pb.Request:
 
 
 def purge_rows(statement: ast.PurgeRows, bound: Parameters) -> pb.Request:
-    request = pb.Request()
+    request = pb.Request(language=4)
     request.purge_rows.namespace = name_of(statement.namespace)
     compile_expression(statement.where, bound, request.purge_rows.where)
     return commented(request, statement.comment, bound)

@@ -7,6 +7,7 @@ import pytest
 import kvql
 import kvql.aio
 from kvql.client import connect
+from kvql.compiler import compile_statement
 from tests.kvql.client.faulty import FaultyServer
 
 NEW = [
@@ -68,3 +69,16 @@ def test_the_comment_of_a_session_is_not_dropped_in_silence(faulty: FaultyServer
             con.set_origin(comment="why")
         with pytest.raises(kvql.NotSupportedError, match=TOO_OLD):
             con.execute("SHOW HISTORY VERBOSE")
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "PURGE FROM t WHERE id = 1",
+        "DRY RUN PURGE FROM t WHERE id IN (SELECT 1)",
+        "RESTORE REVISION 1 TO 2 WHERE changes ->> 't' IS NULL",
+        "SHOW HISTORY VERBOSE WHERE changes ? 't'",
+    ],
+)
+def test_release_0_4_is_too_old_for_these(statement: str) -> None:
+    assert compile_statement(kvql.parse(statement)[0]).language == 4
