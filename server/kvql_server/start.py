@@ -5,7 +5,8 @@ import sys
 
 
 def main() -> None:
-    if sys.argv[1:2] in (["start"], ["gateway"]) and sys.platform != "win32":
+    is_service = sys.argv[1:2] in (["start"], ["gateway"]) or "--follow" in sys.argv
+    if is_service and sys.platform != "win32":
         # The imports take some tenths of a second. A SIGHUP in this time waits for ``hangup.listen``.
         signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP})
     from kvql_server.main import main as command

@@ -85,6 +85,9 @@ def _exit_codes(target: str) -> Iterator[None]:
     except base.Locked as e:
         fail(str(e), LOCKED)
     except (NoStore, base.Unusable, base.Unreachable) as e:
+        if isinstance(e, NoStore) and os.path.isdir(os.path.join(target, "points")):
+            url = backup_options.FolderAddress(os.path.abspath(target)).name
+            fail(f"{target} contains a continuous backup, not a store; verify or restore it as {url}", FOLDER)
         fail(str(e), FOLDER)
     except base.EngineError as e:
         fail(str(e), DAMAGED)
@@ -441,7 +444,7 @@ def _send(
     take_over: bool,
     for_server: bool,
 ) -> None:
-    from kvql_server.system import audit
+    from kvql_server.system import audit, hangup
     from kvql_server.tools import places
     from kvql_server.tools.continuous import ending, following
 
@@ -453,6 +456,7 @@ def _send(
             writer.sender.forces = take_over
             if follow:
                 audit.start_logging("json" if for_server else "text", "info")
+                hangup.listen()
                 with ending.ending(options.address.name, with_input=for_server) as wait:
                     writer.follow(wait)
                 return

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from kvql.values import from_micros, timestamp_text
 from kvql_server.tools.continuous.errors import Broken, NoPlace
-from kvql_server.tools.continuous.points import Point, Points
+from kvql_server.tools.continuous.points import Point, Points, point_name
 from kvql_server.tools.targets import NoBackup
 
 
@@ -40,13 +40,21 @@ class Chooser:
             raise NoPlace(f"there is no backup at {points.url}")
         self.last_number = self._numbers[-1]
         self._read: dict[int, Point] = {}
+        self.damage: dict[int, str] = {}
+        """The errors of the damaged points that it has met, by their numbers."""
 
     def __len__(self) -> int:
         return len(self._numbers)
 
     def _at(self, index: int) -> Point:
         if index not in self._read:
-            self._read[index] = self._points.point(self._numbers[index])
+            number = self._numbers[index]
+            try:
+                self._read[index] = self._points.point(number)
+            except Broken as e:
+                if self._points.far.exists(point_name(number)):  # otherwise it has ended meanwhile
+                    self.damage[number] = str(e)
+                raise
         return self._read[index]
 
     def _last_until(self, index: int) -> Point | None:

@@ -75,6 +75,7 @@ def _restore(
     newest = chooser.newest
     oldest = chooser.oldest
     warnings = list(point.lacks)
+    warnings += [f"{error}; this state does not need it" for error in chooser.damage.values()]
     if choice.moment != Moment():
         warnings += rewind(folder, choice, show, is_partial=is_partial)
     done = examine(_Watched(show), folder)

@@ -70,6 +70,41 @@ def test_a_key_file_may_gain_or_lose_its_line_feed(con, data, backup, tmp_path):
     assert "sound, up to revision" in run("verify", backup.url, "--key-file", tmp_path / "key").output
 
 
+def test_the_path_of_a_backup_is_not_taken_for_an_empty_folder(con, data, backup):
+    backup.send(data)
+    for command in ("verify", "status"):
+        done = run(command, backup.folder)
+        assert (done.exit_code, f"verify or restore it as {backup.url}" in done.output) == (15, True), done.output
+
+
+def test_verify_warns_of_a_damaged_point_that_it_passes_over(con, data, backup):
+    backup.send(data)
+    con.execute("DELETE FROM t WHERE id = 1")
+    backup.send(data)
+    oldest = backup.objects("points")[0]
+    oldest.write_bytes(oldest.read_bytes()[:-1])
+    done = run("verify", backup.url)
+    assert (done.exit_code, f"{oldest.name} is damaged" in done.stderr) == (0, True), done.output
+
+
+@pytest.mark.long
+def test_sighup_reopens_the_log_of_a_follower(con, data, backup, tmp_path):
+    log = tmp_path / "follower.log"
+    with log.open("w") as file:
+        follower = subprocess.Popen([BIN / "kvql-server", "backup", data, backup.url, "--follow"], stderr=file)
+    try:
+        wait_until(lambda: "follows the store" in log.read_text())
+        log.rename(tmp_path / "follower.log.1")
+        follower.send_signal(signal.SIGHUP)
+        wait_until(lambda: follower.poll() is not None or log.exists())
+        con.execute("DELETE FROM t WHERE id = 1")
+        follower.terminate()
+        assert follower.wait(WAIT_S) == 0
+    finally:
+        follower.kill()
+    assert f"has all commits up to revision {con.last_revision}" in log.read_text()
+
+
 @pytest.mark.long
 def test_progress_is_shown_only_on_a_terminal(con, data, backup, tmp_path):
     backup.send(data)
