@@ -19,6 +19,8 @@ EXTENSIONS: Final = {
 }
 LANGUAGE: Final = "plpgsql"
 """Each database of PostgreSQL has this extension, so files with a schema name it even if they define no function."""
+BUILT_IN: Final = (*EXTENSIONS, "pg_stat_statements")
+"""The view ``pg_stat_statements`` lacks most columns of its extension, so ``pg_extension`` does not list it."""
 _OF_TEXT_SEARCH: Final = (
     r"(?:\w*to_)?ts(?:vector|query)|reg(?:config|dictionary)|setweight|ts_(?:rank|rank_cd|headline|rewrite|lexize)"
 )

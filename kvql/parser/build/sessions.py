@@ -8,7 +8,7 @@ from typing import Any, Final, cast
 
 from kvql import ast, errors
 from kvql.ast import Name
-from kvql.extensions import EXTENSIONS, LANGUAGE
+from kvql.extensions import BUILT_IN, EXTENSIONS, LANGUAGE
 from kvql.parser.build.statements import begin
 from kvql.span import Span
 
@@ -91,6 +91,27 @@ def set_setting(atoms: _Atoms, *, span: Span) -> ast.SetSetting:
     values = () if words.take("default") or (name == "timezone" and words.take("local")) else words.values()
     words.end()
     return ast.SetSetting(name, values, local, span=span)
+
+
+def set_user_limit(user: Name, name: Name, atoms: _Atoms, *, span: Span) -> ast.AlterUser:
+    """Read ``ALTER ROLE u SET name TO value`` as ``ALTER USER u SET (name = value)``."""
+    if name.text.lower() == "search_path":
+        message, hint = "ALTER ROLE … SET search_path is not supported", "connect with options=-csearch_path=…"
+        raise errors.error(errors.NOT_SUPPORTED, message, hint=hint, span=name.span)
+    words = _Words(atoms, span)
+    words.need("=", "to")
+    text = None if words.take("default") else words.value()
+    words.end()
+    value = int(text) if text is not None and re.fullmatch("[+-]?[0-9]{1,18}", text) else text
+    return _with_limit(user, name, ast.Literal(value, span=atoms[-1].span), span)
+
+
+def reset_user_limit(user: Name, name: Name, *, span: Span) -> ast.AlterUser:
+    return _with_limit(user, name, ast.Literal(None, span=name.span), span)
+
+
+def _with_limit(user: Name, name: Name, value: ast.Literal, span: Span) -> ast.AlterUser:
+    return ast.AlterUser(user, None, (ast.Option(name, value, span=name.span),), span=span)
 
 
 def _of_setting(kind: Any, atoms: _Atoms, *, span: Span) -> Any:
@@ -232,7 +253,7 @@ def about_extension(word: str, atoms: _Atoms, *, span: Span) -> ast.AboutExtensi
         words.value()
     words.end()
     for name in names:
-        if name not in (*EXTENSIONS, LANGUAGE) and not may_be_missing:
+        if name not in (*BUILT_IN, LANGUAGE) and not may_be_missing:
             hint = f"the extensions are {' and '.join(EXTENSIONS)}"
             raise errors.error(errors.NOT_SUPPORTED, f'extension "{name[:64]}" is not supported', hint=hint, span=span)
     return ast.AboutExtension(verb, names, span=span)

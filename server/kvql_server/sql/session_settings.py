@@ -123,10 +123,10 @@ def milliseconds(text: str) -> int:
 def _duration(text: str) -> str:
     if (ms := milliseconds(text)) >= 2**31:
         raise ValueError
-    return _spelt(ms)
+    return spelt(ms)
 
 
-def _spelt(ms: int) -> str:
+def spelt(ms: int) -> str:
     return next(f"{ms // size}{unit}" for unit, size in _UNITS.items() if not ms % size) if ms else "0"
 
 
@@ -222,7 +222,12 @@ class SessionSettings:
     def get(self, name: str) -> str:
         """Return a value. Raises error 42704 for an unknown name."""
         if name.lower() not in self.values:
-            raise errors.error(errors.NO_SUCH_OBJECT, f'unrecognized configuration parameter "{name[:64]}"')
+            hint = (
+                "this is a setting of the server: see SHOW SETTINGS"
+                if name.lower() in Settings.__struct_fields__
+                else None
+            )
+            raise errors.error(errors.NO_SUCH_OBJECT, f'unrecognized configuration parameter "{name[:64]}"', hint=hint)
         if name.lower() in TIME_LIMITS:
             return _limit_text(self.time_limit_s(name.lower()))
         return self.values[name.lower()]
@@ -272,7 +277,7 @@ class SessionSettings:
 
 def _limit_text(seconds: float) -> str:
     """Spell a time limit as PostgreSQL does, whose longest one has 2³¹ - 1 milliseconds."""
-    return "0" if seconds == math.inf else _spelt(min(max(1, round(seconds * 1000)), 2**31 - 1))
+    return "0" if seconds == math.inf else spelt(min(max(1, round(seconds * 1000)), 2**31 - 1))
 
 
 def _read(setting: Setting, text: str) -> str:

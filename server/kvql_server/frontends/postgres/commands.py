@@ -7,7 +7,7 @@ from contextlib import closing
 from typing import Any, Final
 
 from kvql import ast, errors
-from kvql.extensions import EXTENSIONS
+from kvql.extensions import BUILT_IN
 from kvql.full_names import spelt
 from kvql.result import Notice, Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
@@ -328,7 +328,7 @@ async def _channel(portal: Portal, node: ast.Listen | ast.Unlisten | ast.Notify)
 
 async def _extension(portal: Portal, node: ast.AboutExtension) -> str:
     for name in node.names:
-        reason = "is built in" if name in EXTENSIONS else "does not exist"
+        reason = "is built in" if name in BUILT_IN else "does not exist"
         portal.session.tell(Notice(f'extension "{name[:64]}" {reason}, skipping'))
     return node.verb if node.verb == "COMMENT" else f"{node.verb} EXTENSION"
 

@@ -8,7 +8,7 @@ from kvql.dialects import KVQL, Dialect
 from kvql.full_names import is_temporary, own_name, schema_of
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog import records
-from kvql_server.catalog.records import ALWAYS, BY_DEFAULT, CHECK, PRIMARY_KEY, User
+from kvql_server.catalog.records import ALWAYS, BY_DEFAULT, CHECK, PRIMARY_KEY, Role, User
 from kvql_server.catalog.schemas import OF_CATALOG
 from kvql_server.sql import enum_uses
 from kvql_server.sql.definitions.printing import has_sequence_default
@@ -25,7 +25,7 @@ from kvql_server.sql.schemas.objects import (
     rows_of,
     type_of,
 )
-from kvql_server.sql.session_settings import SETTINGS
+from kvql_server.sql.session_settings import SETTINGS, TIME_LIMITS, spelt
 
 HEAP: Final = 2
 CLASS: Final = LAYOUTS["pg_class"].oid
@@ -252,6 +252,12 @@ def roles_of(schema: Schema, name: str) -> list[str]:
     return [role for role, id in held.items() if role in schema.accounts and schema.accounts[role].id == id]
 
 
+def _limits_of(one: User | Role) -> list[str] | None:
+    """List the limits of ``ALTER USER u SET`` as PostgreSQL lists the settings of a role."""
+    limits = one.limits if isinstance(one, User) else {}
+    return [f"{name}={spelt(value) if name in TIME_LIMITS else value}" for name, value in limits.items()] or None
+
+
 @rows_of("pg_roles")
 def _roles(schema: Schema) -> Rows:
     for name, one in schema.accounts.items():
@@ -259,6 +265,7 @@ def _roles(schema: Schema) -> Rows:
         yield {
             "oid": schema.role(name), "rolname": name, "rolsuper": is_admin, "rolcreaterole": is_admin,
             "rolinherit": True, "rolcanlogin": isinstance(one, User), "rolconnlimit": -1, "rolpassword": "********",
+            "rolconfig": _limits_of(one),
         }  # fmt: skip
     for oid, name in list(schema.role_names.items()):
         if name not in schema.accounts:  # only the name of another owner is public
@@ -269,7 +276,10 @@ def _roles(schema: Schema) -> Rows:
 def _users(schema: Schema) -> Rows:
     for row in _roles(schema):
         if row["rolcanlogin"]:
-            yield {"usename": row["rolname"], "usesysid": row["oid"], "usesuper": row["rolsuper"], "passwd": "********"}
+            yield {
+                "usename": row["rolname"], "usesysid": row["oid"], "usesuper": row["rolsuper"], "passwd": "********",
+                "useconfig": row["rolconfig"],
+            }  # fmt: skip
 
 
 @rows_of("pg_authid")

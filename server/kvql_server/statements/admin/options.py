@@ -100,11 +100,14 @@ def duration_ms(name: str, least_ms: int) -> Reader:
 
 
 def time_limit(name: str) -> Reader:
-    """Return a function that reads a duration in milliseconds, or 0 for no limit."""
+    """Return a function that reads a duration in milliseconds, or 0 for no limit. As in PostgreSQL's settings, a number
+    without a unit counts milliseconds."""
     read_duration = duration_ms(name, 0)
 
     def read(value: Any) -> int:
-        return 0 if value == "0" or (type(value) is int and not value) else int(read_duration(value))
+        if type(value) in (int, str) and re.fullmatch("-?[0-9]{1,15}", str(value)):
+            value = timedelta(milliseconds=int(value))
+        return int(read_duration(value))
 
     return read
 

@@ -99,6 +99,37 @@ def test_the_limits_of_a_user_hold_on_all_ports(server):
 
 
 @pytest.mark.long
+def test_the_limits_of_a_user_are_set_and_listed_as_in_postgres(server):
+    listed = "SELECT rolconfig FROM pg_roles WHERE rolname = 'reports'"
+    with connect(server) as admin:
+        admin.execute("CREATE USER reports PASSWORD 'a long made-up password'")
+        for change, limits in (
+            ("ROLE reports SET statement_timeout = '10min'", ["statement_timeout=10min"]),
+            ("USER reports SET statement_timeout TO 1500", ["statement_timeout=1500ms"]),
+            ("USER reports SET (statement_timeout = '30000')", ["statement_timeout=30s"]),
+            ("ROLE reports RESET statement_timeout", None),
+            (f"ROLE reports SET {IDLE} = 0", [f"{IDLE}=0"]),
+            (f"ROLE reports SET {IDLE} TO DEFAULT", None),
+            ("USER reports SET statements_per_second = 5", ["statements_per_second=5"]),
+        ):
+            admin.execute(f"ALTER {change}")
+            assert value(admin, listed) == limits, change
+        assert value(admin, "SELECT useconfig FROM pg_user WHERE usename = 'reports'") == limits
+        assert code(admin, "ALTER ROLE reports SET statement_timeout = -1") == "22023"
+        assert code(admin, "ALTER ROLE reports SET statement_timeout '1s'") == "42601"
+        with connect(server, "user") as user:
+            assert code(user, 'ALTER ROLE "user" SET statement_timeout = 0') == "42501"
+            assert user.execute(listed).fetchall() == []
+        admin.execute("DROP USER reports")
+
+
+@pytest.mark.long
+def test_a_setting_of_the_server_is_not_taken_for_an_unknown_name(server):
+    with connect(server) as admin, pytest.raises(psycopg.errors.UndefinedObject, match="SHOW SETTINGS"):
+        admin.execute("SHOW sessions_max")
+
+
+@pytest.mark.long
 def test_administrators_get_in_when_all_sessions_are_used(server):
     with connect(server) as admin, ExitStack() as stack:
         admin.execute("CREATE ROLE operators; GRANT ADMIN ON NAMESPACE * TO operators; GRANT operators TO other")
@@ -136,6 +167,17 @@ def test_statements_are_added_up_by_their_shape(server):
         assert admin.execute(totals).fetchall() == [("admin", "SELECT pg_sleep(?)", 2), *own]
         assert value(admin, "SELECT total_exec_time FROM pg_stat_statements WHERE query LIKE '%sleep(?)'") >= 300
         assert code(user, "SELECT pg_stat_statements_reset()") == "42501"
+
+
+@pytest.mark.long
+def test_lists_of_any_length_have_one_shape(server):
+    with connect(server) as admin:
+        admin.execute("CREATE EXTENSION IF NOT EXISTS pg_stat_statements; CREATE TABLE listed (id int PRIMARY KEY)")
+        for length in (2, 3, 30, 300):
+            values = ", ".join(map(str, range(length)))
+            admin.execute(f"SELECT id FROM listed WHERE id IN ({values})")
+        found = admin.execute("SELECT query, calls FROM pg_stat_statements WHERE query LIKE '%FROM listed%' ORDER BY 1")
+        assert found.fetchall() == [("SELECT id FROM listed WHERE id IN (?, …)", 4)]
 
 
 @pytest.mark.long

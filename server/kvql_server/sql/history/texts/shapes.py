@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any
+import re
+from typing import Any, Final
 
 from kvql.dialects import dialect_of
 from kvql.v1 import kvql_pb2 as pb
@@ -10,6 +11,9 @@ from kvql.values import NAMESPACE_LENGTH_MAX
 from kvql_server.model.statement_lines import CUT, TEXT_MAX
 from kvql_server.sql.history.texts import writes
 from kvql_server.sql.history.texts.printer import Printer, flag, full_name, words
+
+_LIST: Final = re.compile(r"\bIN \(\?(?:, \?)+\)")
+"""A list of values. Programs send one statement with lists of many lengths, so the length is no part of a shape."""
 
 
 class _Printer(Printer):
@@ -26,7 +30,7 @@ class _Printer(Printer):
 def of_request(request: pb.Request, kind: str, in_use: str) -> str:
     """Return the shape of a request. Without a text in SQL, it has only the command and the namespace."""
     out = _Printer(request, (request.namespace or in_use)[:NAMESPACE_LENGTH_MAX])
-    text = writes.whole(out, request)
+    text = _LIST.sub(f"IN (?, {CUT})", writes.whole(out, request))
     if not text:
         text = _short_form(request, kind, in_use)
     text = words(flag("EXPLAIN", request.mode in (pb.MODE_EXPLAIN, pb.MODE_EXPLAIN_ANALYZE)), text)
