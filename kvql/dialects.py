@@ -78,6 +78,8 @@ class Dialect:
     """A value for a column is converted by the type of its expression, and a text column takes every type."""
     rechecks_partial_keys: bool = False
     """An UPDATE of other columns fails if a foreign key with MATCH FULL and NOT VALID is partly NULL in the row."""
+    acts_on_replaced_parents: bool = False
+    """ON DELETE also acts if the same statement gives the values of the deleted parent to another row."""
     assigns_bits: bool = True
     """A boolean column takes 0 and 1, and an integer column takes TRUE and FALSE."""
     trims_excess_spaces: bool = False
@@ -164,6 +166,7 @@ class _Postgres(Dialect):
 
     casts_on_assignment = True
     rechecks_partial_keys = True
+    acts_on_replaced_parents = True
     assigns_bits = False
     trims_excess_spaces = True
     insert_creates_namespaces = False

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from tests.twin.model import ALIASES, Case, Column, Scope, Source, Table
 from tests.twin.schemas import SEQUENCE, Schema
-from tests.twin.tree import Constant, Spelling, Sql, Trait, joined, listed, optional, sql
+from tests.twin.tree import Constant, Spelling, Sql, Trait, joined, listed, optional, sql, traits
 from tests.twin.vocabulary import family, is_ordered
 
 
@@ -38,6 +38,8 @@ class Writes:
         statement = make(table)
         counts = table.sequence and make not in (self._delete, self._delete_by_key)
         undone = 0.2 if is_short else 0.85 if make in (self._delete, self._chain, self._truncate) else 0.5
+        # the last digit of a sum of floats depends on their order, and later statements would have to match it
+        is_inexact = Trait.ROUNDS in traits(statement)
         return Case(
             statement,
             "writes",
@@ -45,7 +47,7 @@ class Writes:
             probes=self.schema.probes(table),
             effects=(f"SELECT nextval('{table.sequence}')",) if counts else (),
             changes=True,
-            is_undone=dice.chance(undone) or make == self._steps,
+            is_undone=dice.chance(undone) or make == self._steps or is_inexact,
         )
 
     def _scope(self, sources: Sequence[Source]) -> Scope:

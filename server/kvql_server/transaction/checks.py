@@ -18,6 +18,9 @@ class Checks:
         self.touched: dict[str, MutableMapping[str, Put | Delete | None]] = {}
         """For each storage, the keys that were written since the last check, each with its own write before that."""
         self.cleared: set[str] = set()
+        self.replaced: set[tuple[str, str]] | None = None
+        """The storages and keys of the rows that were deleted and then written again. It is None unless the statement
+        deletes parents under ``Dialect.acts_on_replaced_parents``."""
         self.deferred: dict[Any, dict[Any, Any]] = {}
         """For each deferred constraint, the values that have broken it."""
         self.unvalidated: set[tuple[str, str]] = set()
@@ -25,6 +28,16 @@ class Checks:
         self.keys_off = False
         """Whether ``PRAGMA foreign_keys = OFF`` defers all foreign keys."""
 
+    def watch_replacements(self) -> None:
+        if self.replaced is None:
+            self.replaced = set()
+
+    def note_rewrite(self, storage: str, key: str) -> None:
+        """Record a write to a key whose last write is a deletion."""
+        if self.replaced is not None and key in self.touched.get(storage, ()):
+            self.replaced.add((storage, key))
+
     def forget(self) -> None:
+        self.replaced = None
         self.touched.clear()
         self.cleared.clear()

@@ -75,6 +75,8 @@ class Writing:
         is_new = own is not None and (isinstance(own, PutNew) or not self._reading.lives(own))
         put = (PutNew if is_new else Put)(namespace, key, value, expires_at)
         self._writes.add(put, encoded_size(value))
+        if is_new and type(own) is Delete and self._checks is not None:
+            self._checks.note_rewrite(namespace, key)
         if is_checked:
             return
         if self._checks is not None and namespace in self._checks.tables:

@@ -143,6 +143,8 @@ class _Checker:
                     await self._move(table, moves)
                 found.append((table, changes))
             checks.touched, is_first = {}, False
+            if checks.replaced:
+                checks.replaced.clear()
             for table, changes in found:
                 for child, key in await self._references(table) if changes else ():
                     await self._act(table, child, key, changes, cascades=command != "restore")
@@ -184,16 +186,20 @@ class _Checker:
         written = self._written.get(table, {})
         is_again = bool(written)
         keeps_all = not all(map(_is_plain, table.uniques)) or any(map(self._rechecks, table.foreign_keys))
+        replaced = self._checks.replaced if table.record.children else None
         changes: Changes = {}
         moves: MutableMapping[str, str] = {}
         async for some in pages_of(earlier.items(), self._turn):
             page = await self._compared(table, dict(some))
             moved = _misplaced(table, page)
+            gone: dict[str, Change] = {}
+            if replaced:
+                gone = {key: (page[key][0], None) for key in page if (table.storage, key) in replaced}
             if not keeps_all:
                 differ = _differ_in_text if table.passes_on_scales else ne
                 page = {key: one for key, one in page.items() if differ(*one) or key in moved}
             if table.record.children:
-                changes.update({key: one for key, one in page.items() if one[0] is not None})
+                changes.update({key: one for key, one in (page | gone).items() if one[0] is not None})
             if is_again:  # the last check compares a row with its state before the statement
                 page = {key: (_first(written.get(key), old), new) for key, (old, new) in page.items()}
             written.update(page)
@@ -262,7 +268,8 @@ class _Checker:
             differ = _differ_in_text if cascades and key.on_update == CASCADE and parent.passes_on_scales else ne
             if None in before or not differ(before, after):
                 continue
-            if new is None and not await parent.lacking(transaction, columns, [before], turn):
+            may_be_renamed = new is None and self._checks.replaced is None
+            if may_be_renamed and not await parent.lacking(transaction, columns, [before], turn):
                 continue  # the row has only got another key
             action = (key.on_delete if new is None else key.on_update) if cascades else NO_ACTION
             if action in (NO_ACTION, SET_DEFAULT):

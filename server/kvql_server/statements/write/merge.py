@@ -142,6 +142,8 @@ class _Merge:
         assignments = self._assignments(clause) if clause.action == "UPDATE" else None
         fields = [] if assignments is None else [target.declared for target in assignments.targets]
         rows = await self._numbered(await self._cast(found, fields), fields)
+        if assignments is None and self._record.children and call.dialect.acts_on_replaced_parents:
+            transaction.checks.watch_replacements()
         async for some in call.work.pieces(rows, 64):
             entries = await transaction.get_many(namespace, [row[0] for row in some])
             for (key, *values), entry in zip(some, entries, strict=True):

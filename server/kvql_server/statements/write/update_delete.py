@@ -110,6 +110,8 @@ class Change:
             await transaction.writing.spill_ahead(len(page), work)
             transaction.writes.weigh(_OLD_ENTRY_BYTES * len(page))
             if assignments is None:
+                if record.children and search.call.dialect.acts_on_replaced_parents:
+                    transaction.checks.watch_replacements()
                 if transaction.abilities.commits_bulk:
                     transaction.writes.weigh(run_bytes((), [old.value for old in olds]))
                 async for piece in work.pieces(list(keys)):

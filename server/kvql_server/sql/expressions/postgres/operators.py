@@ -370,6 +370,8 @@ def _concat(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain)
     sql = common(operands)
     if sql.name == "json" and any(map(is_quoted, operands)):  # only jsonb has an operator of its own
         return plain([as_text(builder, item) for item in operands])
+    if sql.name == "json" and not all(item.types for item in operands):
+        return builder.constant(None, Type.TEXT)
     if sql.name in JSONS:
         return computed(builder, jsons.joined, JSONB, *[placed(builder, item, JSONB) for item in operands])
     if sql.stored is Type.BYTES:

@@ -68,3 +68,4 @@ SELECT date_part('epoch', interval '1 year 2 mons 3 days 04:05:06.789') -- 37015
 SELECT '-1.56 s'::interval(0)::text, (interval '1.56' second(1))::text, 'a b' ~ ANY (ARRAY['a\b']) -- -00:00:02|00:00:01.6|f
 SELECT 'a b' ~ ANY (SELECT 'a\b'), ROW(NULL::int) = ROW(1), ROW(1) < ROW(2) -- f||t
 SELECT scale(0.000001 ^ 2.5), scale(100.0 ^ 1.5), scale(0.01 ^ 0.5), scale(10000.0 ^ 0.5) -- 31|13|17|14
+SELECT pg_typeof(json '1' || NULL)::text, pg_typeof(jsonb '1' || NULL)::text, json 'null' || json 'null'::text -- text|jsonb|nullnull
