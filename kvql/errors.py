@@ -357,10 +357,23 @@ def out_of_memory(cause: BaseException, hint: str = "") -> Error:
     return _OutOfMemory("out of memory", sqlstate=OUT_OF_MEMORY, hint=hint)
 
 
+_THROTTLED: Final = "too many failed logins"
+
+
 def busy(message: str, *, wait_s: int = 0, hint: str = "") -> Error:
     """Create the error for a limit that waiting lifts (53400). ``wait_s`` says how long, if that is known."""
     hint = hint or (f"try again in {wait_s} s" if wait_s else "try again later")
     return error(LIMIT, message, hint=hint).about(retry_after_s=wait_s or 1)
+
+
+def throttled(wait_s: int) -> Error:
+    """Create the error for a login whose password is not checked, because too many have failed (53400)."""
+    return busy(_THROTTLED, wait_s=wait_s)
+
+
+def is_throttled(refusal: Error) -> bool:
+    """Return whether ``throttled`` has made the error. Other limits have the same code."""
+    return refusal.sqlstate == LIMIT and refusal.message == _THROTTLED
 
 
 def overdue() -> Error:

@@ -291,6 +291,11 @@ class Replica:
         elif isinstance(error, Error) and error.sqlstate in _PAUSES_S:
             pauses = _PAUSES_S[error.sqlstate]
             self._refuse(error)
+        elif isinstance(error, Error) and errors.is_throttled(error):
+            # if a user with many workers is dropped, only the first few of them get 28P01
+            pauses = _PAUSES_S[errors.LOGIN_FAILED]
+            earlier = self._failure
+            self._refuse(earlier if earlier is not None and earlier.sqlstate == errors.LOGIN_FAILED else error)
         elif isinstance(error, Error):
             self._miss(error)
             return _BUSY_S if error.sqlstate == errors.LIMIT else self._feed.pause_s or repeats.pause_s()

@@ -121,7 +121,7 @@ class Throttle:
 
 
 def _too_many(wait_s: float) -> Error:
-    return errors.busy("too many failed logins", wait_s=int(wait_s) + 1)
+    return errors.throttled(int(wait_s) + 1)
 
 
 def host_of(peer: str) -> str:

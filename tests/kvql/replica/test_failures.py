@@ -17,8 +17,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from kvql_server.catalog.throttle import Throttle
 
 import kvql
+from kvql import errors
 from kvql.replica import feed, local_reads
 from kvql.transport import repeats
 from kvql.transport.following import Following
@@ -225,6 +227,19 @@ def test_a_dropped_user(own: Server, admin: Any, warned: list[Any]) -> None:
         assert store._replica._copy.pairs == {}
         admin.executescript(create)
         wait_for_pairs(store, {"a": 1, "b": 2})
+
+
+def test_a_dropped_user_with_many_workers(own: Server, admin: Any, warned: list[Any]) -> None:
+    admin.executescript("CREATE USER bob PASSWORD 'a long password'; GRANT READ ON NAMESPACE shop TO bob")
+    with opened(own, "shop", "bob", password="a long password") as store:
+        for _ in range(Throttle.PER_NAME.at_once):  # the other workers have used up the attempts
+            assert outcome(lambda: opened(own, "shop", "bob", password="the old password")).endswith("28P01")
+        admin.execute("DROP USER bob")
+        wait_for_error(store, "53400")
+        assert store._replica._copy.pairs == {}
+        for refusal in (errors.error(errors.LOGIN_FAILED, "wrong user or password"), errors.throttled(60)):
+            store._replica._failed(refusal, 0.0)
+        assert outcome(lambda: store["a"]).endswith("28P01")  # a known cause is kept
 
 
 def test_an_ended_session(own: Server, admin: Any, warned: list[Any]) -> None:
