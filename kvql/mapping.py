@@ -9,6 +9,7 @@ waits until the replica has caught up, so that no later read is older than what 
 
 from __future__ import annotations
 
+import inspect
 import os
 import threading
 import weakref
@@ -47,7 +48,8 @@ _UNANSWERED: Final = (errors.CANNOT_CONNECT, errors.CONNECTION_LOST, errors.OUTC
 _CONNECT_S: Final = 10.0
 _DIRECT: Final = (0, 0.0, 0)
 """The result of ``Replica.state`` for a store that reads from the server."""
-_ADD: Final = "INSERT (key, value, key.ttl) VALUES (?, ?, ?) ON CONFLICT DO NOTHING RETURNING key"
+_ADD: Final = "INSERT (key, value) VALUES (?, ?) ON CONFLICT DO NOTHING RETURNING key"
+_ADD_WITH_TTL: Final = "INSERT (key, value, key.ttl) VALUES (?, ?, ?) ON CONFLICT DO NOTHING RETURNING key"
 _INCR: Final = (
     "INSERT (key, value, key.ttl) VALUES (?, ?, ?) "
     "ON CONFLICT DO UPDATE SET value = coalesce(value, 0) + EXCLUDED.value "
@@ -259,7 +261,9 @@ class Store(MutableMapping[str, Any]):
 
     def add(self, key: str, value: Any, ttl: float | timedelta | None = None) -> bool:
         """Store a pair unless the key exists, and return whether it was stored. Only one caller can get True."""
-        return bool(self._rows(_ADD, [_checked(key), self._encode(value), _duration(ttl)]))
+        if ttl is None:  # a NULL would override the default_ttl of the namespace
+            return bool(self._rows(_ADD, [_checked(key), self._encode(value)]))
+        return bool(self._rows(_ADD_WITH_TTL, [_checked(key), self._encode(value), _duration(ttl)]))
 
     def touch(self, key: str, ttl: float | timedelta | None = None) -> bool:
         """Let a pair expire ``ttl`` seconds from now, or never. Return whether the key exists."""
@@ -391,6 +395,8 @@ class Store(MutableMapping[str, Any]):
         that this can be a decorator. Without a replica, this starts a watch."""
         if not callable(function):
             raise TypeError(f"on_change needs a function, not {type(function).__name__}")
+        if inspect.iscoroutinefunction(function):
+            raise TypeError("on_change cannot await a function: pass one that calls loop.call_soon_threadsafe")
         self._pool._check_open()
         with self._registering:
             if self._functions is None:

@@ -70,3 +70,11 @@ def test_in_memory_a_function_can_close_the_store() -> None:
         assert is_closed.wait(WAIT_S)
         with pytest.raises(kvql.InterfaceError):
             store.on_change(print)
+
+
+def test_an_async_function_is_refused() -> None:
+    async def never_awaited(change: kvql.Change) -> None:
+        pass
+
+    with kvql.open(":memory:", replica=True) as store, pytest.raises(TypeError, match="call_soon_threadsafe"):
+        store.on_change(never_awaited)

@@ -299,6 +299,14 @@ def test_add_and_touch(target: dict[str, Any]) -> None:
             ]
 
 
+def test_add_gives_the_default_time_to_live() -> None:
+    with kvql.open(":memory:") as store, store.connection() as con:
+        con.execute("ALTER NAMESPACE main SET (default_ttl = '1h')")
+        assert store.add("a", 1) and store.add("b", 2, ttl=60)
+        times = con.execute("SELECT key.ttl ORDER BY key").fetchall()
+        assert [ttl and round(ttl / timedelta(minutes=1)) for (ttl,) in times] == [60, 1]
+
+
 @pytest.mark.long
 def test_only_one_caller_adds(target: dict[str, Any]) -> None:
     with kvql.open(**target, replica=True) as store, ThreadPoolExecutor(4) as threads:
