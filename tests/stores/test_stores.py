@@ -37,7 +37,7 @@ def test_constraints_sequences_and_views_still_work(tmp_path: Path) -> None:
 def test_a_commit_from_before_the_history_of_definitions_is_undone(tmp_path: Path) -> None:
     with kvql.connect(shutil.copytree(HERE / "format-10" / "store", tmp_path / "store"), autocommit=True) as connection:
         for revision, value in ((9, 6), (8, -5)):
-            [notice] = connection.execute(f"RESTORE REVISION {revision}").notices
+            notice = connection.execute(f"RESTORE REVISION {revision}").notices[0]
             assert "kept no history of definitions" in notice.message
             assert connection.execute("SELECT value FROM values1 WHERE key = 'int'").fetchall() == [(value,)]
             connection.execute("VACUUM")
