@@ -78,7 +78,7 @@ def test_changed_rights_end_a_watch(users: tuple[Any, Any], others: int) -> None
         for ended in (lambda: exact.next(WAIT_S), lambda: user.watch("WATCH", after=before, end_on_grant=True)):
             with pytest.raises(kvql.OperationalError, match="72000"):
                 ended()
-        user.watch("WATCH", after=usual.position if others else before).close()
+        user.watch("WATCH", after=before).close()
         before = usual.position
         admin.execute(REVOKE("b"))
         for ended in (lambda: usual.next(WAIT_S), lambda: user.watch("WATCH", after=before)):

@@ -21,17 +21,34 @@ _HINT: Final = "start again with WATCH … WITH INITIAL, which begins with the p
 def prefixes_of(keys: Keys | None) -> Prefixes:
     """Return the prefixes of the readable keys, for a position.
 
-    If they are too long, return their hash instead. No prefix covers that, so any change then counts as a loss."""
+    If they are too long, return a hash of each instead. If there are too many even for that, return one hash of all,
+    so that any change counts as a loss."""
     if keys is None:
         return ("",)
     prefixes = tuple([start for start, _ in keys.ranges])
-    joined = "\0".join(prefixes).encode()
-    return prefixes if len(joined) <= _BYTES_MAX else ("\0" + hashlib.sha256(joined).hexdigest(),)
+    if _fit(prefixes):
+        return prefixes
+    hashes = tuple(map(_hash, prefixes))
+    return hashes if _fit(hashes) else (_hash("\0".join(prefixes)),)
+
+
+def _fit(prefixes: Prefixes) -> bool:
+    return len("\0".join(prefixes).encode()) <= _BYTES_MAX
+
+
+def _hash(text: str) -> str:
+    """Return a short text that no prefix covers, because no key contains NUL."""
+    return "\0" + hashlib.sha256(text.encode()).hexdigest()[:8]
 
 
 def check_change(namespace: str, before: Prefixes, keys: Keys | None, *, ends_on_grant: bool) -> None:
     """Raise 72000 if ``keys`` lacks one of the earlier prefixes; with ``ends_on_grant``, also if it has more."""
-    if keys is not None and not all(prefix in keys for prefix in before):
+    if keys is not None and not _covers(keys, before):
         raise errors.error(errors.COMPACTED, f"you may no longer read some keys of namespace {namespace}", hint=_HINT)
     if ends_on_grant:
         raise errors.error(errors.COMPACTED, f"you may now read more keys of namespace {namespace}", hint=_HINT)
+
+
+def _covers(keys: Keys, prefixes: Prefixes) -> bool:
+    hashes = {_hash(start) for start, _ in keys.ranges}
+    return all(prefix in keys or prefix in hashes for prefix in prefixes)
