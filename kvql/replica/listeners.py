@@ -133,7 +133,7 @@ class Notices:
 
     @staticmethod
     def _watch(client: Client, position: str | None) -> Events:
-        watch = client.watch("WATCH", after=position, progress=True, end_on_grant=True)
+        watch = client.watch_keys(position)
         watch.open()
         return watch
 

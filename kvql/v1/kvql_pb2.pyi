@@ -3851,13 +3851,13 @@ class WatchCommand(_message.Message):
     when the user may read more keys than before. A server that leaves Progress.now at 0 ignores this field and the next.
     """
     replica: _builtins.bool
-    """For an exact copy; it needs `whole`, and allows no `where`.
+    """For an exact copy, together with `whole`. It allows no `where`.
     - `key` and `value` are those of `SELECT key, value`, so columns of these names count. The watch fails with 0A000 if
       a column `key` is not a unique text, and ends with 72000 when such a table changes. If a commit moves a key from one
       row to another, its removal can follow its new value. `old_value` is always NULL.
     - Progress is sent as soon as the watch has reached Progress.newest.
     - Continue only at a Progress.position. Another process of the server may have a restored store with the same id. So
-      it first sends the pairs as of this position, as with `initial`, and the client can compare them with its own.
+      with `whole`, it first sends the pairs as of this position, as with `initial`. The client can compare them with its own.
     """
     @_builtins.property
     def where(self) -> Global___Expression: ...

@@ -52,6 +52,19 @@ def test_a_function_may_fail_write_and_wait(store: kvql.Store, caplog: pytest.Lo
     assert "ZeroDivisionError" in caplog.text
 
 
+@pytest.mark.parametrize("replica", [False, True])
+def test_the_keys_of_a_table_are_those_of_the_store(target: dict[str, Any], replica: bool) -> None:
+    with kvql.connect(**target, autocommit=True) as con:
+        con.execute("CREATE TABLE shop (id serial PRIMARY KEY, key text NOT NULL UNIQUE, value int)")
+        with kvql.open(**target, namespace="shop", replica=replica) as store:
+            changes: SimpleQueue[kvql.Change] = SimpleQueue()
+            store.on_change(changes.put)
+            con.execute("INSERT INTO shop (key, value) VALUES ('user:1', 1)")
+            assert changes.get(timeout=WAIT_S).keys == set(store) == {"user:1"}
+            con.execute("UPDATE shop SET key = 'user:2'")
+            assert changes.get(timeout=WAIT_S).keys == {"user:1", "user:2"}
+
+
 def test_a_dropped_namespace_is_reported(store: kvql.Store) -> None:
     changes: list[kvql.Change] = []
     store.on_change(changes.append)

@@ -31,8 +31,8 @@ async def watch(transaction: Transaction, call: Call) -> Result:
         raise errors.error(
             errors.ACTIVE_TRANSACTION, "WATCH cannot run inside a transaction", hint="run COMMIT or ROLLBACK first"
         )
-    if command.replica and (command.HasField("where") or not command.whole):
-        raise errors.error(errors.INVALID, "a watch for a replica needs whole pairs, and allows no condition")
+    if command.replica and command.HasField("where"):
+        raise errors.error(errors.INVALID, "a watch for a replica allows no condition")
     namespace = call.namespace(command.namespace)
     view = positions.resume(command, call.request.resume, namespace) if call.request.HasField("resume") else None
     record = await call.access.with_pairs(transaction, call.principal, namespace)
@@ -98,7 +98,7 @@ def _check_view(call: Call, namespace: str, record: Namespace, keys: Keys | None
     if not command.replica:
         return
     replicas.check_shape(namespace, record, view.shape)
-    if view.server != call.watches.id:
+    if command.whole and view.server != call.watches.id:
         # the store may have been restored since, so send all pairs of that revision
         command.initial = True
         command.after_key = ""

@@ -151,7 +151,7 @@ def condition(call: Call, namespace: str, record: Namespace, where: pb.Expressio
     builder.shows_notices = False
     if call.request.watch.replica:
         made = Condition(builder, FULL, "", b"%d" % replicas.shape_of(namespace, record), call.request)
-        made.columns = replicas.named_columns(namespace, record, builder)
+        made.columns = replicas.named_columns(namespace, record, builder, made.more)
         return made
     if where is None:
         return Condition(builder, FULL, "", b"", call.request)

@@ -5,7 +5,7 @@ They differ from those of the pairs only in a table whose columns have these nam
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 from zlib import crc32
 
@@ -17,6 +17,8 @@ from kvql_server.sql.expressions import Builder, generated
 from kvql_server.sql.history.commits import PURGED
 
 Row = tuple[Any, ...]
+More = Callable[[Any], Row]
+"""Returns the further columns of an event for an entry."""
 _KEY_TYPES: Final = ("text", "varchar")
 """The types that compare a text as Python does."""
 
@@ -53,14 +55,15 @@ def _has_unique_keys(record: Namespace) -> bool:
 class NamedColumns:
     """Makes the events of a table that has a column ``key`` or ``value``."""
 
-    def __init__(self, builder: Builder) -> None:
+    def __init__(self, builder: Builder, more: More) -> None:
+        self._more = more
         scope = builder.scope
         items = [builder.column(scope.find((name,)), scope.columns, is_bare=True) for name in ("key", "value")]
         self._read = generated.page_function(builder, generated.cells(builder, items))
 
     def initial(self, page: Page, revision: int) -> list[Row]:
         pairs = zip(self._read(page), page.entries, strict=True)
-        return [("INITIAL", revision, key, None, value, None, entry) for (key, value), entry in pairs]
+        return [("INITIAL", revision, key, None, value, None, *self._more(entry)) for (key, value), entry in pairs]
 
     def changed(self, changes: Sequence[tuple[Commit, Change]]) -> list[Row]:
         """Return the events for changes of rows. A row that gets another key is removed under its old one."""
@@ -72,17 +75,17 @@ class NamedColumns:
             key, value = self._of(change.key, change.entry)
             if old_key not in (None, key):
                 event = "EXPIRE" if change.expired else "DELETE"
-                out.append((event, commit.revision, old_key, None, None, None, change.previous))
+                out.append((event, commit.revision, old_key, None, None, None, *self._more(change.previous)))
             if key is not None:
                 event = "UPDATE" if key == old_key else "PUT"
-                out.append((event, commit.revision, key, None, value, None, change.entry))
+                out.append((event, commit.revision, key, None, value, None, *self._more(change.entry)))
         return out
 
     def _of(self, key: str, entry: Any) -> Row:
         return (None, None) if entry is None else self._read(Page([key], [entry]))[0]
 
 
-def named_columns(namespace: str, record: Namespace, builder: Builder) -> NamedColumns | None:
+def named_columns(namespace: str, record: Namespace, builder: Builder, more: More) -> NamedColumns | None:
     """Return None if no column hides a part of the pair. Raise 0A000 if the rows cannot be found by ``key``."""
     if not _has_unique_keys(record):
         raise errors.error(
@@ -90,4 +93,4 @@ def named_columns(namespace: str, record: Namespace, builder: Builder) -> NamedC
             f"table {namespace} has no replica, because its column key is not a unique text",
             hint="declare it as text PRIMARY KEY, or as text NOT NULL UNIQUE",
         )
-    return NamedColumns(builder) if _named_fields(record) else None
+    return NamedColumns(builder, more) if _named_fields(record) else None
