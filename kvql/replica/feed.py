@@ -100,6 +100,8 @@ class Feed:
 
     async def _can_go_on(self, transport: WireTransport, call: Following, error: Error) -> bool:
         """Prepare the next call after an error. Return whether the error is part of the normal course."""
+        if error.sqlstate == errors.NO_SUCH_NAMESPACE and not self._options.replica:
+            return False  # a gateway must not load a new namespace of this name, which need not be public
         if error.sqlstate in _NO_POSITION and self.position is not None:
             self.has_gone_back |= error.sqlstate == errors.INVALID  # the revision is in the future
             self.position = None
@@ -142,7 +144,8 @@ class Feed:
         if start.initial and not start.key:
             with self._copy.lock:
                 self._copy.load_again()
-                self.position = None
+                # if this call breaks, the next one must bring the same revision, or no restore could be noticed
+                self.position = None if self.position is None else start.position
 
     def _take(self, message: Message, apply: Apply) -> bool:
         """Apply the events that a message completes. Return false if the copy must be loaded instead."""

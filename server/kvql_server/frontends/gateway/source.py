@@ -176,6 +176,8 @@ class Source(Struct):
                     self._drop(copy)
                     return
                 self._check_login(e)
+                if self._refused is not None:
+                    return
                 if feed.failures == 1:
                     _LOG.warning("namespace %s cannot be followed: %s", name, e.message)
                 await asyncio.sleep(feed.pause_s)
