@@ -216,11 +216,16 @@ class Replica:
                 if self._changed.wait_for(lambda: self._revision >= committed, _ARRIVES_S):
                     return
         if not self._wait_for_server(insists=committed > 0) and committed:
-            raise errors.error(
-                errors.OUTCOME_UNKNOWN,
-                f"revision {committed} was committed, but the server went away before the replica received it",
-                hint="do not repeat the write; reads show it when the server is back",
+            # an error would lose the result of the write, and the program might repeat it
+            self._warn_of_missing(committed)
+
+    def _warn_of_missing(self, committed: int) -> None:
+        with self.lock:
+            self._news.append(
+                f"revision {committed} was committed, but has not reached the replica of namespace {self._namespace}; "
+                "reads show this write when the server is back"
             )
+            self._update_calm()
 
     def _wait_for_server(self, *, insists: bool) -> bool:
         """Wait until the copy has all commits up to now, or the server has refused it. Return false after one attempt

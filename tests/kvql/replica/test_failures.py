@@ -170,6 +170,33 @@ def test_a_restore_that_only_lacks_a_pair(own: Server, admin: Any, warned: list[
     proxy.close()
 
 
+def test_a_call_breaks_before_the_restored_pairs_arrive(
+    own: Server, admin: Any, warned: list[Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    own.stop()
+    shutil.copytree(own.data, tmp_path / "copy")
+    own.start()
+    proxy, take, breaks = Proxy(own.port), feed.Feed._take, [kvql.errors.error("08006", "the connection was lost")]
+
+    def take_unless_broken(*arguments: Any) -> bool:
+        if breaks:
+            raise breaks.pop()
+        return take(*arguments)
+
+    with opened(own, "shop", port=proxy.port) as store:
+        store["a"] = 3
+        proxy.target = 0
+        restart_with(own, tmp_path / "copy")
+        with own.connect("shop") as writer:
+            while writer.execute("UPSERT a 0").revision < store.revision + 5:
+                pass
+        monkeypatch.setattr(feed.Feed, "_take", take_unless_broken)
+        proxy.target = own.port
+        wait_for_pairs(store, {"a": 0, "b": 2})
+        assert (breaks, store.restores) == ([], 1)
+    proxy.close()
+
+
 def test_a_write_before_the_restore_is_noticed(own: Server, admin: Any, warned: list[Any], tmp_path: Path) -> None:
     tool("backup", own.data, tmp_path / "backup")
     with opened(own, "shop") as store:
@@ -279,9 +306,8 @@ def test_a_write_whose_event_never_arrives(
         monkeypatch.setattr(store, "_replica", cut_off._replica)
         monkeypatch.setattr(repeats, "RETURN_S", 0.3)
         proxy.answers.clear()
-        with pytest.raises(kvql.OperationalError, match=r"40003: revision \d+ was committed"):
-            store["a"] = 5
-        assert store["a"] == 1
+        assert store.incr("a", 4) == 5
+        assert store["a"] == 1 and "was committed, but has not reached" in str(warned[0].message)
         proxy.answers.set()
         wait_for_pairs(store, {"a": 5, "b": 2})
     proxy.close()
