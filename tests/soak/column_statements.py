@@ -133,8 +133,9 @@ _NESTED = [
     "SELECT key, e, place FROM t, unnest({json}) WITH ORDINALITY AS z(e, place)",
     "SELECT e.key, count(e.value) FROM t, jsonb_each(t.d) AS e GROUP BY 1",
     "SELECT name, count(*) FROM t, jsonb_object_keys(t.value) AS name GROUP BY 1",
-    "SELECT t.key, n FROM t, generate_series(1, t.b) AS n WHERE {truth}",
-    "SELECT key, unnest(tags), generate_series(1, b) FROM t WHERE {truth}",
+    # an odd row can have a huge b, whose series would never end
+    "SELECT t.key, n FROM t, generate_series(1, t.b % 100) AS n WHERE {truth}",
+    "SELECT key, unnest(tags), generate_series(1, b % 100) FROM t WHERE {truth}",
     "SELECT o.key, l.n FROM t AS o, LATERAL (SELECT i.n FROM t AS i WHERE i.b = o.n ORDER BY 1 LIMIT 2) AS l",
     "SELECT DISTINCT ON ({any}) key FROM t ORDER BY {order}",
 ]  # fmt: skip
