@@ -81,7 +81,9 @@ async def _call(
     prepares: bool,
 ) -> Result | None:
     is_shared, command = not call.principal.local, call.request.WhichOneof("command") or ""
-    io.comment, took_s, notes = transaction.writes.kept_comment, 0.0, list[Notice]()
+    io.comment = transaction.writes.kept_comment
+    took_s = 0.0
+    notes: list[Notice] = []
     reads = transaction.guards.mark()
 
     def run() -> Result | None:

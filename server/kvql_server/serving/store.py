@@ -84,7 +84,11 @@ async def open_mongodb(settings: Settings, clock: SystemClock, *, is_server: boo
 
 def _before_creation(settings: Settings, is_server: bool) -> None:
     """Refuse or log the creation of a store. The disk with the real one may not be mounted."""
-    place = "etcd" if settings.in_etcd else "MongoDB" if settings.in_mongodb else Path(settings.data).absolute()
+    place = str(Path(settings.data).absolute())
+    if settings.in_etcd:
+        place = "etcd"
+    elif settings.in_mongodb:
+        place = "MongoDB"
     if not settings.create_store:
         raise StartError(
             f"there is no store in {place}, and the setting create_store (--no-create) forbids a new one; check the "

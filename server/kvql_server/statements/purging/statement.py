@@ -191,7 +191,8 @@ class _Purge:
         for plan in plans:
             name = plan.past.name
             if count := sum(life.end != NOW for life in plan.rows):
-                verb = "would be" if is_dry else "is" if count == 1 else "are"
+                present = "is" if count == 1 else "are"
+                verb = "would be" if is_dry else present
                 notices.append(Notice(f"{counted(count, 'deleted row')} of {name} {verb} erased from the history"))
             if count := plan.changed_rows:
                 verb = "would lose" if is_dry else "loses"

@@ -147,8 +147,10 @@ class _Table:
 
 def _texts(cell: Any) -> list[str]:
     """Spell a cell so that a cast to text keeps it. An object stands for its members, because it may hold a row."""
+    if type(cell) is Json:
+        return [cell.text]
     if not isinstance(cell, msgspec.Raw):
-        return [cell.text if type(cell) is Json else cell if type(cell) is str else display(cell)]
+        return [cell if type(cell) is str else display(cell)]
     text = bytes(cell).decode()
     members = [text]
     if text.startswith("{"):
@@ -324,7 +326,9 @@ class Copies:
             name = table.relation.name if undo is None else undo.name
             async for key, episode in _episodes(commits, id):
                 if episode.after is not None and not episode.is_update:
-                    part = id if undo is None else None if key in undo.skipped else (id, key)
+                    part: Hashable = id
+                    if undo is not None:
+                        part = None if key in undo.skipped else (id, key)
                     row = table.cells(key, episode.after)
                     yield _Arrival(table.item(row, episode), part, name, key, table, row)
         for id, columns in self._with_removed_columns().items():

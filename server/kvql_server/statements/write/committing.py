@@ -37,7 +37,9 @@ def relied(call: Call, revision: int, key: Key | None = None) -> list[base.Guard
 
 def built(call: Call, run: Run, storage: str, indexes: Sequence[int]) -> list[base.Transaction]:
     """Return a transaction for each of the PUT or UPSERT statements with these indexes."""
-    user, comment, expires_at = call.principal.name, call.comment, call.expires_at(run.ttl_ms)
+    user = call.principal.name
+    comment = call.comment
+    expires_at = call.expires_at(run.ttl_ms)
     origin = call.lane.origin.text
     keys, values, is_put = run.keys, run.values, run.mode == PUT
     lines = {pairs: texts.recorded(call, pairs) for pairs in set(run.sizes or [1])}
