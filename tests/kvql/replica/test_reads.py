@@ -138,7 +138,7 @@ def test_tables_while_they_change(shared: Server, story: str) -> None:
                 wait_until(lambda: outcome(lambda: [*replica.items()]) == outcome(lambda: [*plain.items()]))
                 agree(replica, plain, ["a", "", "1", "000000000001", "x:y%"])
                 # after a restart, a difference from a fresh load would count as a restore
-                with pickle.loads(pickle.dumps(replica)) as loaded:  # noqa: S301 - ``open`` would create a dropped namespace
+                with pickle.loads(pickle.dumps(replica)) as loaded:  # noqa: S301 - opening would create a dropped namespace
                     loaded._replica.load()
                     assert not different_keys(replica._replica._copy.pairs, loaded._replica._copy.pairs)
             assert replica.restores == 0
