@@ -86,8 +86,8 @@ FAULTS: Final = (
         "Visible(snapshot, reach)", "Visible(snapshot, None)", random_statements,
     ),
     Fault(
-        "a prefix does not apply to the events of a watch", "statements.watching.events", "Condition.limit",
-        "self.keys = None if reach is None else reach.reads", "self.keys = None", random_watches,
+        "a prefix does not apply to the events of a watch", "statements.watching.events", "rows",
+        "if keys is not None:", "if False:", random_watches,
     ),
     Fault(
         "a prefix does not apply to many PUTs in a message", "statements.write.admission", "Admission.takes_all",
