@@ -49,6 +49,7 @@ _LEFT_OUT: Final = (
 )
 """The packages and modules that ``load_all`` does not look for."""
 _NEEDED: Final = (
+    "kvql.replica.listeners",
     "kvql.transport.failures",
     "kvql.transport.repeats",
     "kvql_server.frontends.local",

@@ -247,6 +247,7 @@ OPTIONAL = (
     "kvql_server.catalog.tokens",
     "kvql.files",
     "kvql.client.files",
+    "kvql.replica.local_reads",
     "kvql.transport.wire",
     "kvql.transport.local",
     "kvql_server.sql.vectors",

@@ -92,6 +92,8 @@ def differences(tree, request):
         yield "transform", sources
     used = kvql.usage(tree, namespace=IN_USE)
     listed, seen = (used.reads | used.writes) - {IN_USE, "*"}, queried(request) | named(request)
+    if isinstance(tree, ast.RestoreRevision):  # its "*" includes the tables of COUNTERS
+        seen = queried(request)
     # the new name of a table and the argument of nextval are no fields for tables
     has_more = tree.find(ast.Alteration) or any(one.name in ("nextval", "setval") for one in tree.find_all(ast.Call))
     if not queried(request) <= used.reads or not (listed >= seen if has_more else listed == seen):
