@@ -73,7 +73,7 @@ def _formatted(text: str) -> str:
     return reformat(iter([text]))[1]
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("folder", FOLDERS)
 def test_fmt_keeps_the_results(folder: str, monkeypatch: pytest.MonkeyPatch) -> None:
     for script in [one for one in _scripts(folder) if not (one.server or one.sessions)]:

@@ -77,7 +77,7 @@ class TestServerSyncedAtIntervals(Conformance):
 
 
 @pytest.mark.long
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(4)
 @both_ways
 class TestLayers(Suite):
     """Each commit goes into a layer at once, and leaves the memory."""
@@ -118,7 +118,7 @@ class TestHashTablesInEtcd(Suite):
 
 
 @pytest.mark.long
-@pytest.mark.sampled(3)
+@pytest.mark.sampled(6)
 class TestHashTablesInARealEtcd(TestHashTablesInEtcd):
     """Repeats the tests with a real etcd."""
 

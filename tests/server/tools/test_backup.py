@@ -122,7 +122,7 @@ def written(revision: int) -> dict[str, int]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("mode", ["always", "interval"])
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(4)
 def test_backups_while_others_write(tmp_path: Path, writers: Callable[[str], Writers], mode: str) -> None:
     live = writers(mode)
     points: set[str] = set()

@@ -10,7 +10,7 @@ from tests.server.engines.damage import harm
 
 
 @seeds(3, quick=0, openers=ALL)
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(4)
 def test_damage_is_refused_or_cut_off_but_never_served(open_folder: Opener, seed: int) -> None:
     counts = harm(open_folder, seed, 1350)
     print(f"seed {seed}: {counts}")

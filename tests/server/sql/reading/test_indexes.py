@@ -175,7 +175,7 @@ def without_other_rows(block):
 
 @pytest.mark.long
 @pytest.mark.parametrize("path", harness.scripts(), ids=lambda path: f"{path.parent.name}/{path.stem}")
-@pytest.mark.sampled(4)
+@pytest.mark.sampled(8)
 def test_golden_scripts_answer_as_without_indexes(path: Path, tmp_path: Path) -> None:
     """Index every field that a condition names. Only statements that show the indexes may differ."""
     script = harness.read(path)

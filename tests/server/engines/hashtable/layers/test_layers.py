@@ -375,7 +375,7 @@ def test_copies_have_the_same_content(folder: Path, tmp_path: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("made", STORES, ids=lambda path: path.name)
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(4)
 def test_an_interrupted_conversion_loses_nothing(made: Path, tmp_path: Path) -> None:
     disk = Disk.holding({f"/store/{path.name}": path.read_bytes() for path in (made / "store").iterdir()})
     rng, photos = random.Random(0), []
