@@ -29,6 +29,7 @@ html_copy_source = False
 INDEXES = {
     "index": r"\w[\w/-]*",
     "operations": r"operations/[\w-]+",
+    "upgrading": r"upgrading/[\d.]+",
     "reference/index": r"[\w-]+",
     "adr/README": r"\d[\w-]+",
 }

@@ -1,4 +1,4 @@
-"""docs/guarantees.md: every promise names tests, and every test that is named exists."""
+"""docs/proofs.md: every promise of docs/guarantees.md names tests, and every test that is named exists."""
 
 from __future__ import annotations
 
@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs" / "guarantees.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs" / "proofs.md").read_text(encoding="utf-8")
+PROMISES = (ROOT / "docs" / "guarantees.md").read_text(encoding="utf-8")
 TEST = re.compile(r"`(tests/[\w/]+\.py)::(\w+(?:::\w+)?)`")
 MODULE = re.compile(r"`(tests/[\w/]+\.py|tests/[\w/]+/)`")
 
@@ -41,3 +42,10 @@ def test_every_promise_names_a_test() -> None:
     rows = [row for table in tables for row in table.splitlines()]
     assert len(rows) >= 15
     assert not [row for row in rows if not TEST.search(row)], "a promise without a test"
+
+
+def test_each_section_of_the_guarantees_has_its_tests() -> None:
+    promised = re.findall(r"^## (.*)", PROMISES, re.MULTILINE)
+    proven = re.findall(r"^## (.*)", PAGE, re.MULTILINE)
+    assert promised == ["Terms", *proven, "Limits of the guarantees"]
+    assert "tests/" not in PROMISES

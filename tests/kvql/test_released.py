@@ -14,6 +14,7 @@ import pytest
 
 import kvql
 import kvql.aio
+from tests.release.checking import newest_page
 from tests.servers import BIN
 
 
@@ -24,9 +25,9 @@ def test_both_commands_show_the_version(program: str) -> None:
 
 
 def test_the_changelog_and_the_upgrade_notes_begin_with_this_version() -> None:
-    for page in ("CHANGELOG.md", "docs/upgrading.md"):
-        headings = (Path(__file__).parents[2] / page).read_text(encoding="utf-8").split("\n## ")[1:]
-        assert next(text for text in headings if text[0].isdigit()).startswith(kvql.__version__)
+    headings = (Path(__file__).parents[2] / "CHANGELOG.md").read_text(encoding="utf-8").split("\n## ")[1:]
+    assert next(text for text in headings if text[0].isdigit()).startswith(kvql.__version__)
+    assert kvql.__version__.startswith(f"{newest_page().stem}.")
 
 
 async def test_a_plain_name_creates_its_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

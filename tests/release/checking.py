@@ -30,6 +30,12 @@ def last_release(upgrading):
     return re.findall(r"^\| [^|]*, commit ([0-9a-f]{8}) \|", upgrading, re.MULTILINE)[-1]
 
 
+def newest_page():
+    """Return the page for upgrading to today's code, which ``docs/upgrading.md`` lists first."""
+    index = (ROOT / "docs/upgrading.md").read_text(encoding="utf-8")
+    return ROOT / "docs" / re.findall(r"\]\((upgrading/[\d.]+\.md)\)", index)[0]
+
+
 def git(*arguments):
     done = subprocess.run(["git", "-C", ROOT, *arguments], capture_output=True)
     if done.returncode:
@@ -86,8 +92,8 @@ def run(commit, folder, arguments):
 
 
 def main(arguments):
-    upgrading = (ROOT / "docs/upgrading.md").read_text(encoding="utf-8")
-    commit = last_release(upgrading)
+    commit = last_release((ROOT / "docs/upgrading.md").read_text(encoding="utf-8"))
+    upgrading = newest_page().read_text(encoding="utf-8")
     with tempfile.TemporaryDirectory() as folder:
         assemble(commit, Path(folder))
         count, differences = run(commit, Path(folder), arguments)

@@ -66,9 +66,8 @@ def accepted():
 
 
 def corrections(upgrading):
-    """Return the corrected results of the newest section of the page for upgrading."""
-    newest = next(part for part in upgrading.split("\n## ") if part[0].isdigit())
-    return newest.partition("\n### Corrected results\n")[2].partition("\n### ")[0]
+    """Return the corrected results of a release's page in ``docs/upgrading``."""
+    return upgrading.partition("\n## Corrected results\n")[2].partition("\n## ")[0]
 
 
 def covers(entry, difference):
@@ -88,7 +87,7 @@ def complaints(differences, entries, upgrading, *, is_whole):
         is_test = entry["file"].endswith(".py")
         if "corrected" in entry:
             if not entry["corrected"] or entry["corrected"] not in corrections(upgrading):
-                found.append(f"{name}\nthe corrected results in docs/upgrading.md lack {entry['corrected']!r}")
+                found.append(f"{name}\nthe corrected results of the newest page in docs/upgrading lack {entry['corrected']!r}")
         elif not (is_test and (entry.get("wording") or entry.get("private"))):
             found.append(f"{name}\nthe entry needs a reason")
         if is_whole and not any(covers(entry, difference) for difference in differences):

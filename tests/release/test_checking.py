@@ -21,7 +21,7 @@ ERROR 02000: key 'b' does not exist
 HINT: look again
 """
 ROWS = " key | value\n-----+-------\n a   |     1\n(1 row)\n"
-UPGRADING = "# Upgrading\n\n## 2.0\n\n### Corrected results\n\n| sums are right |\n\n## 1.0\n\n| old news |\n"
+UPGRADING = "# Upgrade\n\n## Breaks\n\n| a break |\n\n## Corrected results\n\n### SQL\n\n| sums are right |\n"
 
 
 def differing(put="1 pair put\n", rows=ROWS, error="ERROR 02000: key 'b' does not exist\n"):
@@ -45,7 +45,7 @@ def test_counts_rows_columns_and_codes_are_differences():
     ("changes", "count"),
     [
         ({"corrected": "sums are right"}, 0),
-        ({"corrected": "old news"}, 1),
+        ({"corrected": "a break"}, 1),
         ({"wording": "only a test can have this reason"}, 1),
         ({"corrected": "sums are right", "shows": "+ 4"}, 2),
     ],
@@ -57,7 +57,7 @@ def test_an_entry_needs_its_row_in_the_newest_corrections(changes, count):
 
 
 def test_each_accepted_difference_has_its_reason():
-    upgrading = (checking.ROOT / "docs/upgrading.md").read_text(encoding="utf-8")
+    upgrading = checking.newest_page().read_text(encoding="utf-8")
     assert complaints([], accepted(), upgrading, is_whole=False) == []
 
 
