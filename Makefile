@@ -15,7 +15,7 @@ DOCS_LOCK := requirements/docs.txt
 
 # how many pytest workers: for two cores, and more because tests often wait, the long ones most
 WORKERS ?= $(if $(filter test,$@),3,4)
-ROW ?= all
+ROW ?= page
 N ?= 20000
 ROUNDS ?= 500
 SECONDS ?= 1800
@@ -153,7 +153,7 @@ golden: $(STAMP) ## rewrite the transcripts in tests/golden and tests/shell/sess
 		tests/shell/test_sessions.py --golden-rewrite -p no:xdist
 	@git --no-pager diff --stat -- tests/golden tests/shell/sessions || true
 
-bench: $(STAMP) ## measure, and rewrite the figures in docs/benchmarks.md: ROW=load|import|files|gets|put64|get64|executemany|cluster|shards|repeats|redis|commands|foreign|parse|shape|inprocess|processes|folders|memory|history|aged|long_history|timeline|undo|queries|families|prefix|where|stream|watch|replica|turns|edge|http|start|whole|bulk|layers|tables|postgres|catalog|backup|contention|crowd|erasing|all
+bench: $(STAMP) ## measure, and write docs/benchmarks.md: ROW=page for all of that page, ROW=all also for the others, or names from bench/__main__.py
 	@$(RUN) -m bench $(ROW)
 
 twin: $(STAMP) ## compare N=20000 generated statements with a real PostgreSQL, and on every road; SEED= repeats a run, FOCUS=queries or roads narrows it

@@ -1,4 +1,7 @@
-"""Run benchmarks, print the results and write them into ``docs/benchmarks.md``: ``python -m bench ROW…``."""
+"""Run benchmarks, print and record the results, and write ``docs/benchmarks.md``: ``python -m bench ROW…``.
+
+``page`` stands for the benchmarks that this page shows, and ``all`` also for those that only developers need.
+"""
 
 from __future__ import annotations
 
@@ -31,6 +34,7 @@ from bench import (
     local,
     long_history,
     network,
+    page,
     peers,
     postgres,
     queries,
@@ -112,6 +116,7 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
     "layers": (layers.measure, layers.METHOD),
     "tables": (tables.measure, tables.METHOD),
     "undo": (undo.measure, undo.METHOD),
+    "incident": (undo.incident, undo.INCIDENT_METHOD),
     "erasing": (erasing.measure, erasing.METHOD),
     "catalog": (catalog.measure, catalog.METHOD),
     "postgres": (postgres.measure, postgres.METHOD),
@@ -122,6 +127,8 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
 
 def main(names: list[str]) -> int:
     chosen = list(ROWS) if not names or names == ["all"] else names
+    if names == ["page"]:
+        chosen = page.benchmarks_of(page.PLAN["section"])
     unknown = [n for n in chosen if n not in ROWS]
     if unknown:
         print(f"no row {', '.join(unknown)}; there are: {', '.join(ROWS)}", file=sys.stderr)
@@ -141,9 +148,9 @@ def main(names: list[str]) -> int:
         measure, note = ROWS[name]
         run, before = record.this_run(), record.cpu_ticks()
         figures = measure()
-        text = record.section(name, figures, run, note + record.steal(before))
-        print(text, flush=True)
-        record.rewrite(name, text)
+        print(f"{name}: {note}\n\n{record.table(figures)}\n", flush=True)
+        record.save(name, record.Result(run, note, record.steal(before), figures))
+    page.write()
     return 0
 
 

@@ -31,7 +31,7 @@ import kvql
 from bench import record
 from bench.families_data import COUPONS, Data
 from bench.families_queries import DIFFERENT_VALUES, QUERIES, Query
-from bench.measure import Figure, compare
+from bench.measure import Figure, compare, mean_of
 
 METHOD = (
     "CPU time in process, in a folder. SQLite has JSON text in memory; DuckDB has typed tables and one thread. The "
@@ -174,8 +174,7 @@ class _Kvql:
         tables = [table for store in self._stores for table in store.tables.values()]
         columns = sum(table.frame.bytes for table in tables if table.frame is not None)
         pairs = sum(table.bytes for table in tables)
-        ratios = {"the pairs": pairs / columns} if columns else {}
-        return Figure("… memory of their columns", columns / 1e6, "MB", {"the pairs": pairs / 1e6}, ratios)
+        return Figure("… memory of their columns", columns / 1e6, "MB", {"the pairs": pairs / 1e6})
 
 
 def _summary(title: str, times: Times) -> list[Figure]:
@@ -183,8 +182,8 @@ def _summary(title: str, times: Times) -> list[Figure]:
     if not times:
         return []
     names = list(next(iter(times.values())))
-    means = {name: statistics.geometric_mean([each[name] for each in times.values()]) for name in names}
-    out = [compare(f"{title}, mean of {len(times)}", "ms", [means], more_is_better=False)]
+    queries = [compare(query, "ms", [each], more_is_better=False) for query, each in times.items()]
+    out = [mean_of(f"{title}, mean of {len(times)}", queries)]
     for peer in names[1:]:
         _, worst = min([(each[peer] / each["kvql"], query) for query, each in times.items()])
         pair = {"kvql": times[worst]["kvql"], peer: times[worst][peer]}

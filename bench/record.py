@@ -1,20 +1,24 @@
-"""Write the result of a benchmark into its section of ``docs/benchmarks.md``."""
+"""Keep the newest result of each benchmark in ``figures.json``, with its commit and its machine."""
 
 from __future__ import annotations
 
 import datetime
+import json
 import os
 import platform
 import re
 import shutil
 import subprocess
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 
 from bench.measure import Figure
 
-PAGE = Path(__file__).parent.parent / "docs" / "benchmarks.md"
+ROOT = Path(__file__).parent.parent
+FIGURES = ROOT / "bench" / "figures.json"
+_WRITTEN = ("bench/figures.json", "docs/benchmarks.md", "docs/charts", "README.md")
+"""A run changes these files, so they do not make the next run dirty."""
 
 
 @dataclass(frozen=True)
@@ -25,6 +29,14 @@ class Run:
     commit: str
     machine: str
     versions: str
+
+
+@dataclass(frozen=True)
+class Result:
+    run: Run
+    method: str
+    steal: float
+    figures: list[Figure]
 
 
 def machine() -> str:
@@ -49,11 +61,11 @@ def cpu_ticks() -> tuple[int, int]:
     return steal, user + nice + system + irq + softirq
 
 
-def steal(before: tuple[int, int]) -> str:
-    """Return a sentence on how much time the host took away since ``cpu_ticks`` returned ``before``. Above 1 %, the
-    99th percentiles mostly show the host."""
+def steal(before: tuple[int, int]) -> float:
+    """Return the share of time that the host took away since ``cpu_ticks`` returned ``before``. Above 1 %, the 99th
+    percentiles mostly show the host."""
     waited, computed = (now - then for now, then in zip(cpu_ticks(), before, strict=True))
-    return f" Steal time: {waited / computed:.1%}." if computed else ""
+    return waited / computed if computed else 0.0
 
 
 def versions() -> str:
@@ -72,15 +84,15 @@ def versions() -> str:
     return ", ".join(parts)
 
 
-def revision(page: Path = PAGE) -> str:
-    """Return the commit that is measured, with ``-dirty`` if a tracked file other than the page differs from it."""
+def revision(root: Path = ROOT) -> str:
+    """Return the commit that is measured, with ``-dirty`` if a tracked file differs from it."""
 
     def git(*arguments: str) -> str:
-        done = subprocess.run(["git", *arguments], capture_output=True, text=True, cwd=page.parent, check=True)
+        done = subprocess.run(["git", *arguments], capture_output=True, text=True, cwd=root, check=True)
         return done.stdout.strip()
 
     try:
-        changed = git("status", "--porcelain", "--untracked-files=no", "--", ":/", f":!{page.name}")
+        changed = git("status", "--porcelain", "--untracked-files=no", "--", ".", *(f":!{one}" for one in _WRITTEN))
         return git("rev-parse", "--short", "HEAD") + ("-dirty" if changed else "")
     except (FileNotFoundError, subprocess.CalledProcessError):  # no git, or no checkout
         return "unknown"
@@ -90,53 +102,47 @@ def this_run() -> Run:
     return Run(datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%d"), revision(), machine(), versions())
 
 
-def number(value: float) -> str:
-    """Round to three significant digits, and write them without an exponent."""
-    return f"{float(f'{value:.3g}'):,.9f}".rstrip("0").rstrip(".")
+def rounded(value: float, digits: int = 3) -> float:
+    return float(f"{value:.{digits}g}")
 
 
-def ratio(value: float) -> str:
-    """Write a ratio, in bold if KVQL is behind."""
-    if value < 0.01:
-        return "**below 0.01×**"
-    text = f"{value:.2f}×" if value < 10 else f"{number(value)}×"
-    return f"**{text}**" if round(value, 2) < 1 else text
+def number(value: float, digits: int = 3) -> str:
+    """Round to some significant digits, and write them without an exponent."""
+    return f"{rounded(value, digits):,.9f}".rstrip("0").rstrip(".")
 
 
 def table(figures: list[Figure]) -> str:
+    """Return all figures of a benchmark, for the terminal."""
     lines = ["| work | KVQL | compared with (ratio) |", "|---|---|---|"]
     for figure in figures:
-        peers = " · ".join(
-            f"{name} {number(value)}" + (f" ({ratio(figure.ratios[name])})" if name in figure.ratios else "")
-            for name, value in figure.peers.items()
-        )
-        lines.append(f"| {figure.name} | {number(figure.value)} {figure.unit} | {peers} |")
+        peers = []
+        for name, value in figure.peers.items():
+            ratio = f" ({number(figure.ratio(name))}×)" if figure.value and value else ""
+            peers.append(f"{name} {number(value)}{ratio}")
+        lines.append(f"| {figure.name} | {number(figure.value)} {figure.unit} | {' · '.join(peers)} |")
     return "\n".join(lines)
 
 
-def section(row: str, figures: list[Figure], run: Run, method: str) -> str:
-    """Return the section of the page for one benchmark."""
-    facts = [
-        f"`make bench ROW={row}` on {run.date}, at commit {run.commit}.",
-        f"Machine: {run.machine}. {run.versions}.",
-        f"Method: {method}",
-    ]
-    return f"### {row}\n\n{table(figures)}\n\n" + "".join(f"- {fact}\n" for fact in facts)
+def load(path: Path = FIGURES) -> dict[str, Result]:
+    results = {}
+    for name, found in json.loads(path.read_text(encoding="utf-8")).items():
+        figures = [Figure(**figure) for figure in found["figures"]]
+        results[name] = Result(Run(**found["run"]), found["method"], found["steal"], figures)
+    return results
 
 
-def number_machines(text: str) -> str:
-    """Replace each description of a machine by its number in the list ``Machines``, and add new ones to this list."""
-    (listed,) = re.findall(r"^## Machines\n\n(?:\d+\. .*\n)*", text, re.MULTILINE)
-    known = re.findall(r"^\d+\. (.*)", listed, re.MULTILINE)
-    machines = list(enumerate(dict.fromkeys(known + re.findall(r"^- Machine: (.*)", text, re.MULTILINE)), 1))
-    for n, described in machines:
-        text = text.replace(f"- Machine: {described}\n", f"- [Machine {n}](#machines).\n")
-    return text.replace(listed, "## Machines\n\n" + "".join(f"{n}. {described}\n" for n, described in machines))
+def save(name: str, result: Result, path: Path = FIGURES) -> None:
+    """Replace the result of one benchmark. The file has a line for each figure, so that its changes can be read."""
+    entries = []
+    for key, one in sorted((load(path) | {name: result}).items()):
+        facts = {"run": asdict(one.run), "method": one.method, "steal": one.steal}
+        lines = [f'  "{fact}": {_json(value)},' for fact, value in facts.items()]
+        figures = ",\n".join(f"   {_json(asdict(figure))}" for figure in one.figures)
+        entries.append("\n".join([f' "{key}": {{', *lines, '  "figures": [', figures, "  ]", " }"]))
+    path.write_text("{\n" + ",\n".join(entries) + "\n}\n", encoding="utf-8")
 
 
-def rewrite(row: str, text: str, page: Path = PAGE) -> None:
-    """Replace the section of a benchmark by ``text``. The section of a new benchmark is added at the end."""
-    old = page.read_text(encoding="utf-8")
-    found = re.search(rf"^### {re.escape(row)}\n.*?(?=\n#+ |\Z)", old, re.MULTILINE | re.DOTALL)
-    new = old[: found.start()] + text + old[found.end() :] if found else f"{old}\n{text}"
-    page.write_text(number_machines(new), encoding="utf-8")
+def _json(value: object) -> str:
+    """Return JSON on one line, whose numbers have five significant digits."""
+    shortened = json.loads(json.dumps(value), parse_float=lambda text: rounded(float(text), 5))
+    return json.dumps(shortened, ensure_ascii=False)

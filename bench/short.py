@@ -12,11 +12,10 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from functools import partial
 from pathlib import Path
-from statistics import geometric_mean
 from typing import Any, NamedTuple
 
 import kvql
-from bench.measure import Figure, compare, cpu_us
+from bench.measure import Figure, compare, cpu_us, mean_of
 
 ROUNDS, CALLS, USERS = 9, 300, 5_000
 _numbers = itertools.count(10 * USERS)
@@ -249,12 +248,11 @@ def measured(case: Case, connection: kvql.Connection, peer: sqlite3.Connection) 
 
 
 def inprocess() -> list[Figure]:
-    results: list[tuple[str, list[dict[str, float]]]] = []
+    figures = []
     with databases() as both:
         for cases in (FIRST, OTHERS, TABLES):
-            found = [measured(case, *both) for case in cases]
-            results += zip([case.title for case in cases], found, strict=True)
-            rounds = zip(*found, strict=True)
-            means = [{name: geometric_mean([one[name] for one in each]) for name in each[0]} for each in rounds]
-            results += [(f"geometric mean of the last {len(cases)}", means)] * (cases is not FIRST)
-    return [compare(title, "µs", rounds, more_is_better=False) for title, rounds in results]
+            found = [compare(case.title, "µs", measured(case, *both), more_is_better=False) for case in cases]
+            figures += found
+            if cases is not FIRST:
+                figures.append(mean_of(f"geometric mean of the last {len(cases)}", found))
+    return figures

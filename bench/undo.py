@@ -1,5 +1,5 @@
-"""ROW=undo: measure RESTORE REVISION of a small commit in a long history, of an UPDATE of a million rows, and of
-10,000 commits that WHERE chooses among 100,000.
+"""ROW=undo: measure RESTORE REVISION of a small commit in a long history, and of an UPDATE of a million rows.
+ROW=incident: measure it for 10,000 commits that WHERE chooses among 100,000.
 
 ``python -m bench.undo COUNT`` measures with another number of commits and rows.
 """
@@ -20,9 +20,11 @@ from tests.golden.harness import KVQL
 METHOD = (
     "CPU time, in a folder; median of three. A small undo is the first statement after the store was opened; its "
     "modules are loaded already. The other commits are in the same namespace. The large statements are whole commands, "
-    "on a table with a primary key, UNIQUE and a foreign key; one row is written between the two. In an incident, "
-    "every tenth commit is a bad one. Each commit updates a time stamp and a counter in a random row of 10,000, from "
-    "Python with autocommit, and the undo has WHERE, COUNTERS and KEEP LATER."
+    "on a table with a primary key, UNIQUE and a foreign key; one row is written between the two."
+)
+INCIDENT_METHOD = (
+    "CPU time, in a folder; median of three. Every tenth commit is a bad one. Each commit updates a time stamp and a "
+    "counter in a random row of 10,000, from Python with autocommit, and the undo has WHERE, COUNTERS and KEEP LATER."
 )
 ROUNDS = 3
 _TABLES = """
@@ -105,9 +107,9 @@ def _incident(commits: int) -> dict[str, float]:
     return {"kvql": undoing_us / 1e6, "making them": making_us / 1e6}
 
 
-def chosen(commits: int) -> Figure:
+def incident(commits: int = 100_000) -> list[Figure]:
     rounds = [_incident(commits) for _ in range(ROUNDS)]
-    return compare(f"undo {commits // 10:,} chosen commits among {commits:,}", "s", rounds, more_is_better=False)
+    return [compare(f"undo {commits // 10:,} chosen commits among {commits:,}", "s", rounds, more_is_better=False)]
 
 
 def measure(count: int = 1_000_000) -> list[Figure]:
@@ -116,7 +118,7 @@ def measure(count: int = 1_000_000) -> list[Figure]:
     for age, place in (("recent", "after"), ("old", "before")):
         rounds = [{"kvql": one, "1,000 others": other} for one, other in zip(many[age], few[age], strict=True)]
         figures.append(compare(f"undo a commit {place} {count:,} others", "ms", rounds, more_is_better=False))
-    return [*figures, *_large(count), chosen(count // 10)]
+    return [*figures, *_large(count)]
 
 
 if __name__ == "__main__":

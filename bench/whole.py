@@ -7,14 +7,13 @@ from __future__ import annotations
 
 import random
 import shutil
-import statistics
 import sys
 import tempfile
 from pathlib import Path
 from typing import NamedTuple
 
 from bench import files
-from bench.measure import Figure, compare
+from bench.measure import Figure, compare, mean_of
 from tests.golden.harness import KVQL
 
 METHOD = (
@@ -124,10 +123,7 @@ def _figures(used: dict[str, list[tuple[Used, Used]]], peer: str, what: str) -> 
         compare(title, "s", [{"kvql": a.cpu_s, peer: b.cpu_s} for a, b in rounds], more_is_better=False)
         for title, rounds in used.items()
     ]
-    means = [
-        {peer: statistics.geometric_mean([getattr(one, name)[peer] for one in times])} for name in ("peers", "ratios")
-    ]
-    mean = Figure(f"geometric mean of {what}", statistics.geometric_mean([one.value for one in times]), "s", *means)
+    mean = mean_of(f"geometric mean of {what}", times)
     memories = [
         compare(
             f"peak memory: {title}",

@@ -87,7 +87,7 @@ def complaints(differences, entries, upgrading, *, is_whole):
         is_test = entry["file"].endswith(".py")
         if "corrected" in entry:
             if not entry["corrected"] or entry["corrected"] not in corrections(upgrading):
-                found.append(f"{name}\nthe corrected results of the newest page in docs/upgrading lack {entry['corrected']!r}")
+                found.append(f"{name}\nthe newest corrected results in docs/upgrading lack {entry['corrected']!r}")
         elif not (is_test and (entry.get("wording") or entry.get("private"))):
             found.append(f"{name}\nthe entry needs a reason")
         if is_whole and not any(covers(entry, difference) for difference in differences):
