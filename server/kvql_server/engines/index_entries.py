@@ -132,8 +132,8 @@ class Index:
     """One index of a namespace."""
 
     __slots__ = (
-        "_forgotten", "_noted", "_recent", "bytes", "complete", "conversion", "definition", "duplicates", "enforced",
-        "entries", "is_kept", "is_stored", "name", "namespace", "term", "twice", "unique", "users",
+        "_distinct", "_forgotten", "_noted", "_recent", "bytes", "complete", "conversion", "definition", "duplicates",
+        "enforced", "entries", "is_kept", "is_stored", "name", "namespace", "term", "twice", "unique", "users",
     )  # fmt: skip
 
     def __init__(self, namespace: str, definition: Definition, revision: int) -> None:
@@ -165,6 +165,8 @@ class Index:
         """Changes up to this revision may be missing in ``_recent``."""
         self._noted = revision
         """The newest revision in ``_recent``."""
+        self._distinct: tuple[int, tuple[float, ...]] = 0, ()
+        """The last result of ``distinct``, after the ``bytes`` at that time."""
 
     def term_at(self, key: str, entry: Any) -> str | None:
         """Return the term of an entry of the engine. ``term`` is right only for a value with today's layout."""
@@ -244,6 +246,7 @@ class Index:
         self.entries = SortedTexts(entries) if stored is None else stored
         size, self.bytes = self.bytes, ENTRY_BYTES * len(entries) + sum(map(len, entries))
         self.complete, self.is_stored, self.duplicates = True, stored is not None, 0
+        self._distinct = 0, ()
         last = ""
         for term in map(term_of, entries) if self.unique and stored is None else ():
             if term == last and not is_null(term):
@@ -332,6 +335,10 @@ class Index:
             return None
         return Found([one.partition(END)[2] for one in entries], earlier and list(map(key_of, earlier)), rest)
 
-    def has_few(self, search: Search) -> bool:
-        """Return whether there are at most ``search.limit`` entries in the ranges now."""
-        return sum([len(self.entries.page(*one, search.limit + 1)) for one in search.ranges]) <= search.limit
+    def distinct(self, known: Callable[[Index], SortedTexts]) -> tuple[float, ...]:
+        """Return the figures of ``index_figures`` for the ``known`` entries. They are kept while few entries change."""
+        size, figures = self._distinct
+        if not figures or (self.complete and not self.is_stored and abs(self.bytes - size) > size // 4):
+            figures = known(self).distinct()
+            self._distinct = self.bytes, figures
+        return figures

@@ -47,13 +47,15 @@ class Pairs(Protocol):
     def use_stored(self, index: Index) -> bool:
         """Complete an index with entries from files, if they have it. Return whether they do."""
 
+    def saved_entries(self, index: Index) -> SortedTexts | None:
+        """Return the entries that files have of an index, without the later changes."""
+
 
 class Indexes:
     """The indexes of all namespaces of a store."""
 
     def __init__(self, pairs: Pairs, *, is_lazy: bool = False) -> None:
-        """If ``is_lazy``, a unique index is built before the first write that it must check. Otherwise the indexes
-        belong to a server, which must not read files for an estimate."""
+        """If ``is_lazy``, a unique index is built before the first write that it must check."""
         self.pairs = pairs
         self.is_lazy = is_lazy
         self._of: dict[str, dict[Hashable, Index]] = {}
@@ -211,12 +213,21 @@ class Indexes:
         index = self.of(namespace).get(search.name)
         return None if index is None else index.find(search, revision)
 
-    def has_few(self, namespace: str, search: Search) -> bool:
-        """Return whether an index has at most ``search.limit`` entries in the ranges now, as far as this is known."""
+    def count(self, namespace: str, search: Search) -> int | None:
+        """Estimate the number of entries in the ranges now, or return None if the index does not exist. In doubt the
+        estimate is too low. A server reads no file for it."""
         index = self.of(namespace).get(search.name)
-        if index is None:
-            return False
-        return not index.complete or (index.is_stored and not self.is_lazy) or index.has_few(search)
+        return None if index is None else self._known(index).count(search.ranges)
+
+    def distinct(self, namespace: str, name: Hashable) -> tuple[float, ...]:
+        """Estimate the number of different values in the first field of an index, in its first two, and so on. Return
+        no figures if they are not known."""
+        index = self.of(namespace).get(name)
+        return () if index is None else index.distinct(self._known)
+
+    def _known(self, index: Index) -> SortedTexts:
+        """Return the entries for an estimate. An index is not complete before its first search."""
+        return index.entries if index.complete else self.pairs.saved_entries(index) or SortedTexts()
 
     def holds(self, guard: IndexUnchanged | NoDuplicates) -> bool:
         """Return whether a condition of a transaction holds. If a new unique index has no duplicates, it is enforced

@@ -6,8 +6,13 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from typing import Final
 
+from kvql_server.engines import index_figures
+
 LIST_MAX: Final = 2048
 """The maximum number of texts in one list. To insert or remove a text takes about a microsecond."""
+_RUNS_IN_LIST: Final = 8
+_RUN_TEXTS: Final = 64
+_MARKED_LISTS: Final = 128
 
 
 class SortedTexts:
@@ -97,6 +102,28 @@ class SortedTexts:
                 break
             at -= 1
         return out
+
+    def count(self, ranges: Sequence[tuple[str, str | None]]) -> int:
+        """Return the number of texts in ranges that do not overlap."""
+        lists, lows, total = self._lists, self._lows, 0
+        for start, end in ranges:
+            first = bisect_right(lows, start) - 1
+            last = len(lists) - 1 if end is None else bisect_right(lows, end) - 1
+            until = len(lists[last]) if end is None else bisect_left(lists[last], end)
+            if first <= last:
+                total += max(0, sum(map(len, lists[first:last])) + until - bisect_left(lists[first], start))
+        return total
+
+    def distinct(self) -> tuple[float, ...]:
+        """Return the figures of ``index_figures`` for the entries of an index, or none if they are not known."""
+        lists = list(filter(None, self._lists))
+        runs = []
+        for position in index_figures.spread(len(lists) * _RUNS_IN_LIST):
+            texts = lists[position // _RUNS_IN_LIST]
+            start = position % _RUNS_IN_LIST * len(texts) // _RUNS_IN_LIST
+            runs.append(texts[start : start + _RUN_TEXTS])
+        marks = [text for texts in lists[:: 1 + len(lists) // _MARKED_LISTS] for text in (texts[0], texts[-1])]
+        return index_figures.distinct(sum(map(len, lists)), marks, runs) if lists else ()
 
     def drop_some(self) -> bool:
         """Free the memory of one list of texts. Return whether there are more. Do not use the object any more."""

@@ -277,9 +277,16 @@ class IndexUse:
         while own is not None and own.advance():
             yield from [None] * PAGE_WRITES
 
-    def finds_few(self, namespace: str, search: Search) -> bool:
-        """Return whether an index has at most ``search.limit`` entries in the ranges now."""
-        return self._engine.indexes.has_few(self._names.storage(namespace), search)
+    def count(self, namespace: str, search: Search) -> int | None:
+        """Estimate the number of entries in the ranges now, as ``Indexes.count`` does. If the user may not read all
+        pairs, it is 0, so that no plan shows which values are frequent."""
+        count = self._engine.indexes.count(self._names.storage(namespace), search)
+        reach = self._names.reach(namespace)
+        return 0 if count and reach is not None and reach.reads is not None else count
+
+    def distinct(self, namespace: str, name: Hashable) -> tuple[float, ...]:
+        """Return the figures of ``Indexes.distinct``."""
+        return self._engine.indexes.distinct(self._names.storage(namespace), name)
 
     # ── creating indexes ──────────────────────────────────────────────────────────────────────────────────────
 

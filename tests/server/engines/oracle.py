@@ -243,6 +243,9 @@ class Oracle:
     def live_keys(self, namespace: str) -> list[str]:
         return list(self.namespaces[namespace].states) if namespace in self.namespaces else []
 
+    def saved_entries(self, index: Any) -> None:
+        return None
+
     def use_stored(self, index: Any) -> bool:
         return False
 

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from kvql_server.engines.hashtable.store import Store
     from kvql_server.engines.index_entries import Index
     from kvql_server.engines.indexes import Fetch
+    from kvql_server.engines.sorted_texts import SortedTexts
     from kvql_server.engines.threads import Threads
 
 _PAGE_PAIRS: Final = 1024
@@ -47,6 +48,11 @@ class IndexedPairs:
     def use_stored(self, index: Index) -> bool:
         resident = self._store.resident
         return resident is not None and resident.use_stored(self._store.table(index.namespace), index)
+
+    def saved_entries(self, index: Index) -> SortedTexts | None:
+        resident = self._store.resident
+        table = self._store.tables.get(index.namespace)
+        return None if resident is None or table is None else resident.saved_entries(table, index)
 
 
 def _stored_keys(table: Table, threads: Threads) -> Iterator[str | Fetch]:

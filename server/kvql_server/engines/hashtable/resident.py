@@ -24,6 +24,7 @@ from kvql_server.engines.entries import Entry, Tombstone, part
 from kvql_server.engines.hashtable import heap
 from kvql_server.engines.hashtable.checkpoint_history import linked
 from kvql_server.engines.hashtable.layers.file import GONE, Damaged
+from kvql_server.engines.hashtable.layers.outlines import Outlines
 from kvql_server.engines.hashtable.layers.stack import LayerPairs, Stack, StoredExpiry, stored_pages
 from kvql_server.engines.hashtable.layers.stored_index import StoredEntries, entries_for, section_name
 from kvql_server.engines.hashtable.order import KeyOrder
@@ -71,6 +72,8 @@ class Resident:
         """The newer layers on which the tables of bulk commits lie."""
         self._wanted: dict[str, None] = {}
         """The namespaces that the worker should load."""
+        self._has_new_layers = True
+        """Whether the worker may have to read the outlines of indexes."""
         self._leaving: deque[Iterator[None]] = deque()
 
     def attach(self, stack: Stack) -> None:
@@ -100,6 +103,7 @@ class Resident:
     def install(self, stack: Stack, namespaces: Iterable[str]) -> None:
         """Show a bulk commit: give its namespaces new tables on its layers, however old the open snapshots are."""
         store = self._store
+        self._has_new_layers = True
         self._waiting = stack  # no table may move onto older layers any more
         store.wheel.follow(StoredExpiry(stack))
         for namespace in namespaces:
@@ -152,7 +156,11 @@ class Resident:
         return sum(map(_loaded_bytes, self._store.tables.values())) + size <= self.budget * 3 // 4
 
     def next_load(self) -> Callable[[], None] | None:
-        """Return a job that loads a table or an index which is much used, if there is one."""
+        """Return a job that loads outlines, or a table or an index which is much used, if there is one."""
+        if self._has_new_layers and self._store.threads.is_on:
+            self._has_new_layers = False
+            if unread := [one for stack in {self.stack, *self._ahead.values()} for one in _unread_outlines(stack)]:
+                return partial(_read_all, unread)
         while self._wanted:
             table = self._store.tables.get(self._wanted.popitem()[0])
             if table is not None and self._fits(table.bytes - _loaded_bytes(table)):
@@ -200,12 +208,22 @@ class Resident:
 
     def use_stored(self, table: Table, index: Index) -> bool:
         """Let an index read its entries from the layers, instead of keeping them. Return False if they lack it."""
-        stack = self._ahead.get(table.name, self.stack)
-        if not index.is_kept or table.born > stack.revision or section_name(index) not in stack.sections:
+        if (stack := self._stack_with(table, index)) is None:
             return False
         unsaved = sorted(entries_for(index, [(key, table.entries.get(key)) for key in table.all_unsaved()]))
-        self._store.grow(table, index.load(unsaved, StoredEntries(stack, table, index, unsaved)))
+        stored = StoredEntries(stack, table, index, unsaved, may_read=not self._store.threads.is_on)
+        self._store.grow(table, index.load(unsaved, stored))
         return True
+
+    def saved_entries(self, table: Table, index: Index) -> StoredEntries | None:
+        """Return only the entries that the layers have of an index, for an estimate."""
+        stack = self._stack_with(table, index)
+        return stack and StoredEntries(stack, table, index, [], may_read=not self._store.threads.is_on)
+
+    def _stack_with(self, table: Table, index: Index) -> Stack | None:
+        stack = self._ahead.get(table.name, self.stack)
+        is_valid = index.is_kept and table.born <= stack.revision and section_name(index) in stack.sections
+        return stack if is_valid else None
 
     def reads_unique(self, writes: Iterable[base.Write]) -> bool:
         """Return whether the check of unique indexes for these writes may read layers."""
@@ -238,6 +256,7 @@ class Resident:
                 return
         self._waiting = None
         self._ahead.clear()
+        self._has_new_layers = True
         old, self.stack = self.stack, stack
         store.wheel.follow(StoredExpiry(stack))
         for table in store.tables.values():
@@ -369,6 +388,17 @@ class Resident:
         if history.volumes:
             journal.newest = max(journal.newest, min(history.volumes[-1].last, revision))
         return True
+
+
+def _unread_outlines(stack: Stack) -> Iterator[Outlines]:
+    for name in [name for names in stack.indexes.values() for name in names]:
+        if not (outlines := Outlines(stack.parts(name), stack.totals(name).pairs)).is_read:
+            yield outlines
+
+
+def _read_all(unread: Iterable[Outlines]) -> None:
+    for outlines in unread:
+        outlines.read()
 
 
 def _unless_damaged(load: Callable[[], None]) -> None:

@@ -78,8 +78,8 @@ class StoredIndexes(Indexes):
     def has_unique(self, namespace: str) -> bool:
         return any(index.unique for index in self.declared.get(namespace, {}).values())
 
-    def has_few(self, namespace: str, search: Search) -> bool:
-        return search.name in self.declared.get(namespace, ())
+    def count(self, namespace: str, search: Search) -> int | None:
+        return 0 if search.name in self.declared.get(namespace, ()) else None
 
     def complete(self, namespace: str, name: Hashable) -> Iterator[None]:
         return iter(())

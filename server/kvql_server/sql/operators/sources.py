@@ -28,7 +28,7 @@ from kvql_server.sql.operators.rows import Combine, Seen, Side
 from kvql_server.sql.operators.tables import Table
 from kvql_server.sql.reading.explain import described
 from kvql_server.sql.reading.index_choice import TERMS_MAX, Lookup, Ordering, for_values
-from kvql_server.sql.reading.indexed import Rows
+from kvql_server.sql.reading.indexed import GIVEN_UP, Rows
 from kvql_server.sql.reading.pushdown import Pushed
 
 if TYPE_CHECKING:
@@ -200,6 +200,15 @@ class Scan(Operator):
 
         return batches()
 
+    async def _instead_of_index(self) -> Batches | None:
+        """Return all pairs in columnar batches, because an index has found far more than the plan expected."""
+        if self.may_stop or self.is_plain or await self.table.late_frame(self.path, self.work) is None:
+            return None
+        stream = await self.by_vectors(always=True)
+        if stream is not None and self.context.explains and not self.context.hides_pairs:
+            self.detail = self.detail.removesuffix(_THEN_COLUMNS) + _THEN_COLUMNS
+        return stream
+
     async def run(self) -> Batches:
         # to make the columns takes as long as to read all pairs, and the first ones may be enough
         is_early = self.may_stop and self._frame is not None and not self._frame.is_filled
@@ -208,6 +217,8 @@ class Scan(Operator):
             async for page in await self._pages(self.path):
                 await self.work.turn()
                 self.work.page_done()
+                if page is GIVEN_UP and (stream := await self._instead_of_index()) is not None:
+                    break
                 if len(page):
                     yield Batch({self.keys: page.keys, self.entries: page.entries}, len(page))
                     if is_early and (count := count + len(page)) >= _EARLY_PAIRS:
@@ -222,6 +233,7 @@ class Scan(Operator):
 
 
 _EARLY_PAIRS: Final = 4096
+_THEN_COLUMNS: Final = ", then columns"
 _CHOSEN_MAX: Final = 10_000
 """The maximum number of keys from a subquery that are looked up. To sort more would block other requests."""
 

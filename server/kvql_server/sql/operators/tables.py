@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import nullcontext, suppress
 from functools import cached_property, reduce
 from itertools import groupby
@@ -26,10 +26,12 @@ from kvql_server.transaction.interfaces import Decided
 if TYPE_CHECKING:
     from kvql.inputs import Input
     from kvql_server.engines.columns.frame import Frame, View
+    from kvql_server.request.context import Work
 
 GUARDED_MAX: Final = 10_000
 """The maximum number of keys that a source guards one by one. If it looks up more, its transaction conflicts with every
 change of the namespace."""
+_LOADING_S: Final = 0.01
 _SAMPLE_PAIRS, _SAMPLE_LENGTH = 100, 2_048
 
 
@@ -57,7 +59,19 @@ class Table:
         self._decided: Decided | None = None
         self._looked_up = 0
         self._sample: list[Json] = []
+        self._figures: dict[frozenset[Sequence[str | int]], float] = {}
         self._distinct: dict[Sequence[str | int], float | None] = {}
+
+    def take_figures(self) -> None:
+        """Ask the indexes for ``distinct``. The user must be allowed to read all pairs."""
+        for index in self.record.indexes if self.is_current else ():
+            figures = () if index.condition else self._transaction.indexes.distinct(self.namespace, index)
+            for width, figure in enumerate(figures[: len(index.paths)], 1):
+                self._figures[frozenset(index.paths[:width])] = min(figure, max(1, self.size))
+
+    def combinations(self, paths: Iterable[Sequence[str | int]]) -> float | None:
+        """Estimate the number of different combinations of some fields, if an index begins with them."""
+        return self._figures.get(frozenset(paths))
 
     def take_sample(self) -> None:
         """Read the first pairs for ``distinct``, if this is fast. The user must be allowed to read all pairs."""
@@ -71,7 +85,10 @@ class Table:
         return list(map(json_python, self._sample))
 
     def distinct(self, path: Sequence[str | int]) -> float | None:
-        """Estimate the number of different values of a field, from how often two pairs of the sample have the same."""
+        """Estimate the number of different values of a field: by an index, or from how often two pairs of the sample
+        have the same."""
+        if (known := self.combinations([path])) is not None:
+            return known
         if path not in self._distinct:
             found = [reduce(reach, path, one) for one in self._documents]
             # neighbours often belong together, like the items of one order, so they count once
@@ -129,6 +146,19 @@ class Table:
         frame = self._transaction.reading.frame(self.namespace, path.start, path.end, always=always)
         self._transaction.reading.used_columns |= frame is not None
         return frame
+
+    async def late_frame(self, path: Path, work: Work) -> Frame | None:
+        """Return ``frame`` for a statement that is running already, and so cannot begin again after numpy's import."""
+        reading = self._transaction.reading
+        had_missed = reading.missed_columns
+        while True:
+            reading.missed_columns = False
+            frame = self.frame(path)
+            is_loading, reading.missed_columns = reading.missed_columns, had_missed
+            if not is_loading or work.scheduler is None:
+                return frame
+            await work.scheduler.rest(_LOADING_S)
+            work.check()
 
     async def view(self, frame: Frame, path: Path, pause: Pause) -> View | None:
         """Return the rows of a frame that are the pairs in a range of keys, or None if the pairs must be read."""

@@ -161,7 +161,8 @@ def condition_of(scan: Scan, conditions: Sequence[Node], items: Mapping[Node, It
 def choose_index(scan: Scan, where: Condition, most: int = FOUND_MAX) -> bool:
     """Let a scan read an index if one finds few pairs for a condition, and return whether it does."""
     context, table, transaction = scan.context, scan.table, scan.context.transaction
-    lookup = index_choice.for_condition(table.record, where)
+    count = partial(index_choice.expected, transaction, table.namespace) if context.asks_engine else None
+    lookup = index_choice.for_condition(table.record, where, count)
     # columns are faster for a large part, but in a transaction with guards they conflict with more commits
     if transaction.abilities.scans_columns and not transaction.guards.is_tracked:
         most = min(most, max(TERMS_MAX, table.size // 8))

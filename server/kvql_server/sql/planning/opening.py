@@ -296,6 +296,8 @@ async def _table(
     table = Table(transaction, namespace, record, reader, size)
     if call.written is not None and namespace in call.written.before:
         table.freeze(call.written.before[namespace])
+    if is_known and (len(query.sources) > 1 or query.has_others):
+        table.take_figures()
     if is_known and len(query.sources) > 1:
         table.take_sample()
     table.scan_size = transaction.reading.scan_size(namespace) if call.request.mode else ""

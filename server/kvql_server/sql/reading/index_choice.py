@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import product, takewhile
 from math import inf, prod
-from operator import eq
+from operator import eq, itemgetter
 from typing import Any, Final, NamedTuple
 
 from kvql.dialects import dialect_of
@@ -30,6 +30,8 @@ _NULLS_MAX: Final = 256
 """The same for IS NULL. It is often true for most pairs, and then other ways to read are faster."""
 TERMS_MAX: Final = 1024
 """The maximum number of combinations of values that a query looks up in an index."""
+_SURELY_FEW: Final = 32
+"""If an index finds no more pairs, it takes longer to ask the other indexes than to read these."""
 _RANGES: Final = frozenset({pb.OP_LT, pb.OP_LE, pb.OP_GT, pb.OP_GE, pb.OP_BETWEEN})
 
 _Range = tuple[str, str | None]
@@ -66,11 +68,30 @@ class Lookup(NamedTuple):
         return f"index {namespace} ({fields}){order}"
 
 
-def for_condition(record: Namespace, where: Condition) -> Lookup | None:
-    """Return the best way to find the pairs for a condition by an index, or None if no index helps."""
+Count = Callable[[Lookup], float]
+"""A function like ``expected``."""
+
+
+def for_condition(record: Namespace, where: Condition, count: Count | None = None) -> Lookup | None:
+    """Return the best way to find the pairs for a condition by an index, or None if no index helps. This is the one
+    with most restricted fields, unless ``count`` shows that another one finds far fewer pairs."""
+    lookups = _for_fields(record, where)
+    best = next(lookups, None)
+    if best is None or count is None:
+        return best
+    least = None
+    for other in lookups:
+        if (least := least or count(best)) <= _SURELY_FEW:
+            break
+        if 2 * (own := count(other)) < least:
+            best, least = other, own
+    return best
+
+
+def _for_fields(record: Namespace, where: Condition) -> Iterator[Lookup]:
+    """Yield a look-up for each index whose first fields a condition restricts, the most promising one first."""
     found = where.restrictions()
-    best: Lookup | None = None
-    best_score = 0.0
+    fitting = []
     for index in _usable(record, where, found):
         equal = _equal(index, found)
         rest = [r for r in found if r.path in index.paths[len(equal) : len(equal) + 1] and r.operator != pb.OP_EQ]
@@ -80,18 +101,29 @@ def for_condition(record: Namespace, where: Condition) -> Lookup | None:
             + 2 * bool(rest)
             + (index.unique and len(equal) == len(index.paths))
         )
-        if score > best_score and prod(map(len, equal)) <= TERMS_MAX:
-            doubted = _equal(index, found, with_doubted=True)
-            lookup = _lookup(index, doubted if prod(map(len, doubted)) <= 4 * TERMS_MAX else equal, rest)
-            if lookup is not None:
-                best, best_score = lookup, score
-    return best
+        if score > 0 and prod(map(len, equal)) <= TERMS_MAX:
+            fitting.append((score, index, equal, rest))
+    for _, index, equal, rest in sorted(fitting, key=itemgetter(0), reverse=True):
+        doubted = _equal(index, found, with_doubted=True)
+        if lookup := _lookup(index, doubted if prod(map(len, doubted)) <= 4 * TERMS_MAX else equal, rest):
+            yield lookup
+
+
+def expected(transaction: Transaction, namespace: str, lookup: Lookup) -> float:
+    """Estimate the number of pairs that a look-up reads. It is infinite if the search would give up. A server reads no
+    file for this. A thread must not call it."""
+    total = 0
+    for search in filter(None, (lookup.search, lookup.others)):
+        count = transaction.indexes.count(namespace, search)
+        if count is None or count > search.limit:
+            return inf
+        total += count
+    return total
 
 
 def finds_few(transaction: Transaction, namespace: str, lookup: Lookup, most: int = FOUND_MAX) -> bool:
     """Return whether an index finds so few pairs that it is faster than columns. A thread must not call this."""
-    searches = [one._replace(limit=min(one.limit, most)) for one in (lookup.search, lookup.others) if one]
-    return all(transaction.indexes.finds_few(namespace, search) for search in searches)
+    return expected(transaction, namespace, lookup) <= most
 
 
 def for_values(index: Index, values: Iterable[Any]) -> Lookup:

@@ -18,6 +18,8 @@ _PAGE: Final = 256
 _SAMPLE: Final = 100
 SPARE_MAX: Final = 1000
 """The number of needless pairs that are read by an index in about the time of a small scan."""
+GIVEN_UP: Final = Page((), ())
+"""``read`` yields this page before it reads all pairs. The caller may read their columns instead."""
 
 
 class TooFar(Exception):
@@ -53,6 +55,7 @@ async def read(
         return
     keys = await _keys(transaction, namespace, lookup)
     if keys is None:
+        yield GIVEN_UP
         async for page in pairs.read(transaction, namespace, path, order):
             yield page
         return

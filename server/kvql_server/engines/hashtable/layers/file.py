@@ -219,6 +219,14 @@ _decode_list: Final = msgspec.msgpack.Decoder(tuple[list[str], list[int]]).decod
 _decode_expiry: Final = msgspec.msgpack.Decoder(list[tuple[int, str]]).decode
 
 
+class Outline(NamedTuple):
+    """The figures of a part of an index, which are kept in memory (see ``outlines``)."""
+
+    marks: list[str]
+    """Some entries, at equal distances."""
+    distinct: tuple[float, ...]
+
+
 class Header(NamedTuple):
     epoch: int
     store: bytes
@@ -332,6 +340,8 @@ class Layer(Pieces):
         if self.name != layer_name(self.directory.revision, self.header.salt):
             raise Damaged(path, 0, "it has the name of another layer")
         self.parts = {part.offset: part for section in self.directory.sections for part in section.parts}
+        self.outlines: dict[int, Outline] = {}
+        """By the offsets of their parts, as far as they were read."""
         self.is_old = not self.directory.number
         """Whether it is of an older format, and so may have any size and all namespaces."""
 

@@ -5,12 +5,13 @@ The entries are computed from the pairs, so a layer may leave them out. The inde
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
 from kvql_server.engines import threads
 from kvql_server.engines.entries import Entry, Tombstone
 from kvql_server.engines.hashtable.layers.file import GONE, INDEX, NO_PAIRS, PRESENT, Damaged, Section, Totals
+from kvql_server.engines.hashtable.layers.outlines import Outlines
 from kvql_server.engines.hashtable.layers.stack import (
     LOOK_UP_PAIRS,
     PAGE_MAX,
@@ -41,16 +42,19 @@ class StoredEntries(SortedTexts):
     """The entries of an index that layers have. Only those of the table's unsaved keys are in memory, and they take the
     place of the stored entries of these keys."""
 
-    __slots__ = ("_gaps", "_sources", "_table", "read", "totals")
+    __slots__ = ("_gaps", "_may_read", "_sources", "_table", "outlines", "read", "totals")
 
-    def __init__(self, stack: Stack, table: Table, index: Index, unsaved: list[str]) -> None:
+    def __init__(self, stack: Stack, table: Table, index: Index, unsaved: list[str], *, may_read: bool) -> None:
+        """Unless an estimate ``may_read`` files, the caller must have the ``outlines`` read."""
         super().__init__(unsaved)
+        self._may_read = may_read
         self._sources = sources_of(stack.parts(section_name(index)))
         self._table = table
         self._gaps: dict[tuple[str, str | None, bool], tuple[str, str | None]] = {}
         """For searches that began with removed entries, as at the head of a queue: the range that is left after these.
         No stored entry becomes valid again, because ``unsaved`` only grows."""
         self.totals = stack.totals(section_name(index))
+        self.outlines = Outlines(stack.parts(section_name(index)), self.totals.pairs)
         self.read = 0
         """The number of entries that could have been loaded in the time that searches have spent in the layers."""
 
@@ -63,6 +67,19 @@ class StoredEntries(SortedTexts):
     def page_reverse(self, start: str, end: str | None, limit: int) -> list[str]:
         entries = super().page_reverse(start, end, limit) + self._stored(start, end, limit, True, self._unsaved)
         return sorted(entries, reverse=True)[:limit]
+
+    def count(self, ranges: Sequence[tuple[str, str | None]]) -> int:
+        """Estimate the number of entries in some ranges. In doubt it is too low."""
+        stored = [(escaped(start), end and escaped(end)) for start, end in ranges]
+        if self._may_read:
+            self.outlines.read(stored)
+        # each unsaved key may have left the ranges
+        return super().count(ranges) + max(0, self.outlines.count(stored) - len(self._table.unsaved or ()))
+
+    def distinct(self) -> tuple[float, ...]:
+        if self._may_read:
+            self.outlines.read()
+        return self.outlines.distinct() if self.totals.pairs else super().distinct()
 
     @property
     def _unsaved(self) -> Container[str] | None:

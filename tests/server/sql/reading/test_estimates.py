@@ -1,0 +1,124 @@
+"""Indexes estimate their entries without reading files, and a plan that expected too few changes to columns."""
+
+import random
+import shutil
+from pathlib import Path
+
+import pytest
+from kvql_server.engines.hashtable import frame_cache
+from kvql_server.engines.hashtable.layers.file import Pieces
+from kvql_server.engines.index_entries import Search
+from kvql_server.engines.sorted_texts import SortedTexts
+from kvql_server.sql.expressions.index_terms import part
+
+import kvql
+from tests.folders import as_server
+from tests.hash_tables import step
+from tests.server.busy import BusyStore
+
+ROWS = 12_000
+FILL = f"""
+INSERT INTO t SELECT n, CASE WHEN n % 10 < 8 THEN 'open' WHEN n % 1000 = 9 THEN 'rare' ELSE 'closed' END, n / 4, n % 50
+FROM generate_series(1, {ROWS}) AS g (n)
+"""
+
+
+@pytest.fixture(scope="module")
+def filled(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("estimates") / "store"
+    with kvql.connect(folder, autocommit=True) as con:
+        con.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, status TEXT, parent INTEGER, kind INTEGER)")
+        con.execute(FILL)
+        for columns in ("status", "parent", "kind, parent"):
+            con.execute(f"CREATE INDEX ON t ({columns})")
+    return folder
+
+
+@pytest.fixture
+def folder(filled, tmp_path):
+    return Path(shutil.copytree(filled, tmp_path / "store"))
+
+
+@pytest.fixture
+def served(folder, monkeypatch):
+    """A server that has just started, and has not done any upkeep."""
+    monkeypatch.setattr(frame_cache._Import, "in_thread", False)
+    engine = as_server(folder)
+    busy = BusyStore(engine=engine)
+    step(busy.executor.start())
+    yield busy
+    engine.close_now()
+
+
+def reading(busy, condition, mode="EXPLAIN"):
+    return next(row[1] for row in busy.rows(f"{mode} SELECT sum(kind) FROM t WHERE {condition}") if row[0] == "read")
+
+
+def index_of(engine, *columns):
+    paths = tuple((column,) for column in columns)
+    return next(one for some in engine.indexes._of.values() for one in some.values() if one.name.paths == paths)
+
+
+def test_texts_are_counted_exactly():
+    chance = random.Random(1)
+    texts = sorted({f"{chance.randrange(20_000):05}" for _ in range(6000)})
+    kept = SortedTexts(texts)
+    for _ in range(100):
+        start, end = f"{chance.randrange(20_000):05}", chance.choice([None, f"{chance.randrange(20_000):05}"])
+        assert kept.count([(start, end)]) == sum(start <= one and (end is None or one < end) for one in texts)
+
+
+@pytest.mark.long
+def test_a_restarted_server_estimates_without_reading_files(served, monkeypatch):
+    engine = served.executor.engine
+    engine.tick()
+    monkeypatch.setattr(Pieces, "piece", None)
+    assert reading(served, "status = 'open'").startswith("columns")
+    assert reading(served, "status = 'rare'") == "index t (status)"
+    assert reading(served, "status = 'closed' AND parent = 7") == "index t (parent)"
+    assert reading(served, "status = 'rare' AND kind = 9") == "index t (status)"
+    for columns, expected in {("status",): [3], ("parent",): [ROWS / 4], ("kind", "parent"): [50, ROWS]}.items():
+        index = index_of(engine, *columns)
+        for figure, right in zip(engine.indexes.distinct(index.namespace, index.name), expected, strict=False):
+            assert right / 2 < figure < right * 2
+    index = index_of(engine, "parent")
+    assert 3800 < engine.indexes.count(index.namespace, Search(index.name, ((part(500), part(1500)),), 0)) < 4100
+    monkeypatch.undo()
+
+
+@pytest.mark.long
+def test_an_index_that_finds_too_much_gives_way_to_columns(served):
+    assert reading(served, "status = 'open'") == "index t (status)"
+    assert reading(served, "status = 'open'", "EXPLAIN ANALYZE") == "index t (status), then columns"
+    expected = sum(n % 50 for n in range(1, ROWS + 1) if n % 10 < 8)
+    assert served.rows("SELECT sum(kind) FROM t WHERE status = 'open'") == [(expected,)]
+    assert served.run("UPDATE t SET kind = kind + 1 WHERE status = 'open' AND id % 100 = 0").row_count == ROWS // 100
+    assert served.rows("SELECT sum(kind) FROM t WHERE status = 'open'") == [(expected + ROWS // 100,)]
+
+
+@pytest.mark.long
+def test_removed_entries_do_not_count(folder):
+    query = "EXPLAIN SELECT id FROM t WHERE status = 'open'"
+    with kvql.connect(folder, autocommit=True) as con:
+        assert "index t" not in str(con.execute(query).fetchall())
+        con.execute("UPDATE t SET status = 'done' WHERE status = 'open' AND id % 40 > 0")
+        assert "index t (status)" in str(con.execute(query).fetchall())
+    with kvql.connect(folder, autocommit=True) as con:
+        assert "index t (status)" in str(con.execute(query).fetchall())
+
+
+@pytest.mark.long
+def test_purge_erases_a_frequent_value_from_the_estimates(served):
+    engine = served.executor.engine
+
+    def marks():
+        layers = engine._saver.resident.stack.layers
+        return [mark for layer in layers for outline in layer.outlines.values() for mark in outline.marks]
+
+    engine.tick()
+    assert any("closed" in mark for mark in marks())
+    served.run("PURGE FROM t WHERE status = 'closed'")
+    engine.tick()
+    engine.tick()
+    assert marks()
+    assert not any("closed" in mark for mark in marks())
