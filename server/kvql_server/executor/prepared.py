@@ -107,6 +107,7 @@ async def _call(
         statement.wasted()
     if result is not None and not notes and (last := statement.last) and await _has_rights(transaction, call, last):
         if not COMMANDS[command].writes:
+            call.described = last.described
             return result
         call.work.check_reply(list(result.rows))
         if io.apply(result, _NO_SHIELD, last.unchecked(io), is_table=last.is_table):

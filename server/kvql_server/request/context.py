@@ -391,6 +391,8 @@ class Call(Struct, eq=False):
     """The results of the writes in the statement's WITH: a ``planning.opening.Written``."""
     shape: bytes | None = None
     """The request without its values, if the search for a prepared function has found that out."""
+    described: Any = None
+    """The ``describing.Column`` of each column of a query for the PostgreSQL port, if its plan has shown them."""
 
     @property
     def dialect(self) -> Dialect:

@@ -80,10 +80,10 @@ class Dialogue:
         if literals and (general := await self._similar.find(shape)) is not None:
             await self._in_place_of(text, general, literals)
         elif len(nodes := await parsed(session, text)) <= 1:
-            statement = await Prepared(text, next(iter(nodes), None)).described(session)
+            statement = await Prepared(text, next(iter(nodes), None)).for_one_run(session)
             await self._simple(self._remembered(statement))
             if literals:
-                self._similar.note(shape, literals, statement)
+                await self._similar.note(shape, literals, statement)
         else:
             nodes.reverse()
             try:
@@ -91,7 +91,7 @@ class Dialogue:
                     await session.backend.scheduler.pause()
                     (await session.new_work()).check()
                     session.block = session.block or "implicit"
-                    await self._simple(await Prepared(text, nodes.pop()).described(session))
+                    await self._simple(await Prepared(text, nodes.pop()).for_one_run(session))
             finally:
                 while nodes:  # to free all of them together would block others
                     del nodes[-100:]

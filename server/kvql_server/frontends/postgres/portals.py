@@ -18,6 +18,7 @@ from kvql_server.frontends.postgres.rows import Columns, Row, Shape, columns_of
 from kvql_server.frontends.postgres.session import Session
 from kvql_server.request.context import Call, Statement, pages_of
 from kvql_server.request.memory import Memory
+from kvql_server.statements.read import described
 from kvql_server.statements.watching.watcher import Watching
 from kvql_server.transaction import Transaction
 
@@ -85,6 +86,11 @@ class Portal:
             else:
                 one, steps = await computed(work, length, statement.compiled, session, self.arguments), None
             command = one.request.WhichOneof("command") or ""
+            if statement.is_described_late and command == "select":
+                steps = Steps(partial(self._describing, session.executor.statement(command)), writes=False)
+            elif statement.is_described_late:  # it has writes in WITH
+                self.columns = (await statement.described(session)).columns
+                self.work = work = await session.new_work()
             is_whole = statement.is_planned and not getattr(statement.node, "batch_size", None)
             if self.columns and is_whole and COMMANDS[command].writes:
                 steps = steps or Steps(session.executor.statement(command))
@@ -99,6 +105,20 @@ class Portal:
             finally:
                 work.on_result = None  # the portal and its work must not keep each other alive
         self.show(result)
+        return result
+
+    async def _describing(self, select: Statement, transaction: Transaction, call: Call) -> Result:
+        """Run a query, and take its columns from its plan. Only one on documents needs a second plan for this."""
+        result = await select(transaction, call)
+        try:
+            if call.described is None:
+                with self.session.unchanged():
+                    call.described = await described.columns_of(transaction, call)
+        except BaseException:
+            if isinstance(result.rows, Pages):
+                result.rows.close()
+            raise
+        self.columns = call.described
         return result
 
     async def _remember_rights(self, transaction: Transaction) -> None:

@@ -122,6 +122,8 @@ class Prepared:
         self.parameters: tuple[SqlType, ...] = ()
         self.columns: Columns | None = None
         self.is_planned = isinstance(node, ast.Select | ast.Insert | ast.Update | ast.Delete | ast.Merge)
+        self.is_described_late = False
+        """Whether the execution must tell the columns."""
         self._ends = node is None or isinstance(node, ast.Commit | ast.Rollback | ast.EndAndChain)
         self.tag = _tag(node)
         self._relied: Relied | None = {}
@@ -148,6 +150,7 @@ class Prepared:
     async def described(self, session: Session) -> Prepared:
         self.check_allowed(session)
         node, self._place = self._written, _place(session)
+        self.is_described_late = False
         has_rows = isinstance(node, ast.Select) or bool(getattr(node, "returning", ()))
         may_have_parameters = self._given or (node is not None and _MARKS.search(self.text, *node.span or (0,)))
         if node is None or isinstance(node, ast.Prepare) or not (has_rows or may_have_parameters):
@@ -165,6 +168,16 @@ class Prepared:
             self._relied, self._seen = await _relied(transaction), found.seen
         self.node, self.parameters = found.statement, found.parameters
         self.columns = found.columns
+        return self
+
+    async def for_one_run(self, session: Session) -> Prepared:
+        """Do the same as ``described`` for a simple query. A plain SELECT is then planned only once."""
+        node = self._written
+        if not isinstance(node, ast.Select) or _MARKS.search(self.text, *node.span or (0,)):
+            return await self.described(session)
+        self.check_allowed(session)
+        self.is_described_late = True
+        self._relied = None
         return self
 
     async def is_current(self, session: Session) -> bool:

@@ -75,7 +75,7 @@ class Similar:
         table[key] = 0
         return None
 
-    def note(self, shape: Shape, literals: list[Any], statement: Prepared) -> None:
+    async def note(self, shape: Shape, literals: list[Any], statement: Prepared) -> None:
         """Count a statement that has succeeded."""
         table, key = self._place_of(shape)
         sights = table.get(key, 0)
@@ -83,18 +83,19 @@ class Similar:
             return
         if sights < _SIGHTS:
             table[key] = sights + 1
-        elif (general := self._general(shape, literals, statement)) is not None:
+        elif (general := await self._general(shape, literals, statement)) is not None:
             table[key] = general
         else:
             self._refused[shape] = None
 
-    def _general(self, shape: Shape, literals: list[Any], statement: Prepared) -> Prepared | None:
+    async def _general(self, shape: Shape, literals: list[Any], statement: Prepared) -> Prepared | None:
         numbers = iter(range(1, len(literals) + 1))
         text = "".join([part if isinstance(part, str) else f" ${next(numbers)} " for part in shape])
         with suppress(Error, ValueError):
             [node] = parser.statements(text, postgres=True)
-            general = statement.with_parameters(text, node)
             session = self._session
+            statement = await statement.renewed(session) if statement.is_described_late else statement
+            general = statement.with_parameters(text, node)
             if general and general.compiled(session, literals).request == statement.compiled(session, ()).request:
                 return general
         return None

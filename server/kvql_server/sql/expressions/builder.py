@@ -328,7 +328,7 @@ class Builder(CodeWriter):
         if op == pb.OP_COLUMN:
             return self._column(node.parts) if node.reference is None else self._resolved(node.reference)
         if op == pb.OP_CONSTANT:
-            return self._written(step, node.value)
+            return self._written(step, node.peek())
         before, self.needs_rows = len(self.functions), False
         for position, child in enumerate(children):
             if not child.code and not child.is_star and (position or op not in values.ARITHMETIC):

@@ -115,7 +115,7 @@ class Condition(NamedTuple):
         reader = _Reader(rules, items, indexed)
         for node in walk(terms, bool):
             if node.op == pb.OP_CONSTANT:
-                reader.place(node, node.value)
+                reader.place(node, node.peek())
         written = [reader.either(term) if term.op == pb.OP_OR else reader.written(term) for term in terms]
         implied = [one for term in terms if term.op == pb.OP_OR for one in reader.common_ends(term)]
         return cls(terms, written, reader.places, reader.constants, reader.computed, rules, implied)

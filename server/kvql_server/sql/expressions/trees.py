@@ -16,6 +16,7 @@ from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql.values.sql_types import SqlType
+from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.items import EVERY, HAS_ELSE, HAS_OPERAND, NEGATED, Item
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, OperandType
 from kvql_server.sql.expressions.scope import ARRAY, Columns, Found, source_of
@@ -82,7 +83,7 @@ class Node:
     name: str = ""
     value: Any = None
     """The value of a constant, the plan of a subquery, or the function of ``Nodes.converted``. The children of a
-    subquery are the outer values that it reads."""
+    subquery are the outer values that it reads. To read a constant ties a kept plan to its value: see ``Known``."""
     reference: Reference | None = None
     kind: int = 0
     contains: int = 0
@@ -94,6 +95,22 @@ class Node:
     """Whether the node stands under a negation in a write."""
     parts: Sequence[str] = ()
     """The name of a column as it is written. It can also be the name before ``.*``, or the word in ``ARRAY[x]``."""
+    known: Known[Any] | None = None
+    """For a constant that has another value when the plan runs again: its variable."""
+
+    def peek(self) -> Any:
+        """Return ``value`` for an estimate. The rows of the plan must not depend on it."""
+        return self.value if self.known is None else self.known.peek()
+
+    @property
+    def value_type(self) -> type:
+        """The Python type of ``value``. It is the same each time the plan runs."""
+        return type(self.peek())
+
+    def let_change(self, known: Known[Any]) -> None:
+        """Take the value of this constant from a variable, which notices who reads it."""
+        self.known = known
+        self.__class__ = _Changing
 
     @property
     def op(self) -> int:
@@ -123,6 +140,21 @@ class Node:
         """For CASE: the indexes of the children after THEN and ELSE."""
         flags, count = self.step.flags, len(self.children)
         return [*range(bool(flags & HAS_OPERAND) + 1, count, 2), *[count - 1] * bool(flags & HAS_ELSE)]
+
+
+class _Changing(Node):
+    """A class of its own, so that ``value`` stays a plain attribute of all other nodes."""
+
+    __slots__ = ()
+
+    @property
+    def value(self) -> Any:
+        assert self.known is not None
+        return self.known.value
+
+    @value.setter
+    def value(self, _: Any) -> None:
+        pass  # a copy gets ``known``
 
 
 def mark_negated(nodes: Sequence[Node]) -> bool:
@@ -168,7 +200,7 @@ class Nodes:
     def made(self, node: Node, own: Hashable = None) -> Node:
         """Compute the fields of a new node that follow from its children. ``own`` distinguishes it from others with the
         same step and children."""
-        step, children, value = node.step, node.children, node.value
+        step, children, value = node.step, node.children, node.peek()
         if step.op == pb.OP_CONSTANT:
             own = type(value), value.text if type(value) is Json else repr(value)
         elif step.op not in NAMED and step.op not in QUERIES:

@@ -98,6 +98,8 @@ class Context:
         """Whether the plan is made only for its types."""
         self.made_of: dict[Slot, list[Node]] = {}
         """With ``describes``: the expressions whose values a slot has."""
+        self.before_names: dict[Slot, Slot] = {}
+        """For a result column that shows a type such as ``regclass`` as a name: the slot with this type."""
         self.quoted: set[Slot] = set()
         """Under PostgreSQL's rules: the slots of quoted constants, whose type is still open."""
         self.scans: list[Any] = []

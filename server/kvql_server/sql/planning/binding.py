@@ -184,6 +184,8 @@ class Binder:
         if step.op == pb.OP_CONSTANT:
             if self.parameter is not None and (parameter := self.parameter(node)) is not None:
                 return parameter
+            if step.arity and not (known := self._builder.constants.given(step.arity, node.value)).is_fixed:
+                node.let_change(known)
         elif step.op in QUERIES:
             return self.subquery(step, node.at, names)
         elif step.op == pb.OP_CALL:

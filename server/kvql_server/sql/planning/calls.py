@@ -339,7 +339,7 @@ def _of_one_type(flow: Flow, value: Node, default: Node) -> tuple[Node, Node]:
 
     if context.dialect.unifies_columns:
         return either(is_value=True), either(is_value=False)
-    if type(default.value) is str:
+    if default.value_type is str:
         return value, either(is_value=False)
     return value, default
 

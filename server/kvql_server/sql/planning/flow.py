@@ -81,7 +81,7 @@ class Flow:
         if new:
             self.last = compute = Compute(self.last, list(new.values()))
             self.known.update(zip(new, compute.added, strict=True))
-            self.context.quoted.update([self.known[at] for at, node in new.items() if type(node.value) is str])
+            self.context.quoted.update([self.known[at] for at, node in new.items() if node.value_type is str])
             if self.context.describes:
                 self.context.made_of |= {self.known[identity]: [node] for identity, node in new.items()}
         return [one.plain or self.known[node.identity] for node, one in zip(nodes, lowered, strict=True)]
@@ -116,7 +116,7 @@ class Flow:
         """Keep the rows for which all conditions are TRUE. Those with subqueries are checked last, one by one."""
         if self.context.dialect.infers_literal_types:
             cast = partial(self.context.nodes.operator, pb.OP_CAST, name="bool")
-            conditions = [cast([one]) if type(one.value) is str else one for one in conditions]
+            conditions = [cast([one]) if one.value_type is str else one for one in conditions]
         plain = [one for one in conditions if not one.contains & SUBQUERY]
         for terms in [plain, *[[one] for one in conditions if one.contains & SUBQUERY]]:
             if terms:

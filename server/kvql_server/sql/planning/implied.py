@@ -26,9 +26,10 @@ def _simplified(nodes: Nodes, node: Node) -> Node:
         return nodes.operator(pb.OP_EQ, sides[0].children)
     if node.op == pb.OP_DISTINCT and is_negated:
         column, other = sides if sides[0].slots else sides[::-1]
-        given = other.children[0] if other.op == pb.OP_CAST and type(other.children[0].value) in (int, str) else other
+        given = other.children[0] if other.op == pb.OP_CAST and other.children[0].value_type in (int, str) else other
         if given.op == pb.OP_CONSTANT:
-            return nodes.operator(pb.OP_IS_NULL, [column]) if given.value is None else nodes.operator(pb.OP_EQ, sides)
+            is_null = given.value_type is type(None)
+            return nodes.operator(pb.OP_IS_NULL, [column]) if is_null else nodes.operator(pb.OP_EQ, sides)
     if node.op == pb.OP_IN and not is_negated and all(one.field for one in sides[1:]):
         # items of different types would convert each other
         types = {one.field and one.field.declared and one.field.declared.type for one in sides[1:]}

@@ -282,7 +282,9 @@ def _by_name(flow: Flow, slot: Slot) -> Slot:
     sql, nodes = slot.type.declared, flow.context.nodes
     if sql is None or not class_of(sql.element or sql).names_objects:
         return slot
-    return flow.slots([nodes.operator(pb.OP_CAST, [nodes.of_slot(slot)], "text")])[0]
+    [shown] = flow.slots([nodes.operator(pb.OP_CAST, [nodes.of_slot(slot)], "text")])
+    flow.context.before_names[shown] = slot
+    return shown
 
 
 def _direction(order: Order) -> str:

@@ -115,6 +115,8 @@ class Code:
         self.changes = "()"
         """The code for ``Result.changes``."""
         self.columns: tuple[ResultColumn, ...] | None = None
+        self.described: Any = None
+        """As ``Call.described``."""
         self.steps = 0
         self.is_query = False
         """Whether the function reports absent fields itself, because they are usual in documents."""

@@ -70,6 +70,8 @@ class Prepared:
     """The definitions of other tables on which ``passes`` relies. It guards those that it uses."""
     hides_rows: bool
     """Whether the user may read only some keys of a namespace in ``opened``."""
+    described: Any
+    """As ``Call.described``."""
     epoch: object = None
     """The ``epoch`` of the last reader for which ``relied`` was checked."""
 
@@ -237,6 +239,7 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
             passes,
             {key: state for key, state in reading.relied().items() if key not in relied},
             any(reach is not None and reach.reads is not None for reach in transaction.names.opened.values()),
+            code.described,
         )
 
 

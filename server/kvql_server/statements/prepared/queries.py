@@ -235,7 +235,7 @@ class Loops:
         code, lookup, constants = self._code, scan.lookup, self._code.translate()
         assert lookup is not None
         known = [
-            scan.where.computed.get(node) or constants.given(node.step.arity, node.value) for node in scan.where.places
+            scan.where.computed.get(node) or constants.given(node.step.arity, node.peek()) for node in scan.where.places
         ]
         if all(one.is_fixed for one in known):
             return code.bind(lookup)

@@ -75,6 +75,7 @@ class Statements(ByKeys):
                 planned.planned(self._transaction, self._call, command, steps, closing, planned.of_select)
             )
             need(not planner.context.if_field)
+            self._code.described = planned.description(planner, plan)
             return Loops(self._code, self._pairs_max).rows(plan.last, plan.slots), plan
 
     def update_rows(self, command: pb.UpdateRowsCommand | pb.DeleteRowsCommand) -> Ending:

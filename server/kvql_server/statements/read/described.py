@@ -20,7 +20,7 @@ from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType, named
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.sql.costing import steps_of, uses
-from kvql_server.sql.describing import Column, Description, oid_of, writes
+from kvql_server.sql.describing import Column, Description, writes
 from kvql_server.sql.describing.parameters import BOOL, INT8, INTERVAL, MARK, TEXT, Parameters, type_of
 from kvql_server.sql.describing.seen import Relied
 from kvql_server.sql.expressions.builder import Builder
@@ -200,20 +200,9 @@ async def _columns(transaction: Transaction, call: Call, request: pb.Request, pa
         if planning.writes:  # its steps have other numbers
             e.item, e.part = 0, 0
         raise
-    columns = tuple([_column(planner, plan, at) for at in range(len(plan.slots))])
+    columns = planned.typed_columns(planner, plan)
     seen = [Relied(one.namespace, not one.is_current, one.relied) for one in planned.tables_of(planner) if one.relied]
     return _Columns(columns if has_rows else (), tuple(seen))
-
-
-def _column(planner: Planner, plan: Plan, at: int) -> Column:
-    column, one = Column.of(plan.names[at], plan.slots[at].type), plan.nodes[at].reference
-    for source in planner.pairs:
-        if one is not None and one.slot is source.entries and one.found.declared is not None:
-            storage = source.table.record.storage_of(source.table.namespace)
-            return column._replace(
-                table=oid_of(f"table/{storage}"), number=source.columns.index(one.found.declared.name) + 1
-            )
-    return column
 
 
 class _Planning:

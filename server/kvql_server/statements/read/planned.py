@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Hashable
 from contextlib import ExitStack
 from functools import partial
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from kvql import errors
 from kvql.result import ResultColumn
@@ -25,6 +25,9 @@ from kvql_server.sql.planning.opening import STATEMENT, View, opened
 from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.sources import Plan
 from kvql_server.transaction import Transaction
+
+if TYPE_CHECKING:
+    from kvql_server.sql.describing import Column
 
 T = TypeVar("T")
 _FIRST_ROWS, _FIRST_BYTES = 256, 65_536
@@ -100,6 +103,31 @@ def views_of(planner: Planner, call: Call) -> list[tuple[str, Namespace]]:
 
 def columns_of(plan: Plan) -> tuple[ResultColumn, ...]:
     return tuple([slot.type.column(name) for name, slot in zip(plan.names, plan.slots, strict=True)])
+
+
+def typed_columns(planner: Planner, plan: Plan) -> tuple[Column, ...]:
+    """Return the columns with PostgreSQL's types, and with the tables that they come from."""
+    from kvql_server.sql.describing import Column, oid_of
+
+    sources = {source.entries: source for source in planner.pairs}
+    columns = []
+    for at, slot in enumerate(plan.slots):
+        column = Column.of(plan.names[at], planner.context.before_names.get(slot, slot).type)
+        one = plan.nodes[at].reference
+        if one is not None and one.slot in sources and one.found.declared is not None:
+            source = sources[one.slot]
+            storage = source.table.record.storage_of(source.table.namespace)
+            number = source.columns.index(one.found.declared.name) + 1
+            column = column._replace(table=oid_of(f"table/{storage}"), number=number)
+        columns.append(column)
+    return tuple(columns)
+
+
+def description(planner: Planner, plan: Plan) -> tuple[Column, ...] | None:
+    """Return what a description of a query would show. Return None for documents, whose types a run may not need."""
+    if not planner.context.dialect.types_documents or any(source.has_documents for source in planner.pairs):
+        return None
+    return typed_columns(planner, plan)
 
 
 class Last(list[tuple[Any, ...]]):

@@ -43,6 +43,7 @@ async def select(
         planner, plan = await planned.planned(transaction, call, command, steps, closing, planned.of_select)
         context, pages, tables = planner.context, planned.rows_of(plan), planned.tables_of(planner)
         result = Result(planned.columns_of(plan))
+        call.described = planned.description(planner, plan)
         if slots is not None:
             slots += plan.slots
         if stages is not None:
