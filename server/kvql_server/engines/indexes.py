@@ -215,8 +215,8 @@ class Indexes:
 
     def count(self, namespace: str, search: Search) -> int | None:
         """Estimate the number of entries in the ranges now, or return None if the index does not exist. In doubt the
-        estimate is too low. A server reads no file for it."""
-        index = self.of(namespace).get(search.name)
+        estimate is too low. A server reads no file for it, and any of its threads may call this."""
+        index = self._of.get(namespace, {}).get(search.name)
         return None if index is None else self._known(index).count(search.ranges)
 
     def distinct(self, namespace: str, name: Hashable) -> tuple[float, ...]:

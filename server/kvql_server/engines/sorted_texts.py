@@ -104,14 +104,13 @@ class SortedTexts:
         return out
 
     def count(self, ranges: Sequence[tuple[str, str | None]]) -> int:
-        """Return the number of texts in ranges that do not overlap."""
-        lists, lows, total = self._lists, self._lows, 0
+        """Return the number of texts in ranges that do not overlap. Any thread may call this for an estimate."""
+        lows, total = self._lows, 0
         for start, end in ranges:
-            first = bisect_right(lows, start) - 1
-            last = len(lists) - 1 if end is None else bisect_right(lows, end) - 1
-            until = len(lists[last]) if end is None else bisect_left(lists[last], end)
-            if first <= last:
-                total += max(0, sum(map(len, lists[first:last])) + until - bisect_left(lists[first], start))
+            lists = self._lists[bisect_right(lows, start) - 1 : None if end is None else bisect_right(lows, end)]
+            if lists:
+                after = 0 if end is None else len(lists[-1]) - bisect_left(lists[-1], end)
+                total += max(0, sum(map(len, lists)) - bisect_left(lists[0], start) - after)
         return total
 
     def distinct(self) -> tuple[float, ...]:

@@ -228,9 +228,10 @@ class HashJoin(Join):
         )
         is_few &= len(transaction.writes.of(transaction.storage(namespace))) <= index_choice.TERMS_MAX
         is_few = is_few and not any(dates.needs_all_partners(batch) for dates in self.dates)
+        most = index_choice.worth_finding(transaction, scan.table.size)
         for one, probe in searches.items() if is_few else ():
             one.lookup = index_choice.for_values(probe.declared, batch[probe.values])
-            is_few = is_few and index_choice.finds_few(transaction, namespace, one.lookup)
+            is_few = is_few and index_choice.finds_few(transaction, namespace, one.lookup, most)
         if not is_few:
             self.indexed = scan.lookup = None
             scan.branches = [one for one in scan.branches if one not in searches]

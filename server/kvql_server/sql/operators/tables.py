@@ -2,20 +2,12 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import AsyncIterator, Iterable, Sequence
-from contextlib import nullcontext, suppress
-from functools import cached_property, reduce
-from itertools import groupby
 from typing import TYPE_CHECKING, Any, Final
 
-from kvql.values import Json
 from kvql_server.catalog.records import Namespace
-from kvql_server.engines.base import EngineError, Entry, Order, Page, Pause
-from kvql_server.engines.errors import Unusual
+from kvql_server.engines.base import Entry, Order, Page, Pause
 from kvql_server.sql.expressions.access_path import Path
-from kvql_server.sql.expressions.fields import reach
-from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.history import as_of
 from kvql_server.sql.reading import indexed, pairs
 from kvql_server.sql.reading.index_choice import Lookup
@@ -32,7 +24,6 @@ GUARDED_MAX: Final = 10_000
 """The maximum number of keys that a source guards one by one. If it looks up more, its transaction conflicts with every
 change of the namespace."""
 _LOADING_S: Final = 0.01
-_SAMPLE_PAIRS, _SAMPLE_LENGTH = 100, 2_048
 
 
 class Table:
@@ -58,9 +49,9 @@ class Table:
         self._transaction = transaction
         self._decided: Decided | None = None
         self._looked_up = 0
-        self._sample: list[Json] = []
+        self.sampled: dict[int, float] = {}
+        """The result of ``planning.samples.distinct``."""
         self._figures: dict[frozenset[Sequence[str | int]], float] = {}
-        self._distinct: dict[Sequence[str | int], float | None] = {}
 
     def take_figures(self) -> None:
         """Ask the indexes for ``distinct``. The user must be allowed to read all pairs."""
@@ -73,30 +64,9 @@ class Table:
         """Estimate the number of different combinations of some fields, if an index begins with them."""
         return self._figures.get(frozenset(paths))
 
-    def take_sample(self) -> None:
-        """Read the first pairs for ``distinct``, if this is fast. The user must be allowed to read all pairs."""
-        direct, storage = self._transaction.snapshot.direct(nullcontext()), self._transaction.storage(self.namespace)
-        with suppress(Unusual, EngineError):
-            entries = () if direct is None else direct.page(storage, "", None, "key", _SAMPLE_PAIRS)[1]
-            self._sample = [v for one in entries if type(v := one.value) is Json and len(v.text) <= _SAMPLE_LENGTH]
-
-    @cached_property
-    def _documents(self) -> list[Any]:
-        return list(map(json_python, self._sample))
-
     def distinct(self, path: Sequence[str | int]) -> float | None:
-        """Estimate the number of different values of a field: by an index, or from how often two pairs of the sample
-        have the same."""
-        if (known := self.combinations([path])) is not None:
-            return known
-        if path not in self._distinct:
-            found = [reduce(reach, path, one) for one in self._documents]
-            # neighbours often belong together, like the items of one order, so they count once
-            runs = [value for value, _ in groupby([one for one in found if type(one) in (str, int, bool)])]
-            twins = sum([count * (count - 1) for count in Counter(runs).values()])
-            spread = len(runs) * (len(runs) - 1) / twins if twins else self.size if len(runs) > 1 else 1
-            self._distinct[path] = max(1, min(spread, self.size * len(runs) / len(found))) if runs else None
-        return self._distinct[path]
+        """Estimate the number of different values of a field: by an index, or by a sample."""
+        return self.combinations([path]) or self.sampled.get(hash(path))
 
     def freeze(self, earlier: Decided | None = None) -> Decided:
         """Keep showing the writes that the transaction has made so far. To copy them takes long if they are many."""

@@ -38,6 +38,8 @@ _AS_STORED: Final = frozenset({Type.INTEGER, Type.DECIMAL, Type.TEXT, Type.BOOLE
 """The declared types whose values are read as JSON has them."""
 CHOSEN_COST: Final = 50
 """The number of pairs that a scan reads in the time of one look-up in an index."""
+_UNCOUNTED: Final = 50
+"""The estimate for an index in layers can miss about so many entries."""
 _EQUAL: Final = frozenset({pb.OP_EQ, pb.OP_IN, pb.OP_ANY})
 _ENDS: Final[dict[int, int]] = {
     **dict.fromkeys([pb.OP_LT, pb.OP_LE, pb.OP_GT, pb.OP_GE], 1),
@@ -56,7 +58,7 @@ def distinct(scan: Scan, node: Node) -> float | None:
 
 def narrowed(scan: Scan, conditions: Sequence[Node]) -> tuple[float, float]:
     """Estimate how many pairs ``read`` reads for conditions, and how many of them pass. The values of constants do not
-    count, so that a prepared statement has one plan for all of them."""
+    count."""
     size, by_column = max(1, scan.table.size), dict[int, tuple[Node, list[Node]]]()
     conditions = implied.simplified(scan.context.nodes, conditions)
     for one in conditions:
@@ -76,10 +78,33 @@ def narrowed(scan: Scan, conditions: Sequence[Node]) -> tuple[float, float]:
     known = [one for _, used in by_column.values() for one in used]
     for either in [one for one in conditions if one.op == pb.OP_OR]:
         parts = [[one for one in part if one.op != pb.OP_OR] for part in implied.branches(scan.context.nodes, either)]
-        if parts and (found := sum([narrowed(scan, one)[0] for one in parts])) < read / 8:
+        each = [narrowed(scan, one) for one in parts]
+        if parts and (found := sum([own for own, _ in each])) < read / 8:
             read, rows = found, min(rows, found)
             known.append(either)
+        elif parts:
+            rows *= min(1, sum([own for _, own in each]) / size)
+            known.append(either)
     return max(1, read), rows * share([one for one in conditions if one not in known])
+
+
+def counted(scan: Scan, conditions: Sequence[Node]) -> tuple[float, float]:
+    """Return the estimates of ``narrowed``, corrected by the number of entries that an index has for the constants."""
+    read, rows = narrowed(scan, conditions)
+    table, transaction = scan.table, scan.context.transaction
+    plain = [one for one in conditions if not one.contains]
+    if not (plain and table.record.indexes and table.is_current) or read <= 1 or table.size <= TERMS_MAX:
+        return read, rows
+    trial = scan.another()
+    scan.context.scans.remove(trial)
+    choose_unchecked(trial, plain)
+    lookup = trial.lookup or index_choice.for_condition(table.record, trial.where)
+    count = lookup and transaction.indexes.count(table.namespace, lookup.search)
+    if count is None:
+        return read, rows
+    count = max(count, min(read, _UNCOUNTED))
+    rows = min(rows, count) if read == table.size else rows * count / read
+    return table.size if trial.lookup is None else count, rows
 
 
 def _count(equality: Node) -> float:
@@ -160,13 +185,11 @@ def condition_of(scan: Scan, conditions: Sequence[Node], items: Mapping[Node, It
 
 def choose_index(scan: Scan, where: Condition, most: int = FOUND_MAX) -> bool:
     """Let a scan read an index if one finds few pairs for a condition, and return whether it does."""
-    context, table, transaction = scan.context, scan.table, scan.context.transaction
-    count = partial(index_choice.expected, transaction, table.namespace) if context.asks_engine else None
+    table, transaction = scan.table, scan.context.transaction
+    count = partial(index_choice.expected, transaction, table.namespace)
     lookup = index_choice.for_condition(table.record, where, count)
-    # columns are faster for a large part, but in a transaction with guards they conflict with more commits
-    if transaction.abilities.scans_columns and not transaction.guards.is_tracked:
-        most = min(most, max(TERMS_MAX, table.size // 8))
-    if not lookup or (context.asks_engine and not index_choice.finds_few(transaction, table.namespace, lookup, most)):
+    most = min(most, index_choice.worth_finding(transaction, table.size))
+    if not lookup or count(lookup) > most:
         return False
     scan.where, scan.lookup, scan.pushed = where, lookup, None
     return True

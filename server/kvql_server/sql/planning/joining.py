@@ -2,7 +2,8 @@
 
 1. *Flatten.* Inner joins, and the left sides of outer joins, become one ``Group``: a list of sources and conditions.
    A LEFT JOIN is an inner join if a condition removes the rows without a partner.
-2. *Factor.* A condition that each branch of an OR has becomes a condition of its own, so that it can be a join.
+2. *Factor.* A condition that each branch of an OR has becomes a condition of its own, so that it can be a join. If
+   each branch restricts one table, the OR of these restrictions filters it before the join.
 3. *Push filters down.* A condition on one source is checked when this is read; any other as soon as its sources are
    joined. One with a correlated subquery waits while later joins are expected to remove rows.
 4. *Order joins by size.* The next source is always the one that is expected to add the fewest rows. Several first
@@ -43,6 +44,10 @@ _HASH_COST: Final = 6
 """The same for putting one row into a hash table."""
 _STARTS_MAX: Final = 4
 """The number of the smallest sources that are tried as the first one."""
+_SAFE: Final = frozenset({
+    pb.OP_EQ, pb.OP_NE, pb.OP_LT, pb.OP_LE, pb.OP_GT, pb.OP_GE, pb.OP_IN, pb.OP_BETWEEN, pb.OP_IS_NULL,
+})  # fmt: skip
+_OF_CONSTANTS: Final = frozenset({pb.OP_CONSTANT, pb.OP_CAST, pb.OP_ADD, pb.OP_SUBTRACT})
 
 
 @dataclass(slots=True, eq=False)
@@ -77,7 +82,7 @@ class Unit:
         self.read, self.rows = self.size, self.size * share(self.filters)
         start = None if self.source is None else narrowing.start_of(self.source)
         if isinstance(self.source, Scan):
-            self.start, (self.read, self.rows) = start, access.narrowed(self.source, self.filters)
+            self.start, (self.read, self.rows) = start, access.counted(self.source, self.filters)
         elif self.listed is not None and self.listed.chosen:
             self.read = self.rows = self.listed.size
         elif start is not None and not start.scan.searches:
@@ -165,6 +170,7 @@ class Joiner:
             if unit.on is not None and isinstance(unit.source, Scan) and _needs_partner(conditions, unit.slots):
                 conditions += self._factored(unit.on)
                 unit.on, unit.needs = None, frozenset()
+        conditions += self._derived(units, conditions)
         late = [one for one in conditions if len(units) > 1 and _is_costly(one)]
         waiting = self._pushed_down(units, [one for one in conditions if one not in late])
         (first, before), *others = _ordered(units, waiting).items()
@@ -183,8 +189,26 @@ class Joiner:
         for either in [one for one in out if one.op == pb.OP_OR and not one.contains & (SUBQUERY | VOLATILE)]:
             first, *others = map(terms_of, terms_of(either, pb.OP_OR))
             shared = set.intersection(*[{term.identity for term in branch} for branch in (first, *others)])
+            shared -= {one.identity for one in out}
             out += [term for term in first if term.identity in shared]
         return list(map(self._in_one_spelling, out))
+
+    def _derived(self, units: Sequence[Unit], conditions: Sequence[Node]) -> list[Node]:
+        """Return ``t.a = 1 OR t.a = 3`` for ``(t.a = 1 AND u.b = 2) OR (t.a = 3 AND u.b = 4)``, for each table."""
+        nodes, derived = self._context.nodes, list[Node]()
+        known = {one.identity for one in conditions}
+        for either in [one for one in conditions if one.op == pb.OP_OR and len(units) > 1]:
+            branches = list(map(terms_of, terms_of(either, pb.OP_OR)))
+            for unit in [unit for unit in units if unit.on is None and isinstance(unit.source, Scan)]:
+                if either.slots <= unit.slots or either.slots.isdisjoint(unit.slots):
+                    continue
+                own = [
+                    [one for one in terms if one.slots <= unit.slots and one.identity not in known and _is_safe(one)]
+                    for terms in branches
+                ]
+                if all(own):
+                    derived.append(nodes.joined(pb.OP_OR, [nodes.joined(pb.OP_AND, terms) for terms in own]))
+        return derived
 
     def _in_one_spelling(self, condition: Node) -> Node:
         """Convert a file's times that must equal other times, because a join hashes the values."""
@@ -334,6 +358,22 @@ def _needs_partner(conditions: Sequence[Node], slots: frozenset[Slot]) -> bool:
     )
 
 
+def _is_safe(condition: Node) -> bool:
+    """Return whether a condition compares a declared column with constants. So it cannot fail for any row, and may be
+    checked for rows that the statement itself would not check."""
+    if condition.op not in _SAFE or condition.contains or not condition.children:
+        return False
+    column, *others = condition.children
+    field = column.field
+    if field is None or field.declared is None or len(field.type.stored) > 1:
+        return False
+    return all(map(_is_constant, others))
+
+
+def _is_constant(node: Node) -> bool:
+    return not node.slots and all(one.op in _OF_CONSTANTS for one in walk([node], bool))
+
+
 def _is_costly(condition: Node) -> bool:
     """Return whether a condition runs a subquery for each row, and cannot be the equality of a join."""
     if condition.op == pb.OP_EQ and all(child.slots for child in condition.children):
@@ -447,7 +487,8 @@ def _step(unit: Unit, rows: float, joined: dict[Slot, Unit], conditions: Sequenc
     if _by_key(links, unit) is not None:
         factor, read = factor / unit.size, 0
     elif links and unit.attach is None:
-        factor /= max([_values(link, unit, joined) for link in links]) * 2 ** (len(links) - 1)
+        values = max([_values(link, unit, joined) for link in links]) * 2 ** (len(links) - 1)
+        factor /= max(values, _combinations(links, unit))
         if any(unit.index_for(link.own) for link in links):
             read = min(read, rows * _INDEX_COST)
         elif unit.listed is not None:
@@ -458,6 +499,13 @@ def _step(unit: Unit, rows: float, joined: dict[Slot, Unit], conditions: Sequenc
     else:
         factor *= share(ready) * (1 if unit.attach else 4)
     return not (ready or unit.attach), max(factor, 1) if unit.on is not None else factor, read
+
+
+def _combinations(links: Sequence[_Link], unit: Unit) -> float:
+    """Return the number of different combinations of the columns in several equalities, if an index has it, or 1."""
+    if len(links) < 2 or not isinstance(scan := unit.source, Scan):
+        return 1
+    return scan.table.combinations([field.path for link in links if (field := scan.field_of(link.own))]) or 1
 
 
 def _values(link: _Link, unit: Unit, joined: dict[Slot, Unit]) -> float:

@@ -30,6 +30,8 @@ _NULLS_MAX: Final = 256
 """The same for IS NULL. It is often true for most pairs, and then other ways to read are faster."""
 TERMS_MAX: Final = 1024
 """The maximum number of combinations of values that a query looks up in an index."""
+_ROWS_FOR_PAIR: Final = 400
+"""So many rows are read as columns in the time of one pair that an index has found."""
 _SURELY_FEW: Final = 32
 """If an index finds no more pairs, it takes longer to ask the other indexes than to read these."""
 _RANGES: Final = frozenset({pb.OP_LT, pb.OP_LE, pb.OP_GT, pb.OP_GE, pb.OP_BETWEEN})
@@ -111,7 +113,7 @@ def _for_fields(record: Namespace, where: Condition) -> Iterator[Lookup]:
 
 def expected(transaction: Transaction, namespace: str, lookup: Lookup) -> float:
     """Estimate the number of pairs that a look-up reads. It is infinite if the search would give up. A server reads no
-    file for this. A thread must not call it."""
+    file for this."""
     total = 0
     for search in filter(None, (lookup.search, lookup.others)):
         count = transaction.indexes.count(namespace, search)
@@ -121,8 +123,18 @@ def expected(transaction: Transaction, namespace: str, lookup: Lookup) -> float:
     return total
 
 
+def worth_finding(transaction: Transaction, size: int) -> int:
+    """Return up to how many of ``size`` pairs are read faster by an index than as columns."""
+    # in a transaction with guards, a scan conflicts with more commits
+    if not transaction.abilities.scans_columns or transaction.guards.is_tracked:
+        return FOUND_MAX
+    # columns cost much more the first time, so a statement that needs none yet stays longer with the index
+    without_columns = 0 if transaction.reading.used_columns else min(size // 8, FOUND_MAX // 2)
+    return min(FOUND_MAX, max(TERMS_MAX, without_columns, size // _ROWS_FOR_PAIR))
+
+
 def finds_few(transaction: Transaction, namespace: str, lookup: Lookup, most: int = FOUND_MAX) -> bool:
-    """Return whether an index finds so few pairs that it is faster than columns. A thread must not call this."""
+    """Return whether an index finds so few pairs that it is faster than columns."""
     return expected(transaction, namespace, lookup) <= most
 
 

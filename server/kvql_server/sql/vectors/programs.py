@@ -53,7 +53,8 @@ from kvql_server.sql.vectors.terms import (
 DEPTH_MAX: Final = 50
 """The depth from which a part of an expression is left to the code for single rows. Terms call each other."""
 _BRANCHES_MAX: Final = 250
-_KEY_LENGTH_MAX: Final = 1000
+_KEY_LENGTH_MAX: Final = 500
+"""The results of an operator are kept for later statements only if its constants have fewer characters."""
 _NAMES: Final = {
     pb.OP_EQ: "=", pb.OP_NE: "<>", pb.OP_LT: "<", pb.OP_LE: "<=", pb.OP_GT: ">", pb.OP_GE: ">=", pb.OP_ADD: "+",
     pb.OP_SUBTRACT: "-", pb.OP_MULTIPLY: "*", pb.OP_DIVIDE: "/", pb.OP_MODULO: "%",
@@ -163,7 +164,8 @@ class Program:
         """Return a term whose code ``make`` translates. ``what`` is the same for equal code in all statements."""
         items = [item for _, item in given]
         key: Any = what, self._rules, *[_described(item) for item in items]
-        is_kept = what is not None and len(items) < 20 and len(repr(key)) < _KEY_LENGTH_MAX
+        length = sum([len(repr(item.known.peek())) for item in items if item.known is not None])
+        is_kept = what is not None and len(items) < 20 and length < _KEY_LENGTH_MAX
         rows = ByRows(
             partial(_under, self._rules, make), items, key if is_kept else None, self._now, self._work, self._spent
         )

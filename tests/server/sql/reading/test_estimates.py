@@ -122,3 +122,52 @@ def test_purge_erases_a_frequent_value_from_the_estimates(served):
     engine.tick()
     assert marks()
     assert not any("closed" in mark for mark in marks())
+
+
+@pytest.fixture(scope="module")
+def trade():
+    """Customers and suppliers share few nations, and have no index on them."""
+    with kvql.connect(":memory:", autocommit=True) as con:
+        for table, count, columns in (
+            ("customers", 2000, "n * 7 % 11, n % 100"),
+            ("suppliers", 200, "n * 5 % 11, n % 100"),
+            ("orders", 4000, "1 + n * 37 % 2000, CASE WHEN n % 400 = 0 THEN n ELSE 0 END"),
+            ("items", 8000, "1 + n / 2, 1 + n * 13 % 200"),
+        ):
+            con.execute(f"CREATE TABLE {table} (id INTEGER PRIMARY KEY, a INTEGER, b INTEGER)")
+            con.execute(f"INSERT INTO {table} SELECT n, {columns} FROM generate_series(1, {count}) AS g (n)")
+        con.execute("CREATE INDEX ON orders (b)")
+        con.execute("CREATE INDEX ON items (a)")
+        yield con
+
+
+def stages(con, query, name):
+    return [row[1:3] for row in con.execute(f"EXPLAIN ANALYZE {query}") if row[0].strip() == name]
+
+
+@pytest.mark.long
+def test_a_join_by_few_values_comes_last(trade):
+    query = """SELECT count(*) FROM customers c, suppliers s, orders o, items i
+        WHERE c.a = s.a AND o.a = c.id AND i.a = o.id AND i.b = s.id"""
+    assert max(rows for _, rows in stages(trade, query, "join")) <= 8000
+
+
+@pytest.mark.long
+def test_the_order_of_joins_follows_the_entries_for_a_constant(trade):
+    query = "SELECT count(*) FROM items i JOIN orders o ON i.a = o.id WHERE o.b {}"
+    assert stages(trade, query.format("> 0"), "read") == [("index orders (b)", 10), ("index items (a)", 20)]
+    assert not any(what.startswith("index") for what, _ in stages(trade, query.format("= 0"), "read"))
+
+
+@pytest.mark.long
+def test_the_branches_of_an_or_filter_each_table(trade):
+    query = """SELECT count(*) FROM customers c JOIN orders o ON o.a = c.id
+        WHERE (c.b = 1 AND o.id < 2000) OR (c.b IN (2, 3) AND o.id > 3000 AND {})"""
+    expected = sum(
+        (customer == 1 and n < 2000) or (customer in (2, 3) and n > 3000)
+        for n in range(1, 4001)
+        for customer in [(1 + n * 37 % 2000) % 100]
+    )
+    assert stages(trade, query.format("c.a >= 0"), "join")[0][1] < 100
+    # this term fails for the customers that the statement never checks with it
+    assert trade.execute(query.format("1 / (c.b - 4) <= 0")).fetchall() == [(expected,)]
