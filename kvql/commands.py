@@ -21,8 +21,9 @@ class Command(NamedTuple):
 
     statements: Mapping[str, str]
     """The statements that are sent as this command: their class names in ``kvql.ast``, each with the text that the
-    shell prints after success. ``{pairs}`` stands for the number of pairs, ``{name}`` for the namespace, user or role,
-    and ``{granted}`` for "granted" or "revoked". The text is empty if the answer has rows."""
+    shell prints after success. ``{pairs}`` stands for the number of pairs or rows, ``{kind}`` for "namespace" or
+    "table", ``{name}`` for the namespace, user or role, and ``{granted}`` for "granted" or "revoked". The text is empty
+    if the answer has rows."""
     writes: bool = False
     """Whether the command changes data. Then it needs the right to write, and a read-only transaction refuses it. The
     server can remember its result, so that a client that sends it again after a broken connection does not write
@@ -87,9 +88,9 @@ COMMANDS: Final[dict[str, Command]] = {
         # module ``kvql.transport.repeats`` decides this.
         repeat=False,
     ),
-    "create_namespace": Command({"CreateNamespace": "namespace {name} created"}, writes=True, as_of=True, audit=True),
+    "create_namespace": Command({"CreateNamespace": "{kind} {name} created"}, writes=True, as_of=True, audit=True),
     "drop_namespace": Command(
-        {"DropNamespace": "namespace {name} dropped"}, writes=True, long=True, audit=True, right="ADMIN"
+        {"DropNamespace": "{kind} {name} dropped"}, writes=True, long=True, audit=True, right="ADMIN"
     ),
     "text": Command({}, long=True, large=True, repeat=False),
     "insert": Command({"Insert": "{pairs} inserted"}, writes=True, explain="plan", as_of=True, right="WRITE"),
@@ -103,7 +104,7 @@ COMMANDS: Final[dict[str, Command]] = {
         {"PurgeRows": "{pairs} erased"}, writes=True, long=True, explain="plan", as_of=True, audit=True, right="ADMIN"
     ),
     "truncate": Command(
-        {"Truncate": "namespace truncated"}, writes=True, long=True, explain="plan", audit=True, right="ADMIN"
+        {"Truncate": "{kind} truncated"}, writes=True, long=True, explain="plan", audit=True, right="ADMIN"
     ),
     "describe": Command({"Describe": ""}, query=True, long=True, right="READ"),
     "show_create": Command({"ShowCreate": ""}, query=True, long=True, right="READ"),
@@ -115,9 +116,9 @@ COMMANDS: Final[dict[str, Command]] = {
     "restore_revision": Command(
         {"RestoreRevision": "{pairs} restored"}, writes=True, long=True, explain="plan", audit=True
     ),
-    "alter_namespace": Command({"AlterNamespace": "namespace altered"}, writes=True, audit=True, right="ADMIN"),
+    "alter_namespace": Command({"AlterNamespace": "{kind} altered"}, writes=True, audit=True, right="ADMIN"),
     "watch": Command({"Watch": ""}, long=True, large=True, repeat=False, right="READ"),
-    "restore_namespace": Command({"RestoreNamespace": "namespace {name} restored"}, writes=True, audit=True),
+    "restore_namespace": Command({"RestoreNamespace": "{kind} {name} restored"}, writes=True, audit=True),
     "create_index": Command({"CreateIndex": "index created"}, writes=True, long=True, audit=True, right="ADMIN"),
     "drop_index": Command({"DropIndex": "index dropped"}, writes=True, audit=True, right="ADMIN"),
     "alter": Command({"Alter": "altered"}, writes=True, long=True, audit=True, right="ADMIN"),

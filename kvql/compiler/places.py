@@ -79,7 +79,7 @@ def _named_in(message: str, node: ast.Statement) -> ast.Name | None:
     ]
     if not nested:
         return own[0] if own else None
-    words = re.findall(r"namespace (\w+)", message)
+    words = re.findall(r"(?:namespace|table) (\w+)", message)
     return next((name for name in (*own, *nested) if name and name.text in words), None)
 
 

@@ -50,7 +50,7 @@ def export_file(host: Host, statement: ast.Export, source: str | None) -> Report
         work.write(path, destination)
         if not work.count and statement.query is None:
             work.notices += _of_nothing(host, statement, destination)
-    message = f"{counted(work.count, 'pair' if statement.query is None else 'row')} written to {destination.name}"
+    message = f"{counted(work.count, 'row' if work.has_rows else 'pair')} written to {destination.name}"
     return Report(message, Result(row_count=work.count, notices=work.notices))
 
 
@@ -103,6 +103,7 @@ class _Export:
         name = statement.namespace or ast.Name(host.session.namespace)
         if name.text and host.session.foreign is None and statement.query is None:
             self._definition = Definition.of_namespace(host.session, name, source)
+        self.has_rows = statement.query is not None or bool(self._definition.fields)
         fields = self._definition.fields.items()
         has_dates = host.session.declared_types and form != formats.KVQL
         self._dates = [name for name, kind in fields if has_dates and kind.split(" ")[0] in (dates.DATE, dates.DATES)]
@@ -299,5 +300,6 @@ class _Export:
         lost["constraints"] = [short(name) for name in self._definition.table.constraints]
         lost["indexes"] = [short(name) for name in self._definition.indexes]
         if parts := [f"{what} ({listed(names)})" for what, names in lost.items() if names]:
-            message = f"the file does not contain the {' and the '.join(parts)} of the namespace"
+            noun = "table" if self._definition.fields else "namespace"
+            message = f"the file does not contain the {' and the '.join(parts)} of the {noun}"
             self.notices.append(Notice(message, None if changes else "a file whose name ends in .kvql contains them"))

@@ -145,7 +145,7 @@ class _Import:
         if not writer.accepted:
             rejected.check_any_left(self._findings)
         self._note_outcome(writer.generated)
-        message = f"{counted(writer.count, 'pair')} imported in {time.monotonic() - self._start:.1f} s"
+        message = f"{counted(writer.count, self._target.noun)} imported in {time.monotonic() - self._start:.1f} s"
         if self._statement.on_conflict is not None and writer.accepted > writer.count:
             message += f", {counted(writer.accepted - writer.count, 'row')} skipped by ON CONFLICT"
         if self._findings.types:
@@ -177,7 +177,7 @@ class _Import:
             is_large = error.sqlstate == errors.LIMIT
             advice = "; strict needs one transaction, so check with DRY RUN and import without it" if is_large else ""
             return "" if error.sqlstate == errors.OUTCOME_UNKNOWN else f"nothing was written{advice}"
-        done = f"{counted(writer.count, 'pair')} written, up to line {writer.line:,}"
+        done = f"{counted(writer.count, self._target.noun)} written, up to line {writer.line:,}"
         if writer.generated:
             first, last = writer.generated
             where = f"key BETWEEN '{first}' AND '{last}' AND length(key) = {GENERATED_DIGITS}"

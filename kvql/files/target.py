@@ -52,6 +52,11 @@ class Target:
         self._may_widen = not self.exists
         """Whether the rule for keys may still be changed. The rule of an existing namespace never is."""
 
+    @property
+    def noun(self) -> str:
+        """The word for one of the things that it contains."""
+        return "row" if self.found.fields or self.definition.fields else "pair"
+
     def is_ready_for(self, keys: Sequence[Any]) -> bool:
         return self.exists and not (self._may_widen and self._needs_text(keys))
 

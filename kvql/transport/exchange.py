@@ -224,6 +224,7 @@ def finish(result: Result, done: pb.Done) -> None:
     result.row_count = done.row_count
     result.revision = done.revision
     result.committed = done.committed
+    result.of_tables = done.of_tables
     result.namespace = done.namespace or None
     result.completed, result.failed = done.completed, done.failed
     if done.changes:

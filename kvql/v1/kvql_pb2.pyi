@@ -4452,6 +4452,7 @@ class Done(_message.Message):
     REVISIONS_FIELD_NUMBER: _builtins.int
     CHANGES_FIELD_NUMBER: _builtins.int
     COMMITTED_FIELD_NUMBER: _builtins.int
+    OF_TABLES_FIELD_NUMBER: _builtins.int
     row_count: _builtins.int
     """Number of pairs changed, or of rows returned; -1 for statements that do neither."""
     revision: _builtins.int
@@ -4465,6 +4466,8 @@ class Done(_message.Message):
     """For a run with ON_ERROR_CONTINUE: the number of statements that failed."""
     committed: _builtins.int
     """The revision of the last commit that the request made. 0 if it wrote nothing, or only into an open transaction."""
+    of_tables: _builtins.bool
+    """A write in SQL form concerned only tables, which have columns. A client can then speak of rows instead of pairs."""
     @_builtins.property
     def notices(self) -> _containers.RepeatedCompositeFieldContainer[Global___Notice]: ...
     @_builtins.property
@@ -4495,10 +4498,11 @@ class Done(_message.Message):
         revisions: _abc.Iterable[_builtins.int] | None = ...,
         changes: _abc.Iterable[Global___TableChanges] | None = ...,
         committed: _builtins.int = ...,
+        of_tables: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "committed", b"committed", "completed", b"completed", "errors", b"errors", "failed", b"failed", "namespace", b"namespace", "notices", b"notices", "revision", b"revision", "revisions", b"revisions", "row_count", b"row_count", "transaction", b"transaction"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "committed", b"committed", "completed", b"completed", "errors", b"errors", "failed", b"failed", "namespace", b"namespace", "notices", b"notices", "of_tables", b"of_tables", "revision", b"revision", "revisions", b"revisions", "row_count", b"row_count", "transaction", b"transaction"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -212,6 +212,7 @@ def _execute(connection: Any, text: str, parameters: dict[str, Any] | None) -> B
         result = Result(columns=columns, rows=rows, row_count=cursor.rowcount, notices=cursor.notices)
         if cursor._result is not None:  # the shell shows the number of commits, which a cursor does not
             result.completed = cursor._result.completed
+            result.of_tables = cursor._result.of_tables
         result.changes = cursor.changes
         output.result(statement, result)
         if columns is None:

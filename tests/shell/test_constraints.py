@@ -58,14 +58,14 @@ def test_the_hint_undoes_all_of_a_change(shop: Prompt, change: str) -> None:
 @pytest.mark.parametrize(
     ("change", "question"),
     [
-        ("DROP TABLE late, players CASCADE", "drops late, players and deletes all 4 pairs"),
-        ("TRUNCATE shop_teams CASCADE", "deletes the only pair of shop_teams, and deletes all 2 pairs of players"),
-        (MERGE, "changes or deletes all 2 pairs of late"),
+        ("DROP TABLE late, players CASCADE", "drops late, players and deletes all 4 rows"),
+        ("TRUNCATE shop_teams CASCADE", "deletes the only row of shop_teams, and deletes all 2 rows of players"),
+        (MERGE, "changes or deletes all 2 rows of late"),
         (
             "WITH a AS (DELETE FROM players RETURNING id), b AS (UPDATE late SET n = -n) SELECT * FROM a",
-            "deletes all 2 pairs of players, and changes all 2 pairs of late",
+            "deletes all 2 rows of players, and changes all 2 rows of late",
         ),
-        ("ALTER TABLE players DROP COLUMN coach", "removes a column from all 2 pairs of players"),
+        ("ALTER TABLE players DROP COLUMN coach", "removes a column from all 2 rows of players"),
     ],
 )
 def test_the_prompt_asks(shop: Prompt, change: str, question: str) -> None:

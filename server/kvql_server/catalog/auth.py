@@ -393,10 +393,13 @@ class Access:
         if not rights.right or rights.reach != reach:
             raise _rights_changed(name)
 
-    async def no_such(self, transaction: Transaction, principal: Principal, name: str) -> Error:
+    async def no_such(
+        self, transaction: Transaction, principal: Principal, name: str, *, is_table: bool = False
+    ) -> Error:
         """Return the error 3F000 for a namespace that was not found. Its hint says how to restore it, or suggests a
-        similar name."""
-        if await anext(self.dropped(transaction, principal, name), None) is not None:
+        similar name. ``is_table`` means that the statement has asked for a table."""
+        if (dropped := await anext(self.dropped(transaction, principal, name), None)) is not None:
+            is_table = bool(dropped[1].namespace.fields)
             hint = f"it was dropped; restore it with {restoring(name)}"
         else:
             near = await self.near(transaction, principal, name)
@@ -406,10 +409,27 @@ class Access:
                 if "." in name and rules.is_table_name(name) and not is_data_file(name):
                     error.hint = f"schema {schema_of(name)} does not exist, and other names have no dot"
                 return error.about(specific_sqlstate=errors.UNKNOWN_TABLE)
-            creates = CREATES if name.isalnum() else "CREATE TABLE creates it"
-            hint = f"{f'did you mean {near}?' if near else creates + ';'} SHOW NAMESPACES lists yours"
-        message = f"namespace {name} does not exist"
+            is_table = is_table or await self._means_table(transaction, principal, near)
+            creates = CREATES if name.isalnum() and not is_table else "CREATE TABLE creates it"
+            advice = f"did you mean {near}?" if near else f"{creates};"
+            hint = f"{advice} SHOW {'TABLES' if is_table else 'NAMESPACES'} lists yours"
+        message = f"{'table' if is_table else 'namespace'} {name} does not exist"
         return errors.error(errors.NO_SUCH_NAMESPACE, message, hint=hint, part=pb.PART_NAMESPACE)
+
+    async def _means_table(self, transaction: Transaction, principal: Principal, near: str | None) -> bool:
+        """Guess whether a missing name is meant as a table: the similar name is one, or else most of the user's are."""
+        subject = await self.subject(transaction, principal)
+
+        async def names(*, with_columns: bool) -> list[str]:
+            def is_shown(record: Namespace) -> bool:
+                return bool(record.fields) == with_columns and rights_on(subject, record).right > 0
+
+            return await self.catalog.names(transaction, is_shown, _LOOKED_AT_MAX)
+
+        tables = await names(with_columns=True)
+        if near is not None or not tables:
+            return near in tables
+        return len(tables) > len(await names(with_columns=False))
 
     async def _has_schema(self, transaction: Transaction, principal: Principal, name: str) -> bool:
         """Return whether a name begins with a schema that the user may see."""

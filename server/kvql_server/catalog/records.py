@@ -354,6 +354,11 @@ class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
         ]
 
     @property
+    def noun(self) -> str:
+        """The word by which messages call it."""
+        return "view" if self.view else "table" if self.fields else "namespace"
+
+    @property
     def primary_key(self) -> Constraint | None:
         return next((one for one in self.constraints if one.kind == PRIMARY_KEY), None)
 

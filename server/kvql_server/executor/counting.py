@@ -2,9 +2,17 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from kvql.changes import Changes
 from kvql_server.request.context import Call
 from kvql_server.transaction import Transaction
+
+_OF_ROWS: Final = frozenset(
+    {"insert", "update_rows", "delete_rows", "merge", "purge_rows", "restore", "truncate", "writing_select"}
+    | {"delete", "alter_namespace", "restore_namespace"}
+)
+"""The commands whose messages differ for tables and for namespaces of documents."""
 
 
 async def changes_of(transaction: Transaction, call: Call) -> Changes:
@@ -17,3 +25,19 @@ async def changes_of(transaction: Transaction, call: Call) -> Changes:
         for table in writes.tables:
             reaches[table] = await call.access.reach(transaction, call.principal, table)
     return await writes.count(reaches, call.work.turn)
+
+
+async def are_tables(transaction: Transaction, call: Call, changes: Changes) -> bool:
+    """Return whether a write in SQL form has concerned only tables. Call this after the statement."""
+    kind = call.request.WhichOneof("command")
+    if kind not in _OF_ROWS:
+        return False
+    names = [one.table for one in changes]
+    if not names:
+        command = getattr(call.request, kind)
+        names = [getattr(command, "name", "") or getattr(command, "namespace", "") or call.request.namespace]
+    for name in names:
+        record = await call.access.catalog.namespace(transaction, name)
+        if record is None or not record.fields:
+            return False
+    return True

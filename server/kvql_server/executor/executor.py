@@ -25,7 +25,7 @@ from kvql_server.engines import base, peers
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict
 from kvql_server.engines.management import ManagedEngine, file_reading
 from kvql_server.executor.admission import Admission
-from kvql_server.executor.counting import changes_of
+from kvql_server.executor.counting import are_tables, changes_of
 from kvql_server.executor.meter import Meter
 from kvql_server.executor.space import Space
 from kvql_server.executor.write_block import LOOK_S, Hold
@@ -630,6 +630,7 @@ class Executor:
                     raise
                 if transaction.statement_writes:  # with BATCHES, the result has the changes of the earlier commits
                     result.changes = summed(result.changes, await changes_of(transaction, call))
+                result.of_tables |= await are_tables(transaction, call, result.changes)
                 if call.lane.path.temporary:
                     from kvql_server.executor import naming
 
@@ -717,6 +718,7 @@ async def _finish(transaction: Transaction, call: Call, result: Result) -> None:
     await transaction.check_unique(call.work.turn)
     if transaction.statement_writes:
         result.changes = await changes_of(transaction, call)
+    result.of_tables |= await are_tables(transaction, call, result.changes)
 
 
 def _only_reads_pairs(request: pb.Request) -> bool:

@@ -15,7 +15,7 @@ from kvql.result import Notice, Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.auth import READ, WRITE
-from kvql_server.executor.counting import changes_of
+from kvql_server.executor.counting import are_tables, changes_of
 from kvql_server.request.context import Call, Pages, Statement
 from kvql_server.sql.describing.writes import WRITES, command_of
 from kvql_server.sql.expressions import access_path
@@ -145,7 +145,8 @@ async def dry_run(statement: Statement, transaction: Transaction, call: Call) ->
         transaction.writes.forget()
     notices = list(result.notices)
     if any(one.table != namespace for one in tables):
-        notices.append(Notice(f"pairs that would change: {counts.described(tables)}"))
+        noun = "rows" if await are_tables(transaction, call, tables) else "pairs"
+        notices.append(Notice(f"{noun} that would change: {counts.described(tables)}"))
     return Result(CHANGES, rows, len(rows), notices=notices, changes=tables)
 
 

@@ -7,20 +7,33 @@ from typing import Final
 
 from kvql import ast
 from kvql.client import Client
+from kvql.errors import Error
 from kvql.files.constraints import views_of
 from kvql.names import VALUE
 from kvql_shell.display.output import Output
 from kvql_shell.interrupt import Interrupt
 from kvql_shell.render import Row
 
-_COLUMNS: Final = ("namespace", "pairs", "bytes", "contents")
+_OF_DOCUMENTS: Final = ("namespace", "pairs", "bytes", "contents")
+_OF_TABLES: Final = ("table", "rows", "bytes", "columns")
+_OF_BOTH: Final = ("name", "rows or pairs", "bytes", "contents")
 
 
 def show(client: Client, output: Output) -> None:
     """Write a row for each namespace that the user may read, with the names of its fields."""
     assert output.results is not None, "a prompt always has this object"
     with Interrupt(client.cancel) as interrupt:
-        output.results.show(output, _COLUMNS, interrupt.watch(_rows(client)), "{rows}", may_stop=False)
+        output.results.show(output, _headings(client), interrupt.watch(_rows(client)), "{rows}", may_stop=False)
+
+
+def _headings(client: Client) -> tuple[str, ...]:
+    try:
+        kinds = {row[1] for row in client.run(ast.ShowTables()).rows}
+    except Error:  # an older server has no tables
+        return _OF_DOCUMENTS
+    if "table" not in kinds:
+        return _OF_DOCUMENTS
+    return _OF_BOTH if "namespace" in kinds else _OF_TABLES
 
 
 def _rows(client: Client) -> Iterator[Row]:

@@ -18,6 +18,7 @@ from kvql_shell.display.output import Output
 from kvql_shell.exits import Misuse
 from kvql_shell.interrupt import Interrupt
 from kvql_shell.render import Row
+from kvql_shell.scripts.row_names import naming_in
 
 _COLUMNS: Final = ("change", "key", "old_value", "new_value")
 _Pair = tuple[ast.Column, ast.Column]
@@ -36,9 +37,9 @@ def show(client: Client, output: Output, argument: str) -> None:
         pair = Definition.of_namespace(pairs, namespace, None).pair
         missing = _missing(pairs, namespace, pair, then)
         if missing is not None:
-            output.notice(Notice(missing.message, f"{missing.hint}, so all its pairs are new"))
+            output.notice(Notice(missing.message, f"{missing.hint}, so everything in it is new"))
         rows = interrupt.watch(_changes(history, pairs, namespace, pair, then, existed=missing is None))
-        output.results.show(output, _COLUMNS, rows, "{rows}", may_stop=False)
+        output.results.show(output, _COLUMNS, rows, "{rows}", may_stop=False, naming=naming_in(client, name))
 
 
 def _read(argument: str, namespace: str, client: Client) -> tuple[str, datetime]:

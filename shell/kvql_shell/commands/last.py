@@ -68,7 +68,7 @@ def _show(recent: Recent, form: Format, output: Output) -> None:
     try:
         with Pager(output.out, command) as pager:
             if columns and form in PEOPLE:
-                write_whole(form, recent.names, _rows(recent, form, output), pager.write, output.style, columns)
+                write_whole(form, *recent.on_screen(_rows(recent, form, output)), pager.write, output.style, columns)
                 pager.write(footer(recent, Excerpt("", len(recent.kept)), columns, hints=False))
             else:
                 out = cast(TextIO, Escaped(cast(TextIO, pager)) if columns else pager)

@@ -22,6 +22,7 @@ from kvql_shell.render.messages import changes, footer, message
 
 if TYPE_CHECKING:
     from kvql_shell.display.results import Results
+    from kvql_shell.render.rows import Naming
 
 _QUERIES: Final = (ast.Select, ast.ShowKeys, ast.ShowData, ast.ShowHistory)
 """Statements that change nothing and can have a very long result."""
@@ -109,11 +110,13 @@ class Output:
         watch: Callable[[Iterable[Any]], Iterable[Any]] = iter,
         *,
         may_stop: bool = False,
+        naming: Naming | None = None,
     ) -> None:
         """Write the rows or the message of a result, then its notices.
 
         ``watch`` is a function that wraps the rows, so that Ctrl-C can end the output. With ``may_stop``, a long query
         is stopped after as many rows as a prompt can keep. In a transaction, this would make the transaction fail.
+        With ``naming``, a prompt shows the rows of tables by their columns.
         """
         documents = Documents()
         if result.columns is not None:
@@ -122,7 +125,7 @@ class Output:
             rows, foot = watch(result.rows), footer(statement)
             if self.results is not None:
                 stops = may_stop and isinstance(statement, _QUERIES)
-                self.results.show(self, names, rows, foot, may_stop=stops, declared=declared)
+                self.results.show(self, names, rows, foot, may_stop=stops, declared=declared, naming=naming)
                 if stops and (close := getattr(result.rows, "close", None)):
                     close()
             elif self.pager:
@@ -161,7 +164,7 @@ class Output:
             hint = "HINT: if the output is for a spreadsheet, add --escape-formulas"
             self.warning(f"a spreadsheet would run the cell {shorten(formulas.first)} as a formula\n{hint}")
 
-    def events(self, result: Result, interrupted: Callable[[], object]) -> None:
+    def events(self, result: Result, interrupted: Callable[[], object], naming: Naming | None = None) -> None:
         """Write the events of a WATCH as they arrive.
 
         If the watch is cancelled, raise its error. But if ``interrupted`` returns true, the user has ended the watch,
@@ -177,7 +180,8 @@ class Output:
             columns = screen_columns(self.out)
         if self.out.isatty() and self.err.isatty():
             self.info("waiting for changes; Ctrl-C ends")
-        live = Live(self.form, [column.name for column in result.columns], self.stream(), self.style, columns)
+        names = [column.name for column in result.columns]
+        live = Live(self.form, names, self.stream(), self.style, columns, naming("") if naming and columns else ())
         try:
             live.write(pages(result.rows))
         except Error as e:

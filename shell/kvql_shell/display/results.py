@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import islice
+from itertools import chain, islice
 from sys import getsizeof
 from typing import TYPE_CHECKING, Final, TextIO
 
@@ -19,11 +19,13 @@ from kvql_shell.render.screen import USUAL_SIZE, screen_size
 if TYPE_CHECKING:
     from kvql_shell.display.output import Output
     from kvql_shell.render.excerpt import Excerpt
+    from kvql_shell.render.rows import Naming
 
 KEPT_BYTES: Final = 32 << 20
 """The memory for the rows of the last result."""
 _COLUMNS_MIN: Final = 20
 _ROWS_MIN: Final = 5
+_SAMPLE_ROWS: Final = 1_000
 _OTHER_LINES: Final = 5
 """The lines on the screen besides the rows: the statement, the names of the columns, a rule, the footer, the prompt."""
 
@@ -40,7 +42,15 @@ class Recent:
     ``foot`` is the text of the last line, with ``{rows}`` for the number of rows.
     """
 
-    def __init__(self, names: Sequence[str], foot: str, rows: Iterable[Row], declared: Sequence[str] = ()) -> None:
+    def __init__(
+        self,
+        names: Sequence[str],
+        foot: str,
+        rows: Iterable[Row],
+        declared: Sequence[str] = (),
+        naming: Naming | None = None,
+    ) -> None:
+        self._naming = naming
         self.names = names
         self.declared = declared
         self.foot = foot
@@ -64,6 +74,17 @@ class Recent:
                 self._room -= getsizeof(row) + sum([getsizeof(v.text if type(v) is Json else v) for v in row])
             yield row
         self.ended = True
+
+    def on_screen(self, rows: Iterable[Row]) -> tuple[Sequence[str], Iterable[Row]]:
+        """Return the names of the columns and the rows as a screen shows them."""
+        if self._naming is None:
+            return self.names, rows
+        from kvql_shell.render.rows import view_of
+
+        rest = iter(rows)
+        sample = list(islice(rest, _SAMPLE_ROWS))
+        view = view_of(self.names, sample, self._naming, is_whole=len(sample) < _SAMPLE_ROWS)
+        return view.names, map(view.row, chain(sample, rest))
 
     @property
     def is_full(self) -> bool:
@@ -90,6 +111,7 @@ class Results:
         *,
         may_stop: bool,
         declared: Sequence[str] = (),
+        naming: Naming | None = None,
     ) -> None:
         """Write the part of a result that fits on the screen, or open the pager that the user has configured.
 
@@ -98,13 +120,14 @@ class Results:
         from kvql_shell.display.pager import Pager
         from kvql_shell.render.excerpt import ROWS_MAX, Excerpt, excerpt, write_whole
 
-        recent = self.recent = Recent(names, foot, rows, declared)
+        recent = self.recent = Recent(names, foot, rows, declared, naming)
         rows = output.shown(declared, recent, output.form)
         columns = screen_columns(output.out)
         if columns is None or output.form not in PEOPLE:
             with Pager(output.out, output.pager) as pager:
                 write_rows(output.form, names, rows, output.stream(pager), output.style, foot)
             return
+        names, rows = recent.on_screen(rows)
         if output.pager:
             with Pager(output.out, output.pager) as pager:
                 write_whole(output.form, names, rows, pager.write, output.style, columns)

@@ -34,6 +34,8 @@ TOKEN_TYPES: Final = list(dict.fromkeys(_COLOURS.values()))
 _ITEMS: Final = {
     "keyword": types.CompletionItemKind.Keyword,
     "namespace": types.CompletionItemKind.Class,
+    "table": types.CompletionItemKind.Class,
+    "view": types.CompletionItemKind.Class,
     "file": types.CompletionItemKind.File,
     "folder": types.CompletionItemKind.Folder,
     "key": types.CompletionItemKind.Value,

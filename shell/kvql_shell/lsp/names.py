@@ -20,6 +20,11 @@ class ScriptNames:
     def namespaces(self) -> list[str]:
         return list(dict.fromkeys([*self._tables, *(self._store.namespaces() if self._store else ())]))
 
+    def kind(self, name: str) -> str:
+        if name in self._tables:
+            return "table" if self.parts(name, "field") else "namespace"
+        return self._store.kind(name) if self._store else "namespace"
+
     def users(self) -> list[str]:
         return self._store.users() if self._store else []
 

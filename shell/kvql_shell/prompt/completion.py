@@ -40,6 +40,7 @@ class Names(Protocol):
     """
 
     def namespaces(self) -> list[str]: ...
+    def kind(self, name: str) -> str: ...
 
     def users(self) -> list[str]: ...
 
@@ -128,7 +129,7 @@ class KvqlCompleter(Completer):
                 yield Completion(written(name), start, display=screen.safe(name), display_meta="query of WITH")
             for name in _matching(self._names.namespaces(), prefix, exact=True):
                 shown = name if name.isalnum() else ".".join(map(quoted, name.split(".")))
-                yield Completion(shown, start, display=screen.safe(name), display_meta="namespace")
+                yield Completion(shown, start, display=screen.safe(name), display_meta=self._names.kind(name))
         if "file" in wanted.notions:
             is_quoted, closed = prefix[:1] == "'", text[cursor : cursor + 1] == "'"
             files = command_words.files(prefix if is_quoted else f"'{prefix}", start, closed=closed)

@@ -67,7 +67,14 @@ class ServerNames:
 
     def namespaces(self) -> list[str]:
         """Return the namespaces and views that the user may read. Older servers lack SHOW TABLES."""
-        return self._get(("", "tables"), ast.ShowTables()) or self._get(("", ""), ast.ShowNamespaces())
+        return _first_column(self._tables()) or self._get(("", ""), ast.ShowNamespaces())
+
+    def kind(self, name: str) -> str:
+        """Return ``table``, ``view`` or ``namespace``."""
+        return next((str(row[1]) for row in self._tables() if row[0] == name), "namespace")
+
+    def _tables(self) -> list[Any]:
+        return self._get(("", "tables"), ast.ShowTables(), list)
 
     def users(self) -> list[str]:
         """Return the users and roles that the user may see."""

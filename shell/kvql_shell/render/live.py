@@ -18,6 +18,7 @@ from kvql.values.times import EPOCH
 from kvql_shell.render import PEOPLE, Format, Row, Style, Write, begin_delimited, markdown, plural, vertical
 from kvql_shell.render.changes import change
 from kvql_shell.render.fit import BORDER, clip
+from kvql_shell.render.rows import ROW, title
 from kvql_shell.render.screen import cell
 from kvql_shell.render.table import Layout
 
@@ -33,9 +34,19 @@ class Live:
     """Writes the events of a watch, which arrive in lists. Call ``finish`` at the end, also after an error."""
 
     def __init__(
-        self, form: Format, columns: Sequence[str], out: TextIO, style: Style, screen: int | None = None
+        self,
+        form: Format,
+        columns: Sequence[str],
+        out: TextIO,
+        style: Style,
+        screen: int | None = None,
+        naming: Sequence[str] = (),
     ) -> None:
-        """Begin the output. A table fits on a screen that is ``screen`` wide; if it is None, it contains all values."""
+        """Begin the output. A table fits on a screen that is ``screen`` wide; if it is None, it contains all values.
+
+        On a screen, the columns ``naming`` name a row instead of its key.
+        """
+        self._naming = naming
         self._form = form
         self._columns = columns
         self._out = out
@@ -93,7 +104,7 @@ class Live:
         The column ``time`` contains the local time at which an event arrived. It is empty for INITIAL events. A narrow
         screen has neither this column nor ``revision``, so that the difference fits.
         """
-        names = ["time", "event", "revision", "key", "changes", "by"]
+        names = ["time", "event", "revision", ROW if self._naming else "key", "changes", "by"]
         widths = [8, 7, 8, screen // 5, 0, screen // 10]
         left_out = (2, 0) if screen < _NARROW else ()
         for column in left_out:
@@ -106,7 +117,7 @@ class Live:
         def line(row: Row) -> str:
             event, revision, key, old_value, value, by, *_ = row
             now = "" if event == "INITIAL" else time.strftime("%H:%M:%S")
-            cells = [now, event, revision, key, change(old_value, value), by]
+            cells = [now, event, revision, title(self._naming, key, value, old_value), change(old_value, value), by]
             if key is None:  # LIVE separates the pairs of WITH INITIAL from later changes
                 cells[3:] = "", "", ""
             for column in left_out:

@@ -50,10 +50,30 @@ def message(statement: ast.Statement, result: Result, *, separators: bool = Fals
     batches = " in " + count(result.completed, "commit") if result.completed else ""
     named = next((node for field in _NAMED if isinstance(node := getattr(statement, field, None), ast.Name)), None)
     return _DONE[type(statement).__name__].format(
-        pairs=count(result.row_count, "pair"),
+        pairs=count(result.row_count, noun(statement, result)),
+        kind="table" if _is_of_tables(statement, result) else "namespace",
         name=safe(result.namespace or ("" if named is None else named.text)),
         granted="revoked" if getattr(statement, "revoke", False) else "granted",
     ) + (batches if isinstance(statement, ast.Update | ast.Delete | ast.Restore) else "")
+
+
+def noun(statement: ast.Statement | None, result: Result) -> str:
+    """Return the word for one of the things that a statement has written."""
+    return "row" if _is_of_tables(statement, result) else "pair"
+
+
+def _is_of_tables(statement: ast.Statement | None, result: Result) -> bool:
+    match statement:
+        case ast.CreateNamespace():
+            return statement.table or bool(statement.fields)
+        case ast.DropNamespace():
+            return statement.table
+        case ast.DeleteKeys():  # it has no message, but its cascades are counted
+            return result.of_tables
+        case ast.Alter():  # only changes of columns are counted
+            return True
+    # the short forms name keys, also in a table
+    return result.of_tables and not isinstance(statement, ast.ShortWrite)
 
 
 def changes(statement: ast.Statement | None, result: Result) -> str | None:
@@ -68,7 +88,7 @@ def changes(statement: ast.Statement | None, result: Result) -> str | None:
         is_shown = (
             isinstance(statement, ast.Select) or len(result.changes) > 1 or result.changes[0].total > result.row_count
         )
-    return f"changed pairs: {safe(described(result.changes))}" if is_shown else None
+    return f"changed {noun(statement, result)}s: {safe(described(result.changes))}" if is_shown else None
 
 
 def footer(statement: ast.Statement | None) -> str:

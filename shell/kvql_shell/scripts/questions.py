@@ -15,12 +15,13 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeGuard
 from kvql import ast, parser
 from kvql.changes import Changes
 from kvql.commands import COMMANDS
-from kvql.errors import Error
+from kvql.errors import NO_SUCH_NAMESPACE, Error
 from kvql.names import counted
 from kvql.node import changed
 from kvql.values import quote
 from kvql_shell.render.screen import safe
 from kvql_shell.scripts import side_effects
+from kvql_shell.scripts.row_names import naming_columns
 
 if TYPE_CHECKING:
     from kvql.client import Client
@@ -163,7 +164,7 @@ def question(client: Client, statement: ast.Statement, source: str, host: Host) 
             return None
     asked = [text for one in (*writes_in_with(statement), statement) if (text := _question(client, one, source, host))]
     if is_uncounted and not isinstance(write, ast.Alter | ast.Truncate):
-        asked.append("this may change referencing tables, whose pairs could not be counted")
+        asked.append("this may change referencing tables, whose rows could not be counted")
     return "; ".join([text.removesuffix(_GO_ON) for text in asked]) + _GO_ON if asked else None
 
 
@@ -172,8 +173,12 @@ def _of_purge(client: Client, purge: ast.PurgeRows, source: str, parameters: dic
     if client.foreign is not None or client.transaction_state in ("open", "failed"):  # the statement is refused
         return None
     count = client.run(ast.DryRun(purge), parameters or None, source=source).row_count
-    name = safe(purge.namespace.text)
-    return f"this erases {count:,} pairs of {name} with their history; that is final{_GO_ON}" if count > 1 else None
+    if count < 2:
+        return None
+    name = purge.namespace.text
+    return (
+        f"this erases {counted(count, _noun(client, name))} of {safe(name)} with their history; that is final{_GO_ON}"
+    )
 
 
 def _of_undo(client: Client, undo: ast.RestoreRevision, parameters: dict[str, Any]) -> str | None:
@@ -230,17 +235,18 @@ def _of_changes(client: Client, write: ast.Statement, change: Change | None, cha
     losses = {one: one.total - one.inserted for one in changes if one.total > one.inserted}
     if change is not None and sum(losses.values()) <= (change.named or 0) < _SEVERAL:
         return None
+    totals = {
+        one: count if _changes_all(write, one.table) else _committed(client, ast.Name(one.table)) or 0
+        for one, count in losses.items()
+    }
+    if sum(losses.values()) < MANY and not any(_are_many(losses[one], totals[one]) for one in losses):
+        return None
     parts = []
-    is_many = sum(losses.values()) >= MANY
     changes_verb = "overwrites" if isinstance(write, ast.Insert) else "changes"
     for one, count in losses.items():
-        total = count if _changes_all(write, one.table) else _committed(client, ast.Name(one.table))
-        pairs = _many(count, total or 0)
-        is_many |= pairs is not None
+        pairs = _share(count, totals[one], _noun(client, one.table))
         verb = "deletes" if one.deleted == count else "changes or deletes" if one.deleted else changes_verb
-        parts.append(f"{verb} {pairs or counted(count, 'pair')} of {safe(one.table)}")
-    if not is_many:
-        return None
+        parts.append(f"{verb} {pairs} of {safe(one.table)}")
     return f"this {', and '.join(parts)}{_ending(client, {one.table: count for one, count in losses.items()})}{_GO_ON}"
 
 
@@ -300,15 +306,16 @@ def _question(client: Client, statement: ast.Statement, source: str, host: Host)
         table = ast.Source(change.namespace, alias=getattr(write, "alias", None))
         count = _number(client, ast.Select((COUNT,), source=table, where=change.where), source, parameters)
         total = _committed(client, change.namespace) if count else 0
-    pairs = _many(count or 0, total or 0)
-    if pairs is None:
+    if not _are_many(count or 0, total or 0):
         return None
+    noun = _noun(client, change.namespace.text)
+    pairs = _share(count or 0, total or 0, noun)
     if not isinstance(statement, ast.DropNamespace):
         ending = _ending(client, {change.namespace.text: count or 0})
     if change.as_of is not None and change.where is None:
         earlier = ast.Select((COUNT,), source=ast.Source(change.namespace, change.as_of))
         then = _number(client, earlier, source, parameters)
-        ending = f" with {counted(then, 'pair')}{ending}"
+        ending = f" with {counted(then, noun)}{ending}"
     return f"this {effect.format(pairs=pairs, namespace=name)}{ending}{_GO_ON}"
 
 
@@ -316,11 +323,14 @@ def _of_several(client: Client, statement: ast.Drop | ast.Truncate) -> str | Non
     """Return the question before a DROP or TRUNCATE that can reach several tables."""
     names = statement.names if isinstance(statement, ast.Drop) else (statement.namespace, *statement.others)
     counts, is_drop = [_committed(client, name) for name in names], isinstance(statement, ast.Drop)
-    pairs = _many(sum(filter(None, counts)), 0)
-    if pairs is None and (is_drop or not statement.cascade or None in counts):
+    total = sum(filter(None, counts))
+    if not total and (is_drop or not statement.cascade or None in counts):
         return None
+    nouns = {_noun(client, name.text) for name, count in zip(names, counts, strict=True) if count is not None}
+    noun = "pair" if "pair" in nouns else "row"
+    pairs = _share(total, total, noun) if total else f"all {noun}s"
     shown = safe(", ".join([name.text for name in names]))
-    effect = f"drops {shown} and deletes {pairs}" if is_drop else f"deletes {pairs or 'all pairs'} of {shown}"
+    effect = f"drops {shown} and deletes {pairs}" if is_drop else f"deletes {pairs} of {shown}"
     if statement.cascade and not is_drop:
         effect += ", and empties the referencing tables"
     # a dropped table keeps its pairs outside of the history
@@ -329,12 +339,32 @@ def _of_several(client: Client, statement: ast.Drop | ast.Truncate) -> str | Non
     return f"this {effect}{ending}{_GO_ON}"
 
 
-def _many(count: int, total: int) -> str | None:
-    """Return the words for ``count`` of the ``total`` pairs of a namespace, or None if they are too few to ask."""
-    if count and count >= total:
-        return "the only pair" if count == 1 else f"all {count:,} pairs"
-    is_many = count >= MANY or (count >= _SEVERAL and 2 * count > total)
-    return f"{count:,} of the {total:,} pairs" if is_many else None
+def _are_many(count: int, total: int) -> bool:
+    """Return whether ``count`` of the ``total`` pairs of a namespace are enough to ask."""
+    return count >= max(total, 1) or count >= MANY or (count >= _SEVERAL and 2 * count > total)
+
+
+def _share(count: int, total: int, noun: str) -> str:
+    """Return the words for ``count`` of the ``total`` pairs or rows."""
+    if not _are_many(count, total):
+        return counted(count, noun)
+    if count < total:
+        return f"{count:,} of the {total:,} {noun}s"
+    return f"the only {noun}" if count == 1 else f"all {count:,} {noun}s"
+
+
+def _noun(client: Client, name: str) -> str:
+    """Return "row" for a table, and otherwise "pair". The name must exist for the user's transaction."""
+    if client.foreign is not None:
+        return "pair"
+    try:
+        with outside(client) as other:
+            columns = naming_columns(other, name)
+    except Error as e:
+        # only the open transaction sees a table that it has created; an older server has no SHOW CREATE TABLE
+        is_own = e.sqlstate == NO_SUCH_NAMESPACE and client.transaction_state == "open"
+        columns = naming_columns(client, name) if is_own else []
+    return "row" if columns else "pair"
 
 
 def _needs_trial(write: ast.Write | None) -> TypeGuard[ast.Write]:

@@ -30,6 +30,7 @@ from kvql_shell.render.screen import cell, is_dumb, safe
 if TYPE_CHECKING:
     from kvql.client import Client
     from kvql.parser import Parsed
+    from kvql_shell.render.rows import Naming
 
 ROLLED_BACK: Final = "the open transaction is rolled back"
 _HINTED: Final = (errors.NO_SUCH_KEY, errors.NO_SUCH_NAMESPACE, errors.SYNTAX)
@@ -254,12 +255,19 @@ class Runner(runner.Runner):
     def answer(self, statement: ast.Statement | None, result: Result) -> None:
         if isinstance(statement, ast.Watch):
             self.progress.clear()
-            self.output.events(result, lambda: self.interrupt.count)
+            self.output.events(result, lambda: self.interrupt.count, self._naming(statement))
         elif result.columns is not None or result.notices or self.output.messages:
             self.progress.clear()
             outside = self.client.transaction_state == "none"
-            self.output.result(statement, result, self._watched, may_stop=outside)
+            self.output.result(statement, result, self._watched, may_stop=outside, naming=self._naming(statement))
             self._fail_in_doubt()
+
+    def _naming(self, statement: ast.Statement | None) -> Naming | None:
+        if self.ask is None:
+            return None
+        from kvql_shell.scripts.row_names import naming_for
+
+        return naming_for(self.client, statement)
 
     def _watched(self, rows: Iterable[Any]) -> Iterator[Any]:
         """Yield the rows of a result until Ctrl-C. Show the progress while they are written to a file."""

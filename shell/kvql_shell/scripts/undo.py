@@ -10,6 +10,7 @@ from kvql import ast
 from kvql.errors import Error
 from kvql.names import in_quotes
 from kvql.scripts.in_flight import is_client_side
+from kvql_shell.render.messages import noun
 
 if TYPE_CHECKING:
     from kvql.client import Client
@@ -42,7 +43,7 @@ def advise(
     elif isinstance(statement, ast.DryRun) and not is_client_side(statement):
         tell("nothing was changed")
     elif isinstance(statement, ast.Restore) and not result.row_count:
-        pair = "pair" if statement.where is None else "pair that matches"
+        pair = noun(statement, result) + ("" if statement.where is None else " that matches")
         tell(f"no {pair} has changed since then; go further back, or see the changes: \\diff 1h")
     return undo
 

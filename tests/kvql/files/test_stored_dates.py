@@ -139,5 +139,5 @@ def test_a_date_column_takes_markers_as_null(load: Importer, day: str) -> None:
 
 def test_the_shell_reports_a_new_table_beside_its_warning() -> None:
     [statement] = kvql.parse("CREATE TABLE IF NOT EXISTS t AS FROM 'a.csv'")
-    assert message(statement, Result(notices=[WarningNotice("the dates are kept")])) == "namespace t created"
+    assert message(statement, Result(notices=[WarningNotice("the dates are kept")])) == "table t created"
     assert message(statement, Result(notices=[Notice("namespace t already exists, skipping")])) is None

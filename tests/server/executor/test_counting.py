@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+import kvql
 from kvql import connect
 from kvql.changes import TableChanges, described
 from tests.servers import USERS, Server
@@ -78,7 +79,7 @@ def test_a_write_and_its_dry_run_count_alike(con: Any, write: str, begin: str) -
 def test_dry_run_keeps_its_rows_and_adds_a_notice(con: Any) -> None:
     trial = con.execute("DRY RUN DELETE FROM firms WHERE id = 1")
     assert [row[:2] for row in trial] == [("DELETE", "000000000001")]
-    assert [notice.message for notice in trial.notices] == [f"pairs that would change: {CASCADE}"]
+    assert [notice.message for notice in trial.notices] == [f"rows that would change: {CASCADE}"]
     assert con.execute("DRY RUN DELETE FROM lines").notices == []
 
 
@@ -165,7 +166,17 @@ def test_hidden_tables_and_keys_are_not_counted(served: Any, server_of: Callable
         con.execute(begin)
         trial = con.execute("DRY RUN DELETE FROM firms")
         assert [row[1] for row in trial] == ["000000000001"]
-        assert [notice.message for notice in trial.notices] == [f"pairs that would change: {seen}"]
+        assert [notice.message for notice in trial.notices] == [f"rows that would change: {seen}"]
         assert described(con.execute("DELETE FROM firms").changes) == seen
         con.execute("COMMIT")
     assert served.execute("SELECT count(*) FROM bills").fetchall() == [(14,)]
+
+
+def test_a_result_says_whether_it_concerns_tables():
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.execute("CREATE TABLE t (id integer PRIMARY KEY, n integer)")
+        con.execute("INSERT INTO docs VALUES ('a', 1)")
+        for number in range(5):  # the later executions are prepared
+            assert con.execute("INSERT INTO t VALUES (?, 0)", [number])._result.of_tables
+            assert con.execute("UPDATE t SET n = 1 WHERE id = ?", [-1 - number])._result.of_tables
+            assert not con.execute("UPDATE docs SET value = ? WHERE key = 'a'", [number])._result.of_tables

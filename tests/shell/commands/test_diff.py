@@ -48,7 +48,7 @@ def test_a_time_before_the_namespace_existed(shell: Shell) -> None:
     typed(shell, "USE shop; PUT a 1; USE other; PUT b 1, c 1; DELETE c; PUT d 2")
     shown = typed(shell, "\\diff 1h")
     assert shown.startswith("NOTICE: namespace other did not exist at ")
-    assert "\nHINT: it was created " in shown and "so all its pairs are new\n" in shown
+    assert "\nHINT: it was created " in shown and "so everything in it is new\n" in shown
     assert shown.endswith("\nPUT\tb\t\\N\t1\nPUT\td\t\\N\t2\n")
 
 

@@ -18,6 +18,9 @@ KEYS = ("apple", "apricot", "two words", "127.0.0.1", "from", "it's", "evil\x1b[
 class Known:
     """Names for completion, without a server."""
 
+    def kind(self, name: str) -> str:
+        return "namespace"
+
     def namespaces(self) -> list[str]:
         return ["shop", "main", "other"]
 

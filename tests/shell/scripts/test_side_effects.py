@@ -18,7 +18,7 @@ FIRMS = """
     INSERT INTO bills SELECT 1 + n / 19, 1.49 FROM generate_series(1, 20) n;
     USE firms;
 """
-DELETES = "deletes 1 pair of firms, and deletes 18 of the 20 pairs of bills"
+DELETES = "deletes 1 row of firms, and deletes 18 of the 20 rows of bills"
 DELETED = "1 deleted in firms, 18 deleted in bills"
 REPLACE = "INSERT OR REPLACE INTO firms VALUES (4, 'a')"
 
@@ -35,16 +35,16 @@ REPLACE = "INSERT OR REPLACE INTO firms VALUES (4, 'a')"
         (REPLACE, DELETES, f"1 inserted and {DELETED}"),
         (
             "UPDATE firms SET id = 7 WHERE id = 1",
-            "changes 1 pair of firms, and changes 18 of the 20 pairs of bills",
+            "changes 1 row of firms, and changes 18 of the 20 rows of bills",
             "1 updated in firms, 18 updated in bills",
         ),
-        ("ALTER TABLE bills ALTER total TYPE integer", "changes all 20 pairs of bills", "20 updated in bills"),
+        ("ALTER TABLE bills ALTER total TYPE integer", "changes all 20 rows of bills", "20 updated in bills"),
     ],
 )
 def test_question_and_message(prompt: Prompt, write: str, question: str, counts: str) -> None:
     prompt.run(FIRMS)
     prompt.answer = True
-    assert f"changed pairs: {counts}\n" in prompt.run(write)
+    assert f"changed rows: {counts}\n" in prompt.run(write)
     assert prompt.asked == [f"this {question}. Go on? [y/N] "]
 
 
@@ -67,4 +67,4 @@ def test_a_failed_count_is_reported_and_spares_the_transaction(prompt: Prompt, m
     monkeypatch.setattr(modes, "dry_run", too_large)
     prompt.answer = True
     assert DELETED in prompt.run(f"{FIRMS} BEGIN; DELETE FROM firms WHERE id = 1")
-    assert prompt.asked == ["this may change referencing tables, whose pairs could not be counted. Go on? [y/N] "]
+    assert prompt.asked == ["this may change referencing tables, whose rows could not be counted. Go on? [y/N] "]

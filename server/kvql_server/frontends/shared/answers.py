@@ -92,6 +92,8 @@ def fill_done(response: pb.Response, result: Result, row_count: int, transaction
     done.revision = result.revision
     if result.committed:
         done.committed = result.committed
+    if result.of_tables:
+        done.of_tables = True
     if transaction_state:
         done.transaction = transaction_state  # type: ignore[assignment]  # at run time, an enum is an int
     if result.notices:

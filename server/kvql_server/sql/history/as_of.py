@@ -381,7 +381,7 @@ async def _revision_at(
 def _before(namespace: str, record: Namespace, when: str, created_at: int = 0) -> Error:
     created = f"at {timestamp_text(from_micros(created_at))}" if created_at else f"after revision {record.since}"
     return errors.error(
-        errors.COMPACTED, f"namespace {namespace} did not exist {when}", hint=f"it was created {created}"
+        errors.COMPACTED, f"{record.noun} {namespace} did not exist {when}", hint=f"it was created {created}"
     )
 
 
@@ -390,13 +390,15 @@ def compacted(call: Call, namespace: str, record: Namespace, what: str, oldest: 
     revision or time in the message."""
     keep_us, bytes_max = retention.of(record, call.engine.history_defaults)
     if not keep_us or not bytes_max:
-        hint = f"namespace {namespace} keeps no history; to keep it: ALTER NAMESPACE {namespace} SET (history = '1h')"
+        hint = (
+            f"{record.noun} {namespace} keeps no history; to keep it: ALTER NAMESPACE {namespace} SET (history = '1h')"
+        )
     else:
         first = max(oldest, record.since + 1 if record.since else 0)
         size = "as far as its share of the disk allows" if bytes_max == base.BY_DISK else f"{bytes_max:,} bytes at most"
         kept = f"{display(timedelta(microseconds=keep_us))}, {size}"
         hint = (
-            f"the oldest revision kept is {first}; namespace {namespace} keeps {kept}; to change that: "
+            f"the oldest revision kept is {first}; {record.noun} {namespace} keeps {kept}; to change that: "
             f"ALTER NAMESPACE {namespace} SET (history = …, history_bytes = …)"
         )
     return errors.error(errors.COMPACTED, f"{what} has been compacted", hint=hint)

@@ -37,10 +37,7 @@ Row = tuple[str, str | None, str]
 
 async def show_tables(transaction: Transaction, call: Call) -> Result:
     """Carry out SHOW TABLES: list all that the user may read with SELECT."""
-    rows = [
-        (name, "view" if record.view else "table" if record.fields else "namespace", record.owner)
-        for name, record in await Schema(transaction, call).visible()
-    ]
+    rows = [(name, record.noun, record.owner) for name, record in await Schema(transaction, call).visible()]
     return Result(_TABLES, rows, len(rows))
 
 

@@ -64,8 +64,9 @@ async def drop(transaction: Transaction, call: Call) -> Result:
         if command.purge and await _purge(transaction, call, name):
             return Result()
         if command.if_exists:
-            return Result(notices=[Notice(f"namespace {name} does not exist, skipping")])
-        raise await call.access.no_such(transaction, call.principal, name)
+            noun = "table" if command.table else "namespace"
+            return Result(notices=[Notice(f"{noun} {name} does not exist, skipping")])
+        raise await call.access.no_such(transaction, call.principal, name, is_table=command.table)
     if not found.fields and not found.readers:
         return Result(notices=await put_away(transaction, call, name, {}, purge=command.purge))
     from kvql_server.statements.admin.tables import dropping, schema
@@ -105,13 +106,13 @@ async def put_away(
     transaction.put(SYSTEM_NAMESPACE, STORAGE + storage, Json.dump({}), None)
     transaction.writes.statements = statement_lines.with_storages(transaction.writes.statements, (storage,))
     if gives_way:
-        return [WarningNotice(f"the disk is full, so namespace {name} is removed at once, and cannot be restored")]
+        return [WarningNotice(f"the disk is full, so {found.noun} {name} is removed at once, and cannot be restored")]
     if not keep_us or not call.dialect.suggests_undo:
         return []
     time = display(timedelta(microseconds=keep_us))
     if call.settings.max_bytes:
         time += ", unless the store becomes full"
-    return [Notice(f"namespace {name} dropped; it can be restored for {time}", restoring(name))]
+    return [Notice(f"{found.noun} {name} dropped; it can be restored for {time}", restoring(name))]
 
 
 async def _purge(transaction: Transaction, call: Call, name: str) -> bool:
@@ -188,7 +189,7 @@ async def _check_free(transaction: Transaction, call: Call, name: str, new: str)
     hint = restoring(name, _another(new))
     if await call.access.find(transaction, call.principal, new) is None:
         raise refused(new, hint)
-    message = f"namespace {new} already exists"
+    message = f"{taken.noun} {new} already exists"
     raise errors.error(errors.DUPLICATE_NAMESPACE, message, hint=hint, part=pb.PART_NAMESPACE)
 
 

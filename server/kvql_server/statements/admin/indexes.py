@@ -217,5 +217,5 @@ async def _duplicated(transaction: Transaction, namespace: str, built: BuiltInde
     return errors.error(
         errors.KEY_EXISTS,
         f'could not create unique index "{title}"',
-        hint=next((f"several pairs have {shown(entry.value)}" for entry in entries if entry is not None), None),
+        hint=next((f"{shown(entry.value)} occurs twice" for entry in entries if entry is not None), None),
     ).about(table=namespace, constraint=title)

@@ -32,10 +32,10 @@ async def create(transaction: Transaction, call: Call) -> Result:
     record, new = await call.access.writable(transaction, call.principal, name, READ, is_table=command.table)
     if not new:
         if command.if_not_exists:
-            return Result(notices=[Notice(f"namespace {name} already exists, skipping")])
+            return Result(notices=[Notice(f"{record.noun} {name} already exists, skipping")])
         raise errors.error(
             errors.DUPLICATE_NAMESPACE,
-            f"namespace {name} already exists",
+            f"{record.noun} {name} already exists",
             hint="to keep it, write IF NOT EXISTS before the name",
             part=pb.PART_NAMESPACE,
         )

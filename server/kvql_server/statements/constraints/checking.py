@@ -355,7 +355,7 @@ class _Checker:
                 values = values_of(table.rows([entry.value]), columns)[0] if is_shown and has_columns else None
                 error = violations.duplicate(table.name, index.name, columns, values)
                 if is_shown and not has_columns:
-                    error.hint = f"a pair with {known.shown(entry.value)} already exists"
+                    error.hint = f"a row with {known.shown(entry.value)} already exists"
                 raise error
 
     async def _parents(self, table: Table, key: Constraint, rows: dict[str, Row], seen: set[Values]) -> None:

@@ -49,6 +49,7 @@ class ByKeys:
             self._namespace = namespace
             self.table = namespace * record.constrained
             self.is_table = record.constrained and bool(record.fields)
+            self._code.of_tables = bool(record.fields)
             self._code.add("io.writes = writes = []")
         return namespace, record
 

@@ -114,6 +114,7 @@ class Code:
         self.depth = 0
         self.changes = "()"
         """The code for ``Result.changes``."""
+        self.of_tables = False
         self.columns: tuple[ResultColumn, ...] | None = None
         self.described: Any = None
         """As ``Call.described``."""
@@ -233,7 +234,7 @@ class Code:
         if "now" in _NAME.findall("\n".join(body)):
             body.insert(0, "now = io.direct.time")
         columns = self.bind(self.columns)
-        rest = f"None, {completed}, 0, [], (), {self.changes}"
+        rest = f"None, {completed}, 0, [], (), {self.changes}, 0, {self.of_tables}"
         result = f"Result({columns}, {rows}, {number}, notices, io.direct.revision, {rest})"
         head = f"def run(io, {', '.join(self._parameters.values())}):"
         source = "\n ".join([head, *dict.fromkeys(self._checks), *body, f"return {result}"])

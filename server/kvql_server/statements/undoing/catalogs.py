@@ -53,8 +53,7 @@ class Relation(NamedTuple):
 
     @property
     def title(self) -> str:
-        kind = "view" if self.record.view else "table" if self.record.fields else "namespace"
-        return f"{kind} {self.name}"
+        return f"{self.record.noun} {self.name}"
 
 
 class Definitions:

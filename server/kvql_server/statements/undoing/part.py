@@ -99,6 +99,7 @@ class PartUndo:
             stays_dropped = id in report.withdrawn and id in now.dropped and id not in after.live
             if stays_dropped and (count := self._call.engine.size(table.storage)[0]):
                 report.left[f"the dropped {table.title}"] += count
+                report.has_documents |= not table.record.fields
             if id in report.withdrawn and id in self._changed and id in after.live and id in now.live:
                 report.notices.append(Notice(f"the definition of {now.live[id].title} is not undone"))
         report.hint = advice.beside(commits, report)

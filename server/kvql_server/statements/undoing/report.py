@@ -147,6 +147,8 @@ class Report:
         self.is_stuck = False
         """Whether skipping cannot resolve the conflicts."""
         self.has_merged_rows = False
+        self.has_documents = False
+        """Whether a namespace without columns takes part. Otherwise the pairs are called rows."""
         self.lists = call.request.mode == pb.MODE_DRY_RUN
         self.rows: list[tuple[Any, ...]] = []
         """The result of DRY RUN."""
@@ -243,28 +245,30 @@ class Report:
         self.rows += older.rows
         self.notices += older.notices
         self.hint = "; ".join(filter(None, [self.hint, older.hint]))
+        self.has_documents |= older.has_documents
         self.pairs += older.pairs
         self.expired += older.expired
 
     def finish(self, of_commits: Sequence[Notice]) -> None:
         """Add the notices about all that was not simply undone, after some about the commits."""
         notices = self.notices
+        noun = "pair" if self.has_documents else "row"
         if self.expired:
-            message = f"not restored, because the time to live has passed: {counted(self.expired, 'pair')}"
+            message = f"not restored, because the time to live has passed: {counted(self.expired, noun)}"
             notices.append(Notice(message, "RESTORE FROM … AS OF starts the time to live again"))
         notices += of_commits
         if (tally := self.written_later).count:
-            message = f"undone, although written later: {counted(tally.count, 'pair')}: {tally.places}"
+            message = f"undone, although written later: {counted(tally.count, noun)}: {tally.places}"
             notices.append(Notice(message, "check them: a later commit may have meant the same values, or used them"))
         if (tally := self.last_copies).count:
             message = f"removed the copies of data that later commits have deleted: {counted(tally.count, 'row')}"
             hint = "they may be the last ones; to keep them, undo with ON CONFLICT DO NOTHING instead"
             notices.append(Notice(f"{message}: {tally.places}", hint))
         if self._kept.count:
-            pairs = counted(self._kept.count, "pair")
+            pairs = counted(self._kept.count, noun)
             notices.append(Notice(f"later changes kept in {pairs}{self._kept.by_column}: {self._kept}"))
         if self.left:
-            tables = listed([f"{counted(count, 'pair')} of {name}" for name, count in self.left.items()])
+            tables = listed([f"{counted(count, noun)} of {name}" for name, count in self.left.items()])
             notices.append(Notice(f"not undone, because they belong to a skipped definition: {tables}"))
         if self.skipped.count:
             message = f"{counted(self.skipped.count, 'conflict')} skipped{self.skipped.by_kind}: {self.skipped}"

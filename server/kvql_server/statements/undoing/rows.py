@@ -61,6 +61,7 @@ class PairUndo:
         self._transaction = schema.transaction
         self._commits = commits
         self._report = report
+        report.has_documents |= not target.fields
         self.id = relation.id
         self.name = name
         self.target = target

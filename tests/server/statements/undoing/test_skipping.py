@@ -43,7 +43,7 @@ def test_a_swapped_table_keeps_its_rows(live: Store, skip: str) -> None:
     assert "because of 3 conflicts" in error.message
     notices = said(live, undo + skip)
     assert "4 conflicts skipped (3 rows, 1 definition)" in notices and error.hint in notices
-    assert "4 pairs of live, 5 pairs of the dropped table live" in notices
+    assert "4 rows of live, 5 rows of the dropped table live" in notices
     assert live(f"{error.hint}; SELECT (SELECT count(*) FROM live), (SELECT count(*) FROM live_old)") == [(7, 5)]
 
 
@@ -65,7 +65,7 @@ def test_a_new_person_gets_no_old_card(accident: str, later: str) -> None:
         undo = store.happen(accident)
         store(later)
         state = store.state()
-        assert "2 pairs of" in said(store, undo + SKIPS[0])
+        assert "2 rows of" in said(store, undo + SKIPS[0])
         assert store.state() == state
 
 
@@ -206,4 +206,4 @@ def test_old_values_stay_out_of_a_type_that_cannot_go_back(store: Store) -> None
 def test_rows_that_were_written_later_are_counted(store: Store) -> None:
     undo = store.happen("UPDATE orders SET state = 'cancelled'")
     store("UPDATE orders SET state = 'cancelled' WHERE id = 2; ALTER TABLE orders ADD vat int DEFAULT 7")
-    assert said(store, undo).startswith("undone, although written later: 1 pair: orders (id)=(2) ")
+    assert said(store, undo).startswith("undone, although written later: 1 row: orders (id)=(2) ")

@@ -23,7 +23,7 @@ const SHORTCUTS = {
   Digit2: ["History", () => showView("history")],
   Digit3: ["Status", () => showView("status")],
   KeyT: ["Timeline of all commits, and undo", () => showView("timeline")],
-  KeyN: ["Find a namespace", () => byId("filter").select()],
+  KeyN: ["Find a table or namespace", () => byId("filter").select()],
   KeyQ: ["Earlier queries", () => (showView("query", false), byId("earlier").click())],
   KeyR: ["Go to the rows", focusRows],
   KeyC: ["Show or hide the chart", togglePicture],

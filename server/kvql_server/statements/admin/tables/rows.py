@@ -47,8 +47,8 @@ async def expire(schema: Schema, table: str) -> bool:
 
 
 def has_nulls(table: str, column: str) -> Error:
-    message = f"column {column} of namespace {table} contains null values"
-    hint = "add a DEFAULT for the existing pairs, or leave out NOT NULL"
+    message = f"column {column} of table {table} contains null values"
+    hint = "add a DEFAULT for the existing rows, or leave out NOT NULL"
     return errors.error(errors.NOT_NULL, message, hint=hint).about(table=table, column=column)
 
 

@@ -114,12 +114,12 @@ def test_the_preview_counts_cascades(admin, console):
     admin.run(FIRMS)
     try:
         console.run("DELETE FROM firms WHERE id = 1")
-        expect(console["dialog"]).to_contain_text("This changes 6 pairs in 4 tables")
+        expect(console["dialog"]).to_contain_text("This changes 6 rows in 4 tables")
         expect(console["dialog"]).to_contain_text(CASCADE)
         console.answer()
         expect(console["#messages"]).to_contain_text(CASCADE)
-        expect(console["#summary"]).to_contain_text("6 pairs changed")
+        expect(console["#summary"]).to_contain_text("6 rows changed")
         console.run("ALTER TABLE bills ALTER total TYPE integer")
-        expect(console["dialog"]).to_contain_text("This changes 16 pairs")
+        expect(console["dialog"]).to_contain_text("This changes 16 rows")
     finally:
         admin.run("DROP TABLE firms, bills, lines, notes")

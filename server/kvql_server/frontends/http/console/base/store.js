@@ -1,6 +1,7 @@
 // Holds what all parts of the page share: the namespaces, and the one in use.
 
 import { rows } from "./api.js";
+import { changesOf } from "./counts.js";
 import { numberOf } from "./values.js";
 import { quoted } from "./words.js";
 
@@ -26,6 +27,17 @@ class Store extends EventTarget {
     return this.namespaces.some((one) => one.name === name && one.isView);
   }
 
+  /** Returns "row" if all names are tables, and otherwise "pair". */
+  noun(...names) {
+    const isTable = (name) => this.namespaces.some((one) => one.name === name && one.isTable);
+    return names.length > 0 && names.every(isTable) ? "row" : "pair";
+  }
+
+  /** Returns the word for the things that results have changed. */
+  nounOf(results) {
+    return this.noun(...changesOf(results).map(({ table }) => table));
+  }
+
   use(name) {
     if (name === this.namespace) return;
     this.namespace = name;
@@ -39,8 +51,9 @@ class Store extends EventTarget {
   }
 
   /**
-   * Returns the declared `columns` of a namespace, their names as `fields`, its `constraints`, and the expressions for
-   * `key` and `value`, which fields can hide. It never fails: the query that follows reports the error.
+   * Returns the declared `columns` of a namespace, their names as `fields`, its `constraints`, the columns for
+   * `naming` a row, and the expressions for `key` and `value`, which fields can hide. It never fails: the query that
+   * follows reports the error.
    */
   async shapeOf(name) {
     const described = this.#described.get(name) ?? (await rows(`DESCRIBE ${quoted(name)}`).catch(() => []));
@@ -57,13 +70,25 @@ class Store extends EventTarget {
       fields.some((one) => one.toLowerCase() === word) ? `key.${word}` : word,
     );
     const constraints = of("constraint").map((row) => row[2]);
-    return { columns, fields, constraints, key, value, isView: of("view").length > 0 };
+    const naming = primaryKey(constraints) ?? fields;
+    return { columns, fields, constraints, naming, key, value, isView: of("view").length > 0 };
+  }
+
+  /** Returns a map with the shapes of some namespaces. */
+  async shapesOf(names) {
+    const unique = [...new Set(names.filter(Boolean))];
+    return new Map(await Promise.all(unique.map(async (name) => [name, await this.shapeOf(name)])));
   }
 
   async read() {
     const found = await rows("SHOW NAMESPACES");
     const tables = await rows("SHOW TABLES").catch(() => []); // an older server has none
-    this.namespaces = found.map(([name, , count]) => ({ name, count: numberOf(count) }));
+    const kinds = new Map(tables);
+    this.namespaces = found.map(([name, , count]) => ({
+      name,
+      count: numberOf(count),
+      isTable: kinds.get(name) === "table",
+    }));
     for (const [name, kind] of tables) if (kind === "view") this.namespaces.push({ name, count: NaN, isView: true });
     this.dispatchEvent(new Event("namespaces"));
   }
@@ -74,6 +99,11 @@ class Store extends EventTarget {
     this.dispatchEvent(new Event("written"));
     await this.read().catch(() => {});
   }
+}
+
+function primaryKey(constraints) {
+  const [, list] = constraints.find((text) => text.startsWith("PRIMARY KEY"))?.match(/\(((?:"[^"]*"|[^")])*)\)/) ?? [];
+  return list?.match(/(?:"[^"]*")+|[^\s,]+/g).map((name) => name.replace(/^"|"$/g, "").replaceAll('""', '"'));
 }
 
 export const store = new Store();

@@ -22,9 +22,10 @@ export class Listing {
 
   /** `shape` comes from `store.shapeOf`. */
   static ofNamespace(name, { key, fields, isView }) {
-    const first = key === "key" ? key : `${key} AS ${quoted(key)}`;
+    // in a table, the key only finds a row again, so it comes after the columns
+    const last = key === "key" ? key : `${key} AS ${quoted(key)}`;
     if (isView) return new Listing({ source: quoted(name) });
-    return new Listing({ source: quoted(name), namespace: name, key, columns: fields.length ? `${first}, *` : "*" });
+    return new Listing({ source: quoted(name), namespace: name, key, columns: fields.length ? `*, ${last}` : "*" });
   }
 
   static ofQuery(text, namespace) {

@@ -3,6 +3,7 @@
 import { query } from "../base/api.js";
 import { changesOf, described, pairsIn } from "../base/counts.js";
 import { byId, el, fill, latest, message, sleep, toast } from "../base/dom.js";
+import { store } from "../base/store.js";
 import { shown } from "../base/values.js";
 import { counted, cut, duration, number } from "../base/words.js";
 import { showBrowsing } from "./browsing.js";
@@ -47,7 +48,8 @@ export function showResults(results, { error, seconds }) {
   const notices = results.flatMap((result) => result.notices ?? []).slice(0, NOTICES_MAX);
   const writes = results.filter(({ columns }) => !columns);
   const changes = changesOf(writes);
-  if (changes.length > 1 && !error) notices.push({ message: `changed pairs: ${described(changes)}` });
+  const noun = store.nounOf(writes);
+  if (changes.length > 1 && !error) notices.push({ message: `changed ${noun}s: ${described(changes)}` });
   fill(
     byId("messages"),
     error && message(error),
@@ -59,15 +61,14 @@ export function showResults(results, { error, seconds }) {
     select(result, true);
     tables.forEach((one, at) => byId("which").children[at].setAttribute("aria-pressed", one === result));
     const rows = result && sizeOf(result);
-    const parts = [rows, changed > 0 && !error && `${counted(changed, "pair")} changed`, duration(seconds)];
+    const parts = [rows, changed > 0 && !error && `${counted(changed, noun)} changed`, duration(seconds)];
     fill(byId("summary"), parts.filter(Boolean).join(" · "));
   };
   const tab = (result) =>
     el("button", { title: "The result of this statement", onclick: () => show(result) }, results.indexOf(result) + 1);
   fill(byId("which"), tables.map(tab)).hidden = tables.length < 2;
   show(tables.at(-1));
-  if (!tables.length)
-    fill(byId("nothing"), !error && el("b", changed ? `${counted(changed, "pair")} changed` : "Done"));
+  if (!tables.length) fill(byId("nothing"), !error && el("b", changed ? `${counted(changed, noun)} changed` : "Done"));
 }
 
 /** Shows a text in place of results. */
@@ -153,7 +154,11 @@ async function inspect(row, at, opens) {
     fill(
       pair,
       now.tools,
-      isNewer && message({ message: "this pair has changed since the query; below is its new value" }, "notice"),
+      isNewer &&
+        message(
+          { message: `this ${store.noun(listing.namespace)} has changed since the query; below is its new value` },
+          "notice",
+        ),
     );
     if (isNewer)
       fill(

@@ -38,6 +38,17 @@ function line([path, before, after]) {
   );
 }
 
+/** Returns a text such as `(id)=(7)` for the first of `values` that is a row of a table, or else the key. */
+export function titleOf(shape, key, ...values) {
+  const naming = shape?.naming ?? [];
+  for (const value of naming.length ? values.filter(isObject) : []) {
+    const cells = new Map(members(value));
+    if (naming.every((name) => cells.has(name)))
+      return `(${naming.join(", ")})=(${naming.map((name) => shown(cells.get(name), 60)).join(", ")})`;
+  }
+  return key;
+}
+
 /** Returns a list item for an event such as UPDATE. `aside` stands at the end of its first line. */
 export function change(event, key, before, after, aside) {
   const colour = COLOURS[event] ?? "changed";

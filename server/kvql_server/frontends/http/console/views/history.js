@@ -5,7 +5,7 @@ import { byId, el, fill, latest, message, sleep, toast } from "../base/dom.js";
 import { store } from "../base/store.js";
 import { timeOf } from "../base/values.js";
 import { counted, cut, number, quoted, when } from "../base/words.js";
-import { areSame, change } from "./changes.js";
+import { areSame, change, titleOf } from "./changes.js";
 import { confirmChanges } from "./preview.js";
 
 const COMMITS_MAX = 200;
@@ -18,7 +18,10 @@ export async function showHistory() {
   try {
     const commits = store.has(namespace) ? await commitsOf(quoted(namespace), signal) : null;
     if (commits?.length) return drawHistory(namespace, commits);
-    fill(view, el("p.card.empty", commits ? `${namespace} has no history.` : "Choose a namespace to see its history."));
+    fill(
+      view,
+      el("p.card.empty", commits ? `${namespace} has no history.` : "Choose a table or namespace to see its history."),
+    );
   } catch (error) {
     if (!signal.aborted) fill(view, el("div.card", message(error)));
   }
@@ -141,21 +144,24 @@ export async function compare(namespace, from, to, { signal, isFirst, aside }) {
     const [before, after] = await Promise.all([isFirst ? new Map() : state(from), state(to)]);
     const different = keys.filter((key) => to || !areSame(before.get(key), after.get(key)));
     const event = (key) => (!after.has(key) ? "DELETE" : before.has(key) ? "UPDATE" : "PUT");
-    const items = different.map((key) => change(event(key), key, before.get(key), after.get(key), aside?.(key)));
-    return { items, more: listed[0].rows[0][0] - keys.length };
+    const items = different.map((key) => {
+      const title = titleOf(shape, key, after.get(key), before.get(key));
+      return change(event(key), title, before.get(key), after.get(key), aside?.(key));
+    });
+    return { items, more: listed[0].rows[0][0] - keys.length, noun: store.noun(namespace) };
   } catch (error) {
     return { items: [], error };
   }
 }
 
-function drawChanges(card, title, { items, more = 0, error }, nothing) {
+function drawChanges(card, title, { items, more = 0, noun, error }, nothing) {
   const list = el(
     "ol.changes",
     { tabindex: 0, "aria-label": title },
     items,
     more > 0 && el("li.muted", `and ${number(more)} more`),
   );
-  const size = el("span.muted", items.length + more > 0 && counted(items.length + more, "pair"));
+  const size = el("span.muted", items.length + more > 0 && counted(items.length + more, noun));
   fill(
     card,
     el("div.bar", el("h2", title), size),
@@ -169,7 +175,7 @@ async function restore(namespace, revision, key) {
   const options = { params: key === undefined ? [] : [key] };
   try {
     if (!(await confirmChanges([{ text, writes: true, dry_run: true }], options))) return;
-    toast(`${counted((await query(text, options))[0].row_count, "pair")} restored`);
+    toast(`${counted((await query(text, options))[0].row_count, store.noun(namespace))} restored`);
     await store.written();
     await showHistory();
   } catch (error) {

@@ -4,7 +4,7 @@ import { watch } from "../base/api.js";
 import { byId, el, fill, latest, message } from "../base/dom.js";
 import { store } from "../base/store.js";
 import { number } from "../base/words.js";
-import { change } from "./changes.js";
+import { change, titleOf } from "./changes.js";
 
 const SHOWN_MAX = 100;
 const REDRAW_MS = 100;
@@ -34,7 +34,7 @@ async function follow() {
   if (byId("live").hidden || document.hidden || isPaused) return;
   if (!store.has(namespace)) {
     own.place = {};
-    return note("Choose a namespace to see its changes.");
+    return note("Choose a table or namespace to see its changes.");
   }
   if (store.isView(namespace)) return note("A view has no changes of its own. Choose one of its tables.");
   own.isFollowing = true;
@@ -69,12 +69,14 @@ function note(...content) {
   fill(byId("live-note"), content).hidden = !content[0];
 }
 
-function draw(own) {
+async function draw(own) {
+  const shape = store.noun(own.namespace) === "row" ? await store.shapeOf(own.namespace) : null;
   own.drawing = null;
   if (own !== feed) return;
   const list = byId("events");
   for (const { event, key, old_value, value, by, revision } of own.waiting.splice(0)) {
-    list.prepend(change(event, key, old_value, value, el("span.muted", { title: `revision ${revision}` }, by)));
+    const title = titleOf(shape, key, value, old_value);
+    list.prepend(change(event, title, old_value, value, el("span.muted", { title: `revision ${revision}` }, by)));
   }
   while (list.children.length > SHOWN_MAX) list.lastChild.remove();
   fill(byId("live-count"), own.count > SHOWN_MAX ? `last ${SHOWN_MAX} of ${number(own.count)}` : own.count);

@@ -6,16 +6,17 @@ import { dialog, el, fill, message, toast } from "../base/dom.js";
 import { store } from "../base/store.js";
 import { indented, literal, textOf, typeOf } from "../base/values.js";
 import { counted, cut, quoted } from "../base/words.js";
+import { titleOf } from "./changes.js";
 import { changedRowInputs, fitsColumns, newRowInputs, textArea } from "./columns.js";
 import { remember } from "./earlier.js";
 import { confirmChanges } from "./preview.js";
 
 const TYPES = ["json", "text", "integer", "decimal", "float", "boolean", "timestamp", "bytes", "null"];
 const UNITS = ["seconds", "minutes", "hours", "days"];
-const CHANGED = {
-  message: "somebody else has changed or deleted this pair, so nothing was written",
+const changed = () => ({
+  message: `somebody else has changed or deleted this ${store.noun(store.namespace)}, so nothing was written`,
   hint: "open its row again to see it as it is now",
-};
+});
 
 /** Reads a pair again. Returns its `value`, its `revision`, and `tools` that call `onChanged` after a change. */
 export async function openPair(namespace, key, onChanged) {
@@ -26,23 +27,19 @@ export async function openPair(namespace, key, onChanged) {
   const [found] = await read("key.revision").catch((error) =>
     error.sqlstate === "0A000" ? read("NULL") : Promise.reject(error),
   );
-  if (!found) throw new Failure({ message: "this pair no longer exists" });
+  if (!found) throw new Failure({ message: `this ${store.noun(namespace)} no longer exists` });
   const [value, expiresAt, revision] = found;
   const where = `${byKey} AND ${revision === null ? `value = ${literal(value)}` : `key.revision = ${literal(revision)}`}`;
+  const title = cut(titleOf(shape, key, value), 60);
   const edit = () => {
     const byColumn = fitsColumns(value, shape.columns);
     const { inputs, written } = byColumn ? changedRowInputs(shape.columns, value) : valueInputs(value);
     const assignments = () => (byColumn ? written() : `${shape.value} = ${written()}`);
-    ask(`Edit ${cut(key, 60)}`, inputs, () => `UPDATE ${name} SET ${assignments()}\n${where}`, onChanged);
+    ask(`Edit ${title}`, inputs, () => `UPDATE ${name} SET ${assignments()}\n${where}`, onChanged);
   };
   const expire = () => {
     const { inputs, written } = timeInputs();
-    ask(
-      `Expire ${cut(key, 60)}`,
-      inputs,
-      () => `UPDATE ${name} SET key.ttl = ${written() ?? "NULL"}\n${where}`,
-      onChanged,
-    );
+    ask(`Expire ${title}`, inputs, () => `UPDATE ${name} SET key.ttl = ${written() ?? "NULL"}\n${where}`, onChanged);
   };
   const problem = el("div");
   const remove = () => carryOut(`DELETE FROM ${name}\n${where}`, problem, onChanged);
@@ -117,11 +114,11 @@ function ask(title, inputs, statement, onChanged) {
 async function carryOut(text, problem, onChanged) {
   fill(problem);
   try {
-    if (!(await confirmChanges([{ text, writes: true, dry_run: true }], {}, { showsText: true, ifNone: CHANGED })))
+    if (!(await confirmChanges([{ text, writes: true, dry_run: true }], {}, { showsText: true, ifNone: changed() })))
       return;
     const results = await query(text);
-    if (!results[0].row_count) throw new Failure(CHANGED);
-    const done = `${counted(pairsIn(results), "pair")} changed`;
+    if (!results[0].row_count) throw new Failure(changed());
+    const done = `${counted(pairsIn(results), store.nounOf(results))} changed`;
     remember(text, store.namespace, done);
     toast(done);
     store.written();

@@ -3,8 +3,9 @@
 import { Failure, query } from "../base/api.js";
 import { changesOf, pairsIn } from "../base/counts.js";
 import { dialog, el, message } from "../base/dom.js";
+import { store } from "../base/store.js";
 import { counted, cut, number } from "../base/words.js";
-import { change } from "./changes.js";
+import { change, titleOf } from "./changes.js";
 
 const SHOWN_MAX = 100;
 const PREFIX = "DRY RUN ";
@@ -44,7 +45,8 @@ export async function confirmChanges(statements, options, { showsText, ifNone } 
   const tables = changesOf(previews);
   const count = pairsIn(previews);
   if (ifNone && !failure && !count) throw new Failure(ifNone);
-  const shown = previews.flatMap(({ rows }) => rows).slice(0, SHOWN_MAX);
+  const shown = await titled(previews);
+  const noun = tables.length ? store.nounOf(previews) : store.noun(store.namespace);
   const others = statements.filter(({ writes, dry_run }) => writes && !(dry_run && text && !failure));
   const notices = previews.flatMap((result) => result.notices ?? []).slice(0, SHOWN_MAX);
   const isRisky =
@@ -68,7 +70,7 @@ export async function confirmChanges(statements, options, { showsText, ifNone } 
       shown.map((row) => change(...row)),
     ),
     count > shown.length && el("p.muted", `and ${number(count - shown.length)} more`),
-    previews.length > 0 && !count && !shown.length && el("p.muted", "The dry run has found no pair to change."),
+    previews.length > 0 && !count && !shown.length && el("p.muted", `The dry run has found no ${noun} to change.`),
   );
   const apply = el(
     isRisky ? "button.danger" : "button.primary",
@@ -78,7 +80,7 @@ export async function confirmChanges(statements, options, { showsText, ifNone } 
   );
   const cancel = el("button", { onclick: () => made.close() }, "Cancel ", el("kbd", "Esc"));
   const where = tables.length > 1 ? ` in ${counted(tables.length, "table")}` : "";
-  const title = previews.length ? `This changes ${counted(count, "pair")}${where}` : "Carry this out?";
+  const title = previews.length ? `This changes ${counted(count, noun)}${where}` : "Carry this out?";
   const made = dialog(
     "dialog.wide",
     title,
@@ -88,6 +90,17 @@ export async function confirmChanges(statements, options, { showsText, ifNone } 
   // a key that is still held down from Ctrl+Enter must not confirm
   made.addEventListener("keydown", (event) => event.repeat && event.key === "Enter" && event.preventDefault());
   return new Promise((resolve) => made.addEventListener("close", () => resolve(made.returnValue === "apply")));
+}
+
+/** Returns the first changes of the previews, with the primary key of a row in the place of its key. */
+async function titled(previews) {
+  // only an undo names the table of each row; other statements count their own table first
+  const all = previews.flatMap(({ rows, changes }) => rows.map((row) => [row[4] ?? changes?.[0]?.table, row]));
+  const first = all.slice(0, SHOWN_MAX);
+  const shapes = await store.shapesOf(first.map(([table]) => table));
+  return first.map(([table, [event, key, before, after, ...rest]]) => {
+    return [event, titleOf(shapes.get(table), key, before, after), before, after, ...rest];
+  });
 }
 
 const withoutPassword = ({ text }) => cut(text.replace(/(\bPASSWORD\b).*/is, "$1 …"), 300);

@@ -47,7 +47,7 @@ async function read(namespace) {
   const top = await summarize("*");
   const size = top[0]?.[2] ?? 0;
   const sample = isSpread
-    ? `a random sample of ${number(size)} pairs`
+    ? `a random sample of ${number(size)} ${store.noun(namespace)}s`
     : !isWhole && size === SAMPLE && `the first ${number(size)} rows`;
   const [fields, left] = [[], []];
   const add = async (row, name, expression, depth) => {

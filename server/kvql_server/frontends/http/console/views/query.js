@@ -157,7 +157,11 @@ async function carryOut(task, explains) {
   remember(
     task.typed,
     task.namespace,
-    last?.columns ? sizeOf(last) : last?.row_count > 0 ? `${counted(pairsIn([last]), "pair")} changed` : "done",
+    last?.columns
+      ? sizeOf(last)
+      : last?.row_count > 0
+        ? `${counted(pairsIn([last]), store.nounOf([last]))} changed`
+        : "done",
   );
   showResults(results, { seconds: (performance.now() - task.begun) / 1000 });
   store.use(results.findLast(({ namespace }) => namespace)?.namespace ?? store.namespace);

@@ -29,6 +29,10 @@ function keepingFocus(draw) {
 }
 
 function drawNamespaces(onQuery) {
+  const names = store.namespaces.filter(({ isView }) => !isView).map(({ name }) => name);
+  const hasTables = names.some((name) => store.noun(name) === "row");
+  const label = `Find a ${store.noun(...names) === "row" ? "table" : hasTables ? "table or namespace" : "namespace"}`;
+  Object.assign(byId("filter"), { placeholder: label, ariaLabel: label });
   const wanted = byId("filter").value.toLowerCase();
   const found = store.namespaces.filter(({ name }) => name.toLowerCase().includes(wanted));
   const item = ({ name, count }) => {
@@ -37,7 +41,7 @@ function drawNamespaces(onQuery) {
       store.use(name);
       onQuery(null);
     };
-    const size = count >= 0 && el("span.muted", { title: `${number(count)} pairs` }, short(count));
+    const size = count >= 0 && el("span.muted", { title: `${number(count)} ${store.noun(name)}s` }, short(count));
     return el(
       "li",
       el("button.namespace", { "aria-current": isUsed, "data-item": name, onclick }, el("span.cut", name), size),

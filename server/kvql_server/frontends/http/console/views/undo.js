@@ -4,7 +4,7 @@ import { query } from "../base/api.js";
 import { dialog, el, fill, latest, message, toast } from "../base/dom.js";
 import { store } from "../base/store.js";
 import { counted, number } from "../base/words.js";
-import { change } from "./changes.js";
+import { change, titleOf } from "./changes.js";
 import { OF_DRY_RUN } from "./preview.js";
 
 const SHOWN_MAX = 100;
@@ -40,6 +40,9 @@ export function undo(what, statement, onDone) {
     fill(content, el("p.muted", "Looking for conflicts…"));
     try {
       const [result] = await query(`DRY RUN ${statement}${clause}`, { signal });
+      const shapes = await store.shapesOf(result.rows.filter(([, key]) => key !== null).map((row) => row[4]));
+      if (signal.aborted) return;
+      for (const row of result.rows) row[1] = titleOf(shapes.get(row[4]), row[1], row[2], row[3]);
       if (clause === SKIP) conflicts = result.rows.filter((row) => row[5] !== null);
       // without the clause, a conflict that arises after the preview fails the statement
       text = conflicts.length ? statement + clause : statement;

@@ -137,7 +137,7 @@ function showFile(file, onImported) {
       isImporting = false;
       await store.written();
       onImported(chosen.namespace);
-      const done = `${counted(report.row_count, "pair")} imported`;
+      const done = `${counted(report.row_count, store.noun(chosen.namespace))} imported`;
       if (!rejected) {
         toast(done);
         return made.close();
