@@ -1,4 +1,4 @@
-"""Carry out a request by its prepared function, in the transaction that the executor has given it (ADR 31)."""
+"""Carry out a request by its prepared function or its kept plan, in a transaction of the executor (ADR 31)."""
 
 from __future__ import annotations
 
@@ -15,7 +15,17 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.errors import Unusual
 from kvql_server.request import context
 from kvql_server.request.context import Call
-from kvql_server.statements.prepared.kept import BYTES_MAX, SLOW_S, Kept, Prepared, Statement, essence, shape_of
+from kvql_server.statements.prepared.kept import (
+    BYTES_MAX,
+    PLAN_BYTES_MAX,
+    SLOW_S,
+    Kept,
+    Plans,
+    Prepared,
+    Statement,
+    essence,
+    shape_of,
+)
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.converted import as_stored
 from kvql_server.transaction.direct import Reader, TransactionReader, reader_of
@@ -23,6 +33,8 @@ from kvql_server.transaction.fetching import Fetched
 
 T = TypeVar("T")
 _FETCHES_MAX: Final = 4
+_MANY_HOLES: Final = 64
+"""Above this number, a query takes much memory even before it has a plan."""
 _NO_SHIELD: Final = nullcontext()
 
 
@@ -49,8 +61,9 @@ async def _run(kept: Kept, transaction: Transaction, call: Call) -> Result | Non
         return None
     if (command == "write" and not given.values.expressions) or transaction.writes.cleared or request.export:
         return None
-    io = _reader(transaction, call, weighs=is_shared)
-    if io is None or request.inputs or request.locks_rows or request.ByteSize() > BYTES_MAX:
+    size = request.ByteSize()
+    io = None if request.locks_rows or size > BYTES_MAX else _reader(transaction, call, weighs=is_shared)
+    if request.inputs or (io is None and (command != "select" or size > PLAN_BYTES_MAX)):
         return None
     try:
         shape, values = shape_of(request, call.lane.namespace)
@@ -58,16 +71,67 @@ async def _run(kept: Kept, transaction: Transaction, call: Call) -> Result | Non
         return None
     call.shape = shape
     statement = kept.statement(call.principal, shape)
-    call.lane.unprepared += [statement] * (not statement.variants)
-    return await _call(kept, transaction, call, io, statement, values, prepares=True)
+    result = None
+    if io is not None:
+        call.lane.unprepared += [statement] * (not statement.variants)
+        result = await _call(kept, transaction, call, io, statement, values, prepares=True)
+    if result is None and command == "select":
+        result = await _by_kept_plan(transaction, call, statement.plans, values)
+        result = result or await _by_new_plan(kept, transaction, call, statement.plans, values)
+    return result
 
 
 async def repeat(kept: Kept, transaction: Transaction, call: Call, shape: bytes, values: list[Any]) -> Result | None:
-    """Carry out the request of ``call`` with other values in its holes, if it has a function already."""
+    """Carry out the request of ``call`` with other values in its holes, if it has a function or a plan already."""
     statement = kept.statement(call.principal, shape)
-    if not statement.variants or transaction.writes.cleared or not (io := _reader(transaction, call, weighs=True)):
+    if transaction.writes.cleared:
         return None
-    return await _call(kept, transaction, call, io, statement, values, prepares=False)
+    if statement.variants and (io := _reader(transaction, call, weighs=True)):
+        result = await _call(kept, transaction, call, io, statement, values, prepares=False)
+        if result is not None:
+            return result
+    if not statement.plans.idle or statement.is_nearly_due:  # only a whole request can become a function
+        return None
+    transaction.reading.used_columns = False
+    result = await _by_kept_plan(transaction, call, statement.plans, values)
+    if result is not None and not statement.variants:
+        statement.missed()
+        if transaction.reading.used_columns:
+            statement.postpone()
+    return result
+
+
+async def _by_kept_plan(transaction: Transaction, call: Call, plans: Plans, values: list[Any]) -> Result | None:
+    for plan in [one for one in plans.idle if one.takes(values)]:
+        if plan not in plans.idle:  # another request has taken it meanwhile
+            continue
+        plans.idle.remove(plan)
+        if await plan.begin(transaction, call, values):
+            plans.used()
+            return await plan.run(transaction, call, plans.add)
+        if not plan.is_outdated:
+            plans.idle.append(plan)
+    return None
+
+
+async def _by_new_plan(
+    kept: Kept, transaction: Transaction, call: Call, plans: Plans, values: list[Any]
+) -> Result | None:
+    """Plan a query so that its plan can be kept, if it has come often enough."""
+    user = call.principal.name
+    is_due = plans.missed(values)
+    if len(values) > _MANY_HOLES:
+        kept.trim(user)
+    if not is_due:
+        return None
+    from kvql_server.statements.prepared.plans import KeptPlan
+
+    def add(plan: KeptPlan) -> None:
+        plans.add(plan)
+        kept.trim(user)
+
+    plan = await KeptPlan.of(transaction, call, essence(call.request, call.lane.namespace), values, plans.changing)
+    return None if plan is None else await plan.run(transaction, call, add)
 
 
 async def _call(

@@ -399,6 +399,11 @@ class Call(Struct, eq=False):
         return dialect_of(self.statement)
 
     @property
+    def makes_function(self) -> bool:
+        """Whether the statement is planned only for the function of a prepared statement."""
+        return self.constants is not None and bool(self.constants.is_for_function)
+
+    @property
     def comment(self) -> str:
         """The comment of the commit, if the request is one by itself."""
         return self.request.comment or self.lane.origin.comment

@@ -76,6 +76,10 @@ class Memory:
         made._whole, made.spills = self, spills
         return made
 
+    def lend(self, held: Held | None) -> None:
+        """Count for another request. No memory may be in use."""
+        self._held = held
+
     def room(self) -> int:
         """Return the bytes that this part should not exceed. It leaves half of the memory to the rest of the query."""
         root = self

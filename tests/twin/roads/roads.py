@@ -50,6 +50,8 @@ _PREPARED: Changes = {
 }
 _MANY: Changes = _PREPARED | {inserts: {"ROWS_MIN": 3}}
 _COLUMNS: Changes = columns.SMALL | {Frames: {"of": Frames.of, "pairs_min": 0}}
+_KEPT_PLANS: Changes = _PREPARED | {kept: {"AFTER": kept.AFTER + 1}, kept.Statement: {"prepare": _nothing}}
+"""No function takes the place of a plan, and plans are made at the execution that has the special constants."""
 _NO_INDEXES: Changes = {
     index_choice: {"for_condition": _nothing, "for_order": _nothing},
     access: {"index_for": _nothing},
@@ -64,6 +66,7 @@ _SPILLED_ROWS: Changes = {
 
 _RUN = (run_parts, "write_run")
 _IN_TRANSACTION = (prepared, "_call")
+_KEPT_PLAN = (prepared, "_by_kept_plan")
 _INDEX = (indexed, "read")
 _VECTORS = (evaluation.Terms, "_run")
 
@@ -136,6 +139,8 @@ _STORING = (
     Road("columns", (_VECTORS,), changes=_COLUMNS),
     Road("indexes", (_INDEX,), adds_indexes=True, reads_others=True),
     Road("indexes, prepared", (_INDEX, _IN_TRANSACTION), changes=_PREPARED, adds_indexes=True, reads_others=True),
+    Road("kept plans", (_INDEX, _KEPT_PLAN), changes=_KEPT_PLANS, adds_indexes=True, reads_others=True),
+    Road("kept plans, columns", (_VECTORS, _KEPT_PLAN), changes=_KEPT_PLANS | _COLUMNS),
     Road("no indexes", (), changes=_NO_INDEXES, reads_others=True),
     Road("spilled writes", ((bulk_writes, "commit"),), changes=_SPILLED_WRITES, in_folder=True),
     Road("spilled rows", ((spilling.Spill, "__init__"),), changes=_SPILLED_ROWS, in_folder=True),

@@ -76,6 +76,9 @@ class Portal:
         if any(self.formats):
             statement = statement.with_oids(self.formats)
         repeated = statement.repeated(session, self.arguments) if self._bytes <= _SHORT_BYTES else None
+        if repeated is None and self._bytes <= _SHORT_BYTES:
+            await statement.count_run(session, self.arguments)
+            repeated = statement.repeated(session, self.arguments)
         values = None if repeated is None else repeated.template.values(self.arguments)
         if repeated is None or values is None or is_cursor or (result := repeated.read(session, values)) is None:
             self.work = work = await (session.new_work() if repeated is None else session.short_work())

@@ -42,7 +42,9 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 COMMAND_OF: Final = {name: one for one in reversed(COMMANDS.values()) for name in one.statements}
 _UNKNOWN: Final = (0, 705)
-_RELIED_MAX, _VARIANTS_MAX, _RUNS_MIN = 64, 4, 3
+_RELIED_MAX, _VARIANTS_MAX, _RUNS_MIN = 64, 4, 1
+REPEATED_MAX: Final = 32 * INLINE_MAX
+"""The length of the longest statement that is not parsed and compiled again for each execution."""
 _TAGS: Final = {
     "Select": "SELECT {}", "Insert": "INSERT 0 {}", "Update": "UPDATE {}", "Delete": "DELETE {}", "Merge": "MERGE {}",
     "Put": "INSERT 0 {}", "Upsert": "INSERT 0 {}", "UpdateKey": "UPDATE {}", "DeleteKeys": "DELETE {}",
@@ -200,7 +202,9 @@ class Prepared:
         """Return the statement as it would be described now."""
         if await self.is_current(session):
             return self
-        return await Prepared(self.text, self._written, self._given).described(session)
+        made = await Prepared(self.text, self._written, self._given).described(session)
+        made._runs = min(self._runs, _RUNS_MIN)
+        return made
 
     async def check_columns(self, session: Session) -> None:
         """Raise error 0A000 if the client, which knows the columns, would now get others."""
@@ -217,12 +221,21 @@ class Prepared:
         """Return the faster way for these arguments, if the statement has run often enough."""
         if session.path.temporary:
             return None
-        key = session.rules, session.lane.namespace, session.path.is_active, *map(type, arguments)
-        if key not in self._repeated and self.is_planned and len(self._repeated) < _VARIANTS_MAX:
-            self._runs += 1
-            if self._runs > _RUNS_MIN and self.length <= 2 * INLINE_MAX:
-                self._repeated[key] = Repeated.of(session, self.compiled(session, arguments), arguments)
-        return self._repeated.get(key)
+        return self._repeated.get(_variant(session, arguments))
+
+    async def count_run(self, session: Session, arguments: Sequence[Any]) -> None:
+        """Count an execution for which there is no faster way, and make one if it is not the first."""
+        key = _variant(session, arguments)
+        if session.path.temporary or not self.is_planned or key in self._repeated:
+            return
+        self._runs += 1
+        if self._runs > _RUNS_MIN and len(self._repeated) < _VARIANTS_MAX and self.length <= REPEATED_MAX:
+
+            def made() -> Repeated | None:
+                return Repeated.of(session, self.compiled(session, arguments), arguments)
+
+            is_short = self.length <= INLINE_MAX
+            self._repeated[key] = made() if is_short else await (await session.new_work()).aside(made)
 
     def shape(self, columns: Columns, formats: tuple[int, ...], rules: Rules) -> Shape:
         if self._shape is None or self._shape[0] != (columns, formats, rules):
@@ -259,6 +272,7 @@ class Prepared:
         made.columns = self.columns
         made._relied = self._relied
         made._place = self._place
+        made._runs = _RUNS_MIN
         return made
 
     def with_oids(self, formats: tuple[int, ...]) -> Prepared:
@@ -297,6 +311,10 @@ def _check_stored_dates(definition: ast.Statement) -> None:
 
 def _names_objects(column: Column) -> bool:
     return class_of(column.type.element or column.type).names_objects
+
+
+def _variant(session: Session, arguments: Sequence[Any]) -> object:
+    return session.rules, session.lane.namespace, session.path.is_active, *map(type, arguments)
 
 
 def _place(session: Session) -> object:

@@ -10,22 +10,22 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, cast
 
-from kvql import parser
 from kvql.errors import Error
 from kvql.recent import Recent
-from kvql_server.frontends.postgres.prepared import Prepared
+from kvql_server.frontends.postgres.prepared import REPEATED_MAX, Prepared, computed, parsed
 from kvql_server.frontends.postgres.session import Session
 from kvql_server.frontends.shared.text import INLINE_MAX
 
-_SIGHTS: Final = 3
+_SIGHTS: Final = 1
 _SHAPES_MAX: Final = 64
 _SHARED_MAX: Final = 1_024
 # nine digits always have the type integer; quoted names are skipped
+_PART_LENGTH: Final = 8
 _LITERAL: Final = re.compile(r"""("[^"]*"|'(?:[^']|'')*'|(?<![\w.)])-?[0-9]{1,9}(?![\w.]))""")
-_UNUSUAL: Final = re.compile(r"[$?\\{\[]|--|/\*")
-"""Finds what may change how the parser reads quotes and digits."""
+_UNUSUAL: Final = re.compile(r"[$?{]|--|/\*")
+"""Outside quotes, these may change how the parser reads quotes and digits. A backslash may do so anywhere."""
 
 Shape = tuple[str | int, ...]
 """The text between the literals. In their place stands 1 or -1 for the sign of an integer, and 0 for a text."""
@@ -35,9 +35,11 @@ Known = Recent[tuple[Shape, str, tuple[str, ...]], Prepared | int]
 
 def split(text: str) -> tuple[Shape, list[Any]]:
     """Return the shape of a text and its literals. Both are empty for a long or unusual text."""
-    if len(text) > INLINE_MAX or _UNUSUAL.search(text):
+    if len(text) > REPEATED_MAX or "\\" in text:
         return (), []
     parts: list[Any] = _LITERAL.split(text)
+    if _UNUSUAL.search(" ".join(parts[::2])):
+        return (), []
     literals: list[Any] = []
     for at in range(1, len(parts), 2):
         token = parts[at]
@@ -83,6 +85,8 @@ class Similar:
             return
         if sights < _SIGHTS:
             table[key] = sights + 1
+            if len(statement.text) > INLINE_MAX:
+                _trim(table, _SHAPES_MAX if table is self._own else _SHARED_MAX)
         elif (general := await self._general(shape, literals, statement)) is not None:
             table[key] = general
         else:
@@ -92,10 +96,26 @@ class Similar:
         numbers = iter(range(1, len(literals) + 1))
         text = "".join([part if isinstance(part, str) else f" ${next(numbers)} " for part in shape])
         with suppress(Error, ValueError):
-            [node] = parser.statements(text, postgres=True)
             session = self._session
+            [node] = await parsed(session, text)
             statement = await statement.renewed(session) if statement.is_described_late else statement
             general = statement.with_parameters(text, node)
-            if general and general.compiled(session, literals).request == statement.compiled(session, ()).request:
+            work = await session.new_work()
+            if general and await computed(work, len(text), self._stands_for, general, literals, statement):
                 return general
         return None
+
+    def _stands_for(self, general: Prepared, literals: list[Any], statement: Prepared) -> bool:
+        return general.compiled(self._session, literals).request == statement.compiled(self._session, ()).request
+
+
+def _trim(table: Known, most: int) -> None:
+    """Forget the oldest shapes if all are longer than ``most`` short texts. A statement takes about twenty times its
+    length in bytes."""
+    lengths = [len("".join(cast("Any", shape[::2]))) + _PART_LENGTH * len(shape) for shape, _, _ in table]
+    total = sum(lengths)
+    for length in lengths:
+        if total <= most * INLINE_MAX:
+            break
+        table.popitem(last=False)
+        total -= length

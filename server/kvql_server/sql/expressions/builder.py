@@ -111,7 +111,9 @@ class Builder(CodeWriter):
         """The columns of pairs that the statement reads, such as ``key.ttl``."""
         self.searched = ""
         """The last text search of the statement, in a form that also searches values of other types, such as
-        ``value::text LIKE 'a%'``. A hint suggests this form."""
+        ``value::text LIKE``. A hint suggests this form."""
+        self.pattern: Known[Any] | None = None
+        """The pattern of this search, if it is a constant text."""
         self.compared: set[str] = set()
         """The names of the fields that are compared or searched. If one has the wrong type, its row is skipped."""
         self.unquoted: dict[Type, str] = {}
@@ -431,7 +433,7 @@ class Builder(CodeWriter):
 
     def _as_constant(self, value: Any, item: Item, children: Sequence[Item]) -> Known[Any]:
         """Return the value that ``item`` has computed. It is computed again if a prepared statement changes a child."""
-        if not all(child.known is not None and child.known.is_fixed for child in children):
+        if not self.constants.stay([child.known for child in children]):
             self.constants.is_reusable &= value is not MISSING
             return self.constants.computed(item.raw or item.code, present(value))
         for child in children:

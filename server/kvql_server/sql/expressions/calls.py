@@ -28,7 +28,7 @@ def call(builder: Builder, name: str, operands: list[Item]) -> Item:
             raise errors.error(errors.NOT_SUPPORTED, f"{name} is not supported in {builder.clause}")
         function = function.bound(builder.call)
         builder.needs_rows = True
-        builder.constants.is_reusable = False
+        builder.constants.reads_session = True
     if not function.takes(len(operands)):
         message = f"{takes(name, function.least, function.most)}, not {len(operands)}"
         raise errors.error(errors.UNKNOWN_FUNCTION, message)

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
-from kvql.values.texts import shorten
 from kvql_server.sql.expressions import access_path, doubts, own_order, traps
 from kvql_server.sql.expressions.access_path import FULL, Path
 from kvql_server.sql.expressions.comparands import (
@@ -227,8 +226,8 @@ def _searched(builder: Builder, operand: Item, operator: str, pattern: Item) -> 
     """Remember a text search in a form that also searches values of other types, such as ``value::text LIKE 'a%'``. If
     the search skips values that are not TEXT, a hint suggests this form."""
     if not operand.names_key:  # a key is always TEXT, so a search in keys skips no rows
-        text = shorten(pattern.known.peek()) if pattern.known is not None and pattern.kind is str else "…"
-        builder.searched = f"{name_of(operand) or 'value'}::text {operator} {text}"
+        builder.pattern = pattern.known if pattern.kind is str else None
+        builder.searched = f"{name_of(operand) or 'value'}::text {operator}"
 
 
 def like(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:

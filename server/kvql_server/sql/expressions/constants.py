@@ -8,7 +8,7 @@ computes each derived value again and checks its type, even if the rest of the c
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
@@ -50,6 +50,10 @@ class Known(Generic[T]):
         """The Python type of the value. It is the same each time the code is used."""
         return type(self._value)
 
+    def change(self, value: T) -> None:
+        """Set the value for the next run of a kept plan."""
+        self._value = value
+
     def peek(self) -> T:
         """Return the value. The caller must not let the generated code depend on it."""
         return self._value
@@ -65,13 +69,17 @@ class Constants:
     In such a statement, the ``arity`` of a constant's step is the number of its parameter, counted from 1, or 0 if the
     constant never changes."""
 
-    def __init__(self, now: int, parameters: Sequence[Known[Any]] = ()) -> None:
+    def __init__(self, now: int, parameters: Sequence[Known[Any]] = (), *, is_for_function: bool = True) -> None:
+        self.is_for_function = is_for_function
+        """For a statement that is being prepared: whether it becomes a function, or keeps its operators."""
         self.now: Known[int] = Known("now", now, is_fixed=False)
         """The time of the statement, in microseconds since 1970."""
         self.parameters = parameters
         self.derived: list[Known[Any]] = []
         """Values that were computed from parameters or the time, each after those that it needs."""
         self.is_reusable = True
+        self.reads_session = False
+        """Whether a function has got the request. Its results can change even if its arguments do not."""
         self.variables: dict[str, Any] = {}
         self.numbers = count(1)
         """The numbers for the names of variables."""
@@ -81,10 +89,16 @@ class Constants:
         """Return a constant of the statement."""
         return self.parameters[arity - 1] if arity and self.parameters else Known("", value)
 
+    def stay(self, operands: Iterable[Known[Any] | None]) -> bool:
+        """Return whether a result of these constants is the same each time the code is used."""
+        if self.reads_session and not self.is_for_function:
+            return False
+        return all(operand is not None and operand.is_fixed for operand in operands)
+
     def derive(self, function: Callable[..., T], *operands: Known[Any]) -> Known[T]:
         """Call ``function`` with constants, and return its result. It is called again if the code is used again."""
         value = function(*[operand.peek() for operand in operands])
-        if all(operand.is_fixed for operand in operands):
+        if self.stay(operands):
             return Known("", value)
         known = self.computed("", value)
         known.made_by, known.operands = function, operands

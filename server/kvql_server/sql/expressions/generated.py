@@ -90,7 +90,8 @@ def notices(builder: Builder) -> list[Notice]:
         hint = _NO_TIME if builder.reads_times and kind is Type.TEXT else builder.unquoted.get(kind)
         out.append(WarningNotice(f"{rows} skipped: {name} is {kind.name}", hint))
     if builder.searched and builder.skipped.types.keys() - {Type.TEXT}:
-        out[-1] = out[-1]._replace(hint=f"to search every type as text, write {builder.searched}")
+        pattern = "…" if builder.pattern is None else shorten(builder.pattern.peek())
+        out[-1] = out[-1]._replace(hint=f"to search every type as text, write {builder.searched} {pattern}")
     declared = {(field.name,) for field in builder.scope.fields}
     asked = [path for path in dict.fromkeys(builder.paths.values()) if path.asked]
     missing = [path for path in asked if not path.found and path.steps not in declared]

@@ -6,7 +6,7 @@ import math
 import time
 from abc import ABC, abstractmethod
 from collections import Counter, defaultdict
-from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from copy import copy
 from importlib import import_module
@@ -71,8 +71,8 @@ class Context:
         self.builder = Builder.of(call, Scope(""), transaction.time, is_checked=has_one_row)
         self.row_bytes_max = call.settings.message_bytes_max if has_one_row and call.constants is None else 0
         """For a query without sources: the maximum size of its row, which is checked while it is computed."""
-        self.is_prepared = call.constants is not None
-        """Whether the plan is made for a prepared statement. Then it never runs itself."""
+        self.is_prepared = call.makes_function
+        """Whether the plan is made for the function of a prepared statement. Then it never runs itself."""
         self.is_small = True
         """Whether the plan is expected to read few rows."""
         self.memory = Memory(call.settings.query_bytes_max, call.work.held)
@@ -81,6 +81,8 @@ class Context:
         self.files: set[TemporaryFile] = set()
         self.users = 1
         """The number of calls of ``release`` after which the plan no longer runs."""
+        self.on_release: Callable[[], None] | None = None
+        """Is called after the last of them."""
         self.nodes = Nodes()
         self.hides_pairs = False
         """Whether the user may not read all pairs of a source. Columns have their values too, so neither the work of
@@ -131,6 +133,8 @@ class Context:
         self.users -= 1
         while self.files and not self.users:
             self.files.pop().close()
+        if self.on_release is not None and not self.users:
+            self.on_release()
 
     def slot(self, type: OperandType = ANY_TYPE, name: str = "") -> Slot:
         return Slot(self.builder.name("s"), type, name)

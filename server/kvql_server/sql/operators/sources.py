@@ -15,7 +15,7 @@ from kvql_server.engines.base import Order, Page
 from kvql_server.request.memory import Overflow
 from kvql_server.request.time_slices import single
 from kvql_server.sql.expressions import Item, access_path
-from kvql_server.sql.expressions.constants import EVERYWHERE
+from kvql_server.sql.expressions.constants import EVERYWHERE, Known
 from kvql_server.sql.expressions.fields import shown
 from kvql_server.sql.expressions.library import implicit, twins
 from kvql_server.sql.expressions.restrictions import Condition
@@ -287,18 +287,18 @@ class Listed(Operator):
         super().__init__(context, [])
         self._listing = rows if isinstance(rows, Listing) else Listing(rows)
         self.is_kept = self._listing is rows
-        self.chosen: list[list[int]] = []
-        """Lists of the numbers of rows. Each has all that the query needs."""
+        self.chosen: list[tuple[Slot, Sequence[Known[Any]]]] = []
+        """Columns, each with its values in all rows that the query needs."""
         self.asked: list[tuple[Slot, Sequence[Any]]] = []
         """Columns, each with its values in all rows that a join needs at the moment."""
         self.added = added
         self.size = len(self._listing.rows)
         self.detail = f"the rows of {name}"
 
-    def choose(self, slot: Slot, values: Sequence[Any]) -> None:
+    def choose(self, slot: Slot, values: Sequence[Known[Any]]) -> None:
         """Note that the query needs only rows with these values in a column."""
-        self.chosen.append(self._listing.places(self.added.index(slot), values))
-        self.size = min(self.size, len(self.chosen[-1]))
+        self.chosen.append((slot, values))
+        self.size = min(self.size, len(self._listing.places(self.added.index(slot), map(Known.peek, values))))
 
     async def run(self) -> Batches:
         listing = self._listing
@@ -307,7 +307,8 @@ class Listed(Operator):
             if slot in self.wanted:
                 await self.work.turn()
                 whole.columns[slot] = listing.column(at)
-        if found := self.chosen + [listing.places(self.added.index(slot), values) for slot, values in self.asked]:
+        asked = [(slot, [one.peek() for one in values]) for slot, values in self.chosen]
+        if found := [listing.places(self.added.index(slot), values) for slot, values in (*asked, *self.asked)]:
             whole = whole.take(min(found, key=len), self.wanted)
         for start in range(0, whole.size, FEW_PAIRS):
             await self.work.turn()

@@ -257,7 +257,6 @@ class ClauseBinder:
 
         if command.with_ties and not command.order_by:
             raise errors.error(errors.SYNTAX, "WITH TIES cannot be specified without ORDER BY clause")
-        context.builder.constants.is_reusable = False
         self._command, bounds, is_known = copy(command), list[Node](), not command.with_ties
         for name, is_set, expression, base in (
             ("limit", command.HasField("limit"), command.limit_expression, self._bases.limit),

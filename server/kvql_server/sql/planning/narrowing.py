@@ -7,11 +7,12 @@ error nor a notice of it can show such a row. EXISTS works the other way: its co
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
+from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.library.operand_types import OperandType
 from kvql_server.sql.expressions.trees import VOLATILE, Node, Nodes, Slot, rebuilt
 from kvql_server.sql.operators.aggregation import Aggregate
@@ -88,22 +89,23 @@ def choose_listed(source: Listed, conditions: Sequence[Node]) -> None:
             continue
         if (kind := _plain_kind(slot.type)) is not None:
             values = [_value(source.context, other, kind) for other in others]
-            if all(type(value) is kind for value in values):
+            if all(value.kind is kind for value in values):
                 source.choose(slot, values)
 
 
-def _value(context: Context, node: Node, kind: object) -> object:
-    """Return the value of a constant of this kind, or of a cast such as ``'t'::regclass``. Otherwise return None."""
+def _value(context: Context, node: Node, kind: object) -> Known[Any]:
+    """Return the value of a constant of this kind, or of a cast such as ``'t'::regclass``. Otherwise return NULL."""
+    null = Known("", None)
     item = context.builder.translate(node)
     if _plain_kind(item.type) is not kind:
-        return None
+        return null
     is_cast = node.op == pb.OP_CAST and node.children[0].op == pb.OP_CONSTANT
     if item.is_constant or not is_cast or context.describes or context.is_prepared:
-        return item.value
+        return item.known or null
     try:
-        return context.builder.compiled(item.code)(None, None)
+        return context.builder.constants.computed(item.code, context.builder.compiled(item.code)(None, None))
     except Error:  # the filter reports it
-        return None
+        return null
 
 
 def join_listed(join: HashJoin, source: Listed) -> None:

@@ -127,7 +127,7 @@ async def opened(
     out: dict[int, Query] = {}
     widths: dict[int, Mapping[str, int]] = {}
     call.schema = None
-    count, computed = 0, dict[str, Computed | None]()
+    count, computed = 0, dict[str, Computed]()
     for index, one in enumerate(commands, STATEMENT):  # views add to the list
         if index >= len(queries):
             bases.append(bases[-1] + steps_of(one))
@@ -150,13 +150,15 @@ async def opened(
             )
             out[index] = query._replace(command=reader, sources=[pb.Source(name="WITH")])
             continue
-        await _load_catalog(transaction, call, expressions_of(one))
+        await _load_if_needed(transaction, call, expressions_of(one))
         for at, source in enumerate(query.sources):
             if source.kind == pb.Source.FUNCTION and any(
                 "_populate_record" in name for e in source.expressions for name in e.names
             ):
                 from kvql_server.sql.planning.records import with_definitions
 
+                if call.constants is not None:  # the columns follow from a table that is no source
+                    call.constants.is_reusable &= call.makes_function
                 defined = await with_definitions(transaction, call, source)
                 query = out[index] = query._replace(sources=[*query.sources[:at], defined, *query.sources[at + 1 :]])
         named = [(at, source) for at, source in enumerate(query.sources) if source.name or source.kind in READ]
@@ -170,9 +172,9 @@ async def opened(
                 if source.kind not in READ:
                     continue
                 name = call.namespace(source.name)
-                if name.lower().startswith(_COMPUTED) and name not in computed:
-                    computed[name] = await _computed(transaction, call, name)
-                found = computed.get(name) or await call.access.find(transaction, call.principal, name)
+                found = computed.get(name) or await find(transaction, call, name)
+                if isinstance(found, Computed):
+                    computed[name] = found
                 found = found or await _sequence(transaction, call, name)
                 if not isinstance(found, Computed) and not found.view:
                     query.tables[at] = await _table(transaction, call, query, source, found, closing)
@@ -196,10 +198,20 @@ async def opened(
     return out
 
 
-async def _load_catalog(transaction: Transaction, call: Call, expressions: Iterable[pb.Expression]) -> None:
+async def _load_if_needed(transaction: Transaction, call: Call, expressions: Iterable[pb.Expression]) -> None:
     """Read the catalog if a function or a cast needs it."""
     if any(_reads_catalog(node) for one in expressions for node in nodes_with(one, (pb.OP_CALL, pb.OP_CAST))):
-        await _schemas(call).load(transaction, call)
+        await load_catalog(transaction, call)
+
+
+async def load_catalog(transaction: Transaction, call: Call) -> None:
+    await _schemas(call).load(transaction, call)
+
+
+async def find(transaction: Transaction, call: Call, name: str) -> Computed | Namespace | None:
+    """Open a namespace, a view or a part of the catalog. Return None if the user may read none with this name."""
+    computed = await _computed(transaction, call, name) if name.lower().startswith(_COMPUTED) else None
+    return computed or await call.access.find(transaction, call.principal, name)
 
 
 def _reads_catalog(node: Node) -> bool:
@@ -226,7 +238,7 @@ async def _sequence(transaction: Transaction, call: Call, name: str) -> Computed
 def _schemas(call: Call) -> ModuleType:
     from kvql_server.sql import schemas
 
-    if call.constants is not None:  # a prepared statement would keep the rows
+    if call.makes_function:  # it would keep the rows
         raise Unusual
     return schemas
 
@@ -288,21 +300,28 @@ async def _table(
         elif record.changes or record.layouts or record.keyed_after:
             oldest, _ = await call.engine.find_oldest(transaction.storage(namespace))
             record = (await layouts.of(transaction, record)).record_since(oldest)
-    # the plan must not show how many pairs a user may not read
-    is_hidden = (reach := transaction.reach(namespace)) is not None and reach.reads is not None
-    if is_hidden:
-        _check_row_security(call, namespace)
-    is_known = transaction.abilities.is_near and not is_hidden
-    size = call.engine.size(transaction.storage(namespace))[0] if is_known else _USUAL_SIZE
+    size, is_known = size_of(transaction, call, namespace)
     table = Table(transaction, namespace, record, reader, size)
     if call.written is not None and namespace in call.written.before:
         table.freeze(call.written.before[namespace])
     if is_known and (len(query.sources) > 1 or query.has_others):
         table.take_figures()
     if is_known and len(query.sources) > 1:
-        table.sampled = await samples.distinct(transaction, namespace, size, may_wait=call.constants is None)
+        table.sampled = await samples.distinct(transaction, namespace, size, may_wait=not call.makes_function)
     table.scan_size = transaction.reading.scan_size(namespace) if call.request.mode else ""
     return table
+
+
+def size_of(transaction: Transaction, call: Call, namespace: str) -> tuple[int, bool]:
+    """Return the number of pairs with which to plan, and whether it is the true one. Raise 42501 if the session refuses
+    to read only a part of them."""
+    # the plan must not show how many pairs a user may not read
+    is_hidden = (reach := transaction.reach(namespace)) is not None and reach.reads is not None
+    if is_hidden:
+        _check_row_security(call, namespace)
+    is_known = transaction.abilities.is_near and not is_hidden
+    size = call.engine.size(transaction.storage(namespace))[0] if is_known else _USUAL_SIZE
+    return size, is_known
 
 
 def _check_row_security(call: Call, namespace: str) -> None:

@@ -5,5 +5,7 @@ A statement that comes again with other constants is planned once more, and its 
 returns the plain result, or it changes nothing and raises** ``Unusual``. Then the executor carries the statement out.
 So errors, hints and notices have one source, and a statement that cannot be prepared is only slower.
 
-``kept`` decides when to prepare a statement, and when to drop its function. The executor runs the functions.
+A query that is too large for a function keeps its operators instead: see ``plans``.
+
+``kept`` decides when to prepare a statement, and when to drop what it has. The executor runs functions and plans.
 """

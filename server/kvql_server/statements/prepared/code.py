@@ -7,7 +7,7 @@ request. Statements without expressions do not load the code that translates the
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final
@@ -46,7 +46,7 @@ _HANDLED: Final = Handled(
     UpdateRowsCommand="namespace assignments where returning alias sources",
     DeleteRowsCommand="namespace where returning alias sources",
     SelectCommand="namespace from_session projections where distinct group_by group_all having order_by limit offset "
-    "alias joins sources distinct_on named column_names grouping_sets qualify",
+    "alias joins sources distinct_on named column_names grouping_sets qualify limit_expression offset_expression",
 )
 """Only the planner reads the other parts of a request, and a function is made from its operators."""
 
@@ -74,7 +74,22 @@ def is_same(a: Any, b: Any) -> bool:
     return a is b or (bool(a == b) and (kind in (str, int) or repr(a) == repr(b)))
 
 
-def _allows_all(path: Path) -> bool:
+def constant_steps(places: Iterable[holes.Place]) -> list[tuple[pb.Step, int]]:
+    """Return the step of each constant in the expressions of a request, with the number of its hole."""
+    from kvql_server.sql.expressions.decoding import nodes_with
+
+    steps: list[tuple[pb.Step, int]] = []
+    first = 0
+    for place in places:
+        count = len(place.read())
+        for node in nodes_with(place.message, (pb.OP_CONSTANT,)) if place.name == "constants" else ():
+            need(node.step.argument < count)
+            steps.append((node.step, first + node.step.argument))
+        first += count
+    return steps
+
+
+def allows_all(path: Path) -> bool:
     return path.keys is None and not path.start and path.end is None
 
 
@@ -144,13 +159,7 @@ class Code:
         need(self.steps <= STEPS_MAX)
         if not self.steps:
             return
-        from kvql_server.sql.expressions.decoding import nodes_with
-
-        steps = [
-            (node.step, self._first[id(one), "constants"] + node.step.argument)
-            for one in expressions
-            for node in nodes_with(one, (pb.OP_CONSTANT,))
-        ]
+        steps = constant_steps(self._places)
         for step, hole in steps:
             value = self._values[hole]
             step.arity = numbers.get(hole, 0)
@@ -255,7 +264,8 @@ class Code:
         from kvql_server.sql.expressions.runtime import ttl_of
 
         builders = constants.builders
-        need(constants.is_reusable and not any(builder.notes or builder.is_costly for builder in builders))
+        need(constants.is_reusable and not constants.reads_session)
+        need(not any(builder.notes or builder.is_costly for builder in builders))
         functions = [line for builder in builders for text in builder.functions for line in text.splitlines()]
         # a row has no number here, and its slots are plain variables
         self.lines = [re.sub(r"\b(s\d+)\[e\]", r"\1", line) for line in (*functions, *self.lines)]
@@ -263,7 +273,7 @@ class Code:
         # The builder may have decided by the type of any value, or by its not failing, and then have dropped it. So all
         # are computed and checked. Only a limit on the keys may be unused because the code reads the one key itself.
         for known in reversed(constants.derived):
-            if known.name in used or known.is_read or known.kind is not Path or _allows_all(known.peek()):
+            if known.name in used or known.is_read or known.kind is not Path or allows_all(known.peek()):
                 line = self._derivation(known)
                 derived[:0] = [line, *self._tests(known)]
                 used.update(_NAME.findall(line))
@@ -316,8 +326,8 @@ class Code:
                 return [f"if {known.name} is not {known.peek()}: return None"]
             return [f"if not is_same({known.name}, {self.bind(known.peek())}): return None"]
         if known.kind is Path:  # the planner decides by whether it allows all keys, or only listed ones
-            if _allows_all(known.peek()):
-                return [f"if not {self.bind(_allows_all)}({known.name}): return None"]
+            if allows_all(known.peek()):
+                return [f"if not {self.bind(allows_all)}({known.name}): return None"]
             return [] if known.peek().keys is None else [f"if {known.name}.keys is None: return None"]
         is_long = f" or len({known.name}) > {LENGTH_MAX}" * issubclass(known.kind, str | bytes)
         return [f"if type({known.name}) is not {self.bind(known.kind)}{is_long}: return None"]

@@ -1,4 +1,4 @@
-"""Keep the functions of statements that are repeated, and drop them when the catalog or the user's rights change."""
+"""Keep the functions and plans of statements that are repeated, within a limit of memory for each user."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ from collections.abc import Callable, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from hashlib import blake2b
-from typing import Any, Final
+from struct import Struct
+from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
 
@@ -17,7 +18,7 @@ from kvql.handled import ENVELOPE
 from kvql.result import Result
 from kvql.stepping import Suspended, step
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Type
+from kvql.values import Json, Type
 from kvql_server.catalog.auth import Principal
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE
@@ -27,11 +28,17 @@ from kvql_server.transaction import Transaction
 from kvql_server.transaction.direct import Opened, Reader, Relied, TooMany, state_of
 from kvql_server.transaction.reading import Reading
 
+if TYPE_CHECKING:
+    from kvql_server.statements.prepared.plans import KeptPlan
+
 AFTER = 3
-"""The execution at which a statement is prepared. This takes about as long as to plan it three times."""
+"""The execution at which a statement is prepared. This takes about as long as to plan it three times. A query keeps
+its operators from the execution before, which costs little."""
 _AFTER_MAX: Final = 4_096
 _VARIANTS_MAX: Final = 6
 """The number of functions for one statement. They differ in the types of their parameters."""
+_PLANS_MAX: Final = 4
+_PLAN_PAUSE_MAX: Final = 64
 _CREDIT_MAX, _WASTE = 64, 8
 PAIRS_MAX: Final = 1_024
 """The number of pairs that a function may read in the user's own process. For more, columns are faster."""
@@ -40,12 +47,16 @@ _WORK_MAX: Final = 20_000
 _OWN_RECORDS_MAX: Final = 1_024
 SLOW_S: Final = 0.005
 BYTES_MAX: Final = 8_192
-"""The size of the largest request that is prepared."""
+"""The size of the largest request that becomes a function."""
+PLAN_BYTES_MAX: Final = 65_536
+"""The same for a query that keeps its operators."""
 _STATEMENTS_MAX: Final = 512
-SHARE_BYTES: Final = 2 * 1024 * 1024
-"""The estimated memory that the functions of one user may take, so that nobody can push out those of others."""
-TOTAL_BYTES: Final = 16 * SHARE_BYTES
+SHARE_BYTES: Final = 16 * 1024 * 1024
+"""The estimated memory for the functions and plans of one user, so that nobody can push out those of others."""
+TOTAL_BYTES: Final = 4 * SHARE_BYTES
 _USERS_MAX: Final = 256
+_DIGEST: Final = Struct("q").pack
+_DIGEST_BYTES: Final = 8
 _ENVELOPE: Final[list[Any]] = ENVELOPE.split()
 
 
@@ -83,13 +94,54 @@ class Prepared:
             return self.table
 
 
+class Plans:
+    """The kept plans of one query, and when to make another. A plan that runs is not in ``idle``."""
+
+    __slots__ = ("_digests", "_pause", "_wait", "changing", "idle")
+
+    def __init__(self) -> None:
+        self.idle: list[KeptPlan] = []
+        """The last one used comes first."""
+        self.changing: set[int] = set()
+        """The holes that have had different values."""
+        self._digests = b""
+        self._wait = AFTER - 1
+        self._pause = 0
+
+    @property
+    def size(self) -> int:
+        return len(self._digests) + 64 * len(self.changing) + sum([plan.size for plan in self.idle])
+
+    def missed(self, values: Sequence[Any]) -> bool:
+        """Count an execution that no plan has fitted. Return whether to make a plan for it."""
+        before = self._digests
+        self._digests = now = b"".join([_DIGEST(hash(one.text if type(one) is Json else one)) for one in values])
+        changed = {at // _DIGEST_BYTES for at, (a, b) in enumerate(zip(before, now, strict=False)) if a != b}
+        self._wait -= 1
+        if not changed <= self.changing:
+            self.changing |= changed
+            if self.idle:  # one plan can take the place of them all
+                self.idle, self._wait = [], 0
+        if self._wait > 0:
+            return False
+        self._wait = self._pause = min(2 * self._pause or 1, _PLAN_PAUSE_MAX)
+        return True
+
+    def used(self) -> None:
+        self._wait = self._pause = self._pause // 2
+
+    def add(self, plan: KeptPlan) -> None:
+        self.idle = [plan, *self.idle[: _PLANS_MAX - 1]]
+
+
 class Statement:
     """The functions of one statement, and when to prepare another."""
 
-    __slots__ = ("_credit", "_pause", "_wait", "counts", "last", "line", "may_have_intervals", "variants")
+    __slots__ = ("_credit", "_pause", "_wait", "counts", "last", "line", "may_have_intervals", "plans", "variants")
 
     def __init__(self) -> None:
         self.variants: list[Prepared] = []
+        self.plans = Plans()
         self.last: Prepared | None = None
         """The function that has returned the last result."""
         self.line = ""
@@ -103,7 +155,7 @@ class Statement:
     @property
     def size(self) -> int:
         """The estimated memory in bytes."""
-        return sum([BYTES_MAX + 30 * len(one.source) for one in self.variants])
+        return self.plans.size + sum([BYTES_MAX + 30 * len(one.source) for one in self.variants])
 
     def run(self, io: Reader, values: Sequence[Any]) -> Result | None:
         """Return the result, or None if the executor must carry the statement out. Then look at ``is_due``."""
@@ -149,6 +201,11 @@ class Statement:
     @property
     def is_due(self) -> bool:
         return self._wait <= 0
+
+    @property
+    def is_nearly_due(self) -> bool:
+        """Whether the next execution without a function makes one."""
+        return self._wait <= 1
 
     def prepare(self, call: Call, changing: Sequence[int], *, is_shared: bool, is_lenient: bool = False) -> bool:
         """Make a function for ``call.request`` and others that differ in the holes ``changing``. Return whether this is
@@ -268,7 +325,7 @@ class Kept:
 
     def trim(self, user: str) -> None:
         """Forget the statements that were not used for the longest time, if they take too much memory."""
-        share = self._shares[user]
+        share = self._shares.get(user, {})
         size = sum([one.size for one in share.values()])
         while size > SHARE_BYTES:
             size -= share.pop(next(iter(share))).size

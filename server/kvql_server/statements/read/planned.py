@@ -47,11 +47,25 @@ async def planned(
 ) -> tuple[Planner, T]:
     """Open the namespaces of a statement, and call ``plan``, in a thread if the statement is long. ``steps`` begins
     where ``command`` does, and ends before the queries inside the statement."""
+    planner, made = await unprepared(transaction, call, command, steps, closing, plan)
+    planner.context.prepare()
+    return planner, made
+
+
+async def unprepared(
+    transaction: Transaction,
+    call: Call,
+    command: pb.SelectCommand,
+    steps: range,
+    closing: ExitStack,
+    plan: Callable[[Planner], T],
+) -> tuple[Planner, T]:
+    """Do the same as ``planned``, but leave ``Context.prepare`` to the caller."""
     queries = await opened(transaction, call, command, steps.start, steps.stop, closing)
     last = queries[max(queries)]
     weight = _STEP_COST * (max(steps.stop, last.base + steps_of(last.command)) + 10 * len(queries))
     weight += _STEP_COST * 10 * len(queries[STATEMENT].sources)
-    if call.constants is None and not call.statement.inputs:  # a long list after ANY is only one step
+    if not call.makes_function and not call.statement.inputs:  # a long list after ANY is only one step
         weight = max(weight, call.statement.ByteSize() // 8)
     if not queries[STATEMENT].sources:  # constant expressions are computed while they are planned
         weight += costs([one.expression for one in command.projections])
@@ -78,7 +92,6 @@ async def planned(
             fields_first = True
             continue
         await call.work.turn()
-        planner.context.prepare()
         return planner, made
 
 

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import ExitStack
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from kvql import errors
-from kvql.result import Notice, Result
+from kvql.result import Notice, Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
+from kvql_server.catalog.records import Namespace
 from kvql_server.request.context import Call, Pages
 from kvql_server.request.memory import weight
 from kvql_server.sql import expressions
@@ -18,11 +19,32 @@ from kvql_server.sql.expressions.execution import placed
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Context, Operator
 from kvql_server.sql.operators.tables import Table
+from kvql_server.sql.planning.queries import Planner
+from kvql_server.sql.planning.sources import Plan
 from kvql_server.sql.reading.explain import Stage, explained, measured
 from kvql_server.statements.read import planned
 from kvql_server.statements.read.sparse_fields import correct_hints, has_field
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.interfaces import SharedSnapshot
+
+AtEnd = Callable[[], None] | None
+
+
+class Ready(NamedTuple):
+    """A plan, with all that its result needs from the planning."""
+
+    context: Context
+    plan: Plan
+    tables: list[Table]
+    views: list[tuple[str, Namespace]]
+    columns: tuple[ResultColumn, ...]
+    described: Any
+    """As ``Call.described``."""
+
+    @classmethod
+    def of(cls, planner: Planner, plan: Plan, call: Call) -> Ready:
+        sources = planned.tables_of(planner), planned.views_of(planner, call)
+        return cls(planner.context, plan, *sources, planned.columns_of(plan), planned.description(planner, plan))
 
 
 async def select(
@@ -41,14 +63,13 @@ async def select(
     steps = range(steps_of(command) + total_steps((*later, insert.on_conflict.where)))
     with ExitStack() as closing:
         planner, plan = await planned.planned(transaction, call, command, steps, closing, planned.of_select)
-        context, pages, tables = planner.context, planned.rows_of(plan), planned.tables_of(planner)
-        result = Result(planned.columns_of(plan))
-        call.described = planned.description(planner, plan)
+        ready = Ready.of(planner, plan, call)
+        context, pages, result = ready.context, planned.rows_of(plan), Result(ready.columns)
         if slots is not None:
             slots += plan.slots
         if stages is not None:
             stages += plan.last.stages()
-            pages = _measured(pages, plan.last, stages) if mode else pages
+            _read_later(result, _measured(pages, plan.last, stages) if mode else pages, transaction, call, ready)
         elif mode == pb.MODE_EXPLAIN:
             return explained(plan.last.stages())
         elif mode == pb.MODE_EXPLAIN_ANALYZE:
@@ -58,25 +79,41 @@ async def select(
         elif writes:  # a row that fails must prevent the commit
             result.rows = await _listed(pages, context)
             result.row_count = len(result.rows)
-            await _add_notices(result.notices, context, tables, call)
+            await _finish(result.notices, ready, call)
+        else:
+            return await result_of(transaction, call, ready)
+        return result
+
+
+async def result_of(transaction: Transaction, call: Call, ready: Ready, at_end: AtEnd = None) -> Result:
+    """Run the plan of a query. ``at_end`` is called if its last row is read without an error."""
+    pages, result = planned.rows_of(ready.plan), Result(ready.columns)
+    call.described = ready.described
+    if ready.context.is_small and not transaction.reading.missed_columns:
+        first = await anext(pages, planned.Last())
+        if type(first) is planned.Last:
+            await anext(pages, None)
+            result.rows, result.row_count = list(first), len(first)
+            await _finish(result.notices, ready, call, at_end)
             return result
-        elif context.is_small and not transaction.reading.missed_columns:
-            first = await anext(pages, planned.Last())
-            if type(first) is planned.Last:
-                await anext(pages, None)
-                result.rows, result.row_count = list(first), len(first)
-                await _add_notices(result.notices, context, tables, call)
-                return result
-            pages = _after(first, pages)
-        for table in tables:
-            table.freeze()
-        context.users += 1
-        result.rows = rows = Pages(pages, partial(_release, context, [table.reader.share() for table in tables]))
-    used = [(table.namespace, table.record) for table in tables] + planned.views_of(planner, call)
+        pages = _after(first, pages)
+    _read_later(result, pages, transaction, call, ready, at_end)
+    return result
+
+
+def _read_later(
+    result: Result, pages: AsyncIterator[Any], transaction: Transaction, call: Call, ready: Ready, at_end: AtEnd = None
+) -> None:
+    """Give a result rows that are computed while the caller reads them."""
+    context, tables = ready.context, ready.tables
+    for table in tables:
+        table.freeze()
+    context.users += 1
+    result.rows = rows = Pages(pages, partial(_release, context, [table.reader.share() for table in tables]))
+    used = [(table.namespace, table.record) for table in tables] + ready.views
     rows.check = call.access.check_while_reading(transaction, call.principal, used)
     rows.on_error = lambda e: _failed(e, transaction, call)
-    rows.at_end = partial(_add_notices, result.notices, context, tables, call)
-    return result
+    rows.at_end = partial(_finish, result.notices, ready, call, at_end)
 
 
 async def _listed(pages: AsyncIterator[Any], context: Context) -> list[tuple[Any, ...]]:
@@ -100,7 +137,9 @@ async def _measured(rows: AsyncIterator[Any], last: Operator, stages: list[Stage
     stages[:] = last.stages()
 
 
-async def _add_notices(notices: list[Notice], context: Context, tables: Sequence[Table], call: Call) -> None:
+async def _finish(notices: list[Notice], ready: Ready, call: Call, at_end: AtEnd = None) -> None:
+    """Add the notices that are known only after the last row."""
+    context, tables = ready.context, ready.tables
     transaction = context.transaction
     notices += expressions.notices(context.builder)
     for namespace in {table.namespace for table in tables if table.is_current} if notices else ():
@@ -109,6 +148,8 @@ async def _add_notices(notices: list[Notice], context: Context, tables: Sequence
         lent = [table.lent.message.columns for table in tables if table.lent and table.namespace == namespace]
         if name in lent[0] if lent else await has_field(transaction, call, namespace, name):
             notices.append(notice)
+    if at_end is not None:
+        at_end()
 
 
 def _release(context: Context, shared: Sequence[SharedSnapshot]) -> None:

@@ -287,7 +287,8 @@ def test_functions_hold_no_pairs(con, answered):
 
 
 @pytest.mark.long
-def test_a_user_with_many_statements_forgets_only_own_functions(con, answered):
+def test_a_user_with_many_statements_forgets_only_own_functions(con, answered, monkeypatch):
+    monkeypatch.setattr(kept, "SHARE_BYTES", 2 * 1024 * 1024)
     usual = "SELECT value FROM n WHERE key = 'a'"
     for user in ("ann", "eve"):
         assert [is_prepared(con, answered, user, usual) for _ in range(3)] == [False, False, True]

@@ -302,7 +302,7 @@ def _each_called(builder: Builder, ending: str, item: Item, array: SqlType, resu
     function = functions.find(record.element.sql.name + ending)
     if builder.call is None or not isinstance(function, functions.Scalar):
         raise errors.error(errors.NOT_SUPPORTED, f"{array.title} is not supported in {builder.clause}")
-    builder.constants.is_reusable = False
+    builder.constants.reads_session = True
     convert = function.bound(builder.call).signatures[0].compute
     assert convert is not None
     return computed(builder, partial(record.map, convert), result, item)

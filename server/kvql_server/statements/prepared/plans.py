@@ -1,0 +1,322 @@
+"""Keep the operators of a query that has no function, and run them again in other transactions (ADR 31).
+
+A constant becomes a parameter when it has changed once. As for a function, ``Known`` notices what the planning has
+decided by it. Before each run, a plan checks these decisions, and opens its namespaces as the planning would.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Mapping, Sequence
+from contextlib import ExitStack, suppress
+from functools import partial
+from typing import Any, Final, NamedTuple, cast
+
+from kvql import holes
+from kvql.errors import Error
+from kvql.handled import SETTINGS, Handled
+from kvql.result import Result
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server.catalog.records import Namespace
+from kvql_server.engines.errors import Unusual
+from kvql_server.request import time_slices
+from kvql_server.request.context import Call
+from kvql_server.sql.costing import steps_of
+from kvql_server.sql.expressions import runtime
+from kvql_server.sql.expressions.access_path import FULL, Path
+from kvql_server.sql.expressions.constants import Constants, Known
+from kvql_server.sql.operators.listings import Listing
+from kvql_server.sql.operators.tables import Table
+from kvql_server.sql.planning import opening
+from kvql_server.sql.planning.queries import Planner
+from kvql_server.statements.prepared.code import LENGTH_MAX, allows_all, constant_steps, is_same, need
+from kvql_server.statements.prepared.searches import Searches
+from kvql_server.statements.prepared.state import State
+from kvql_server.statements.read import planned, select
+from kvql_server.transaction import Transaction
+
+_HANDLED: Final = Handled(
+    Request=f"{SETTINGS} queries select locks_rows exact_values",
+    SelectCommand="namespace from_session projections where distinct group_by group_all having order_by limit offset "
+    "alias joins sources distinct_on named column_names grouping_sets qualify limit_expression offset_expression "
+    "with_ties locks",
+)
+_PLAN_BYTES, _STEP_BYTES, _KNOWN_BYTES = 16_384, 2_560, 320
+"""The estimated memory of a plan, of each step that it has translated, and of each value that it computes again."""
+_SIZE_SLACK: Final = 32
+"""The number of rows by which a source may grow or shrink, besides a factor of two."""
+_KNOWNS_PER_STEP: Final = 8
+"""So many values are computed in the time that it takes to translate one step."""
+
+
+def _may_keep(request: pb.Request) -> bool:
+    """Return whether a request is a query on present rows. One without sources computes its row while it is planned."""
+    command = request.select
+    has_sources = bool(request.queries or command.sources or command.namespace or command.from_session)
+    return has_sources and _HANDLED.covers(request) and all(map(_HANDLED.covers, [command, *request.queries]))
+
+
+class _Source(NamedTuple):
+    """What a name after FROM meant to the planning. ``record`` is None for a namespace of the catalog."""
+
+    name: str
+    record: Namespace | None
+    size: int = 0
+    access: object = None
+    tables: Sequence[Table] = ()
+
+
+def _access(transaction: Transaction, name: str) -> object:
+    """Return all that a plan has learnt from its transaction about a namespace."""
+    return transaction.reach(name), transaction.guards.is_tracked, transaction.reading.can_push(name)
+
+
+def _is_near(size: int, other: int) -> bool:
+    return max(size, other) <= 2 * min(size, other) + _SIZE_SLACK
+
+
+def _lent(transaction: Transaction, call: Call) -> dict[Hashable, object]:
+    return {0: transaction, 1: call.work}
+
+
+class KeptPlan:
+    """The plan of a query, and what it relies on. Only one request may use it at a time."""
+
+    def __init__(self, call: Call, ready: select.Ready, values: Sequence[Any], numbers: Mapping[int, int]) -> None:
+        """``call`` belongs to the plan. ``numbers`` has the index of the parameter for each hole that is one."""
+        self._call = call
+        self._ready = ready
+        self._constants: Constants = call.constants
+        self._fixed = [(at, value) for at, value in enumerate(values) if at not in numbers]
+        first = {number: at for at, number in reversed(numbers.items())}
+        self._holes = [first[number] for number in range(len(first))]
+        """The first hole of each parameter."""
+        self._ties = [(at, first[number]) for at, number in numbers.items() if at != first[number]]
+        self._sources: list[_Source] = []
+        self._documents: list[Any] = []
+        """The ``seen.Relied`` for the types of fields."""
+        self._reads_catalog = call.schema is not None
+        self._makers: list[Callable[[], Any]] = []
+        self._tests: list[Callable[[Any], bool]] = []
+        """One for each parameter, and then for each derived value."""
+        self._searches: list[Searches] = []
+        self._state: State | None = None
+        self.is_outdated = False
+        """Whether a source had changed at the last ``begin``."""
+        self.size = 0
+        """The estimated memory in bytes."""
+
+    @classmethod
+    async def of(
+        cls, transaction: Transaction, call: Call, request: pb.Request, values: Sequence[Any], changing: set[int]
+    ) -> KeptPlan | None:
+        """Plan a request whose holes have ``values``, and get ready to ``run`` it. Return None if it must be planned
+        in the usual way, for example because it has an error."""
+        if not _may_keep(request):
+            return None
+        for ties in (False, True) if changing else (False,):  # GROUP BY n % 10 is valid only beside the same constant
+            own = call.other(pb.Request(), call.lane, call.principal, call.work)
+            own.request.CopyFrom(request)
+            command = own.request.select
+            try:
+                numbers = _tag(own.request, values, changing, ties=ties)
+                known = {number: Known(f"p{number}", values[at], is_fixed=False) for at, number in numbers.items()}
+                own.constants = Constants(transaction.time, [*known.values()], is_for_function=False)
+                # only a plan that runs or reads earlier states has anything to close
+                planner, plan = await planned.unprepared(
+                    transaction, own, command, range(steps_of(command)), ExitStack(), planned.of_select
+                )
+            except (Error, Unusual):
+                call.work.check()
+                continue
+            made = cls(own, select.Ready.of(planner, plan, own), values, numbers)
+            with suppress(Unusual, Error):  # it can still run once
+                await made._keep(transaction, planner)
+            call.work.check()
+            return made
+        return None
+
+    @property
+    def is_kept(self) -> bool:
+        return self._state is not None
+
+    async def _keep(self, transaction: Transaction, planner: Planner) -> None:
+        context, constants, call = planner.context, self._constants, self._call
+        builder = context.builder
+        need(constants.is_reusable and not (builder.notes or builder.skipped.doubts or builder.is_costly))
+        need(planner.fields.keys() <= {None})  # other entries are the fields of ``*``, which follow from the rows
+        need(all(scan.pushed is None for scan in context.scans))
+        lent = _lent(transaction, call) | self._note_sources(transaction, planner)
+        self._makers = [self._maker(known) for known in constants.derived]
+        context.memory.lend(None)
+        try:
+            state = await time_slices.aside(call.work, builder.steps // 2, partial(State, [self._ready], lent))
+        finally:
+            context.memory.lend(call.work.held)
+        self._searches = [Searches(scan, state.of_constants, transaction) for scan in context.scans]
+        knowns = [*constants.parameters, *constants.derived]
+        if any(value != FULL for _, _, value in state.of_constants):  # nobody knows which constants they contain
+            for known in knowns:
+                known.is_read = True
+        self._tests = list(map(_test_of, knowns))
+        self.size = _PLAN_BYTES + _STEP_BYTES * builder.steps + _KNOWN_BYTES * len(knowns) + 8 * call.request.ByteSize()
+        self._state = state
+
+    def _note_sources(self, transaction: Transaction, planner: Planner) -> dict[Hashable, object]:
+        """Remember what each name has meant. Return the rows of the namespaces of the catalog."""
+        sources: dict[str, _Source] = {}
+        listings: dict[Hashable, object] = {}
+        for query in planner.queries.values():
+            for table in query.tables.values():
+                if not isinstance(table, Table) or not table.is_current:
+                    raise Unusual
+                self._note_table(transaction, table, sources)
+            for at, other in query.others.items():
+                name = self._call.namespace(query.sources[at].name)
+                if isinstance(other, opening.View):
+                    sources[name] = _Source(name, other.record)
+                elif isinstance(other.rows, Listing):
+                    sources[name] = _Source(name, None, len(other.rows.rows))
+                    listings[name] = other.rows
+                else:
+                    raise Unusual
+        need(len(set(map(id, listings.values()))) == len(listings))
+        self._sources = [*sources.values()]
+        return listings
+
+    def _note_table(self, transaction: Transaction, table: Table, sources: dict[str, _Source]) -> None:
+        name = table.namespace
+        others = sources[name].tables if name in sources else ()
+        sources[name] = _Source(name, table.record, table.size, _access(transaction, name), [*others, table])
+        if table.relied:
+            from kvql_server.sql.describing.seen import Relied
+
+            self._documents.append(Relied(name, False, dict(table.relied)))
+
+    def _maker(self, known: Known[Any]) -> Callable[[], Any]:
+        """Return the function that computes a value from the present ones of the parameters."""
+        made_by, operands = known.made_by, known.operands
+        if isinstance(made_by, str):
+            return partial(self._ready.context.builder.compiled(made_by), None, None)
+        return lambda: made_by(*[operand.peek() for operand in operands])
+
+    # ── running ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    def takes(self, values: Sequence[Any]) -> bool:
+        """Return whether the holes that are no parameters of their own have the right values."""
+        is_tied = all(is_same(values[at], values[first]) for at, first in self._ties)
+        return is_tied and all(is_same(values[at], value) for at, value in self._fixed)
+
+    async def begin(self, transaction: Transaction, call: Call, values: Sequence[Any]) -> bool:
+        """Get ready to ``run`` for a request whose values the plan ``takes``. Return False if it needs another plan."""
+        assert self._state is not None
+        own, context = self._call, self._ready.context
+        own.lane, own.principal, own.work = call.lane, call.principal, call.work
+        try:
+            self.is_outdated = True
+            self._state.lend(_lent(transaction, call) | await self._open(transaction))
+            self.is_outdated = False
+            weight = len(self._tests) // _KNOWNS_PER_STEP
+            await time_slices.aside(call.work, weight, partial(self._compute, transaction.time, values))
+            for searches in self._searches:
+                searches.renew(transaction)
+        except (Unusual, Error):
+            call.work.check()  # after a cancellation, a thread may still be computing
+            self._end()
+            return False
+        context.memory.lend(call.work.held)
+        transaction.will_read(context.builder.columns, context.builder.notes)
+        return True
+
+    async def _open(self, transaction: Transaction) -> dict[Hashable, object]:
+        """Open the sources, and raise ``Unusual`` if one has changed. Return the rows of those of the catalog."""
+        call = self._call
+        listings: dict[Hashable, object] = {}
+        if self._reads_catalog:
+            await opening.load_catalog(transaction, call)
+        for name, record, size, access, tables in self._sources:
+            found = await opening.find(transaction, call, name)
+            if isinstance(found, opening.Computed):
+                listings[name] = listing = cast("Listing", found.rows)
+                need(record is None and _is_near(size, len(listing.rows)))
+                continue
+            need(found is not None and (found is record or found == record))
+            if tables:
+                now, _ = opening.size_of(transaction, call, name)
+                need(_is_near(size, now) and _access(transaction, name) == access)
+                for table in tables:
+                    table.size = now
+        for types in self._documents:
+            need(await types.holds(transaction, call))
+        return listings
+
+    def _compute(self, now: int, values: Sequence[Any]) -> None:
+        """Set the parameters and all that follows from them. Raise ``Unusual`` if a value is not like the first."""
+        constants, builder = self._constants, self._ready.context.builder
+        variables, tests = constants.variables, iter(self._tests)
+        builder.now = variables["now"] = now
+        variables["ttl_of"] = runtime.ttl_of(now)
+        constants.now.change(now)
+        for known, at in zip(constants.parameters, self._holes, strict=True):
+            value = variables[known.name] = values[at]
+            need(next(tests)(value))
+            known.change(value)
+        for known, make in zip(constants.derived, self._makers, strict=True):
+            value = variables[known.name] = make()
+            need(next(tests)(value))
+            known.change(value)
+        need(not builder.skipped.doubts)
+        builder.skipped.clear()
+
+    async def run(self, transaction: Transaction, call: Call, on_end: Callable[[KeptPlan], None]) -> Result:
+        """Return the result. If the plan can run again after the last row, ``on_end`` gets it."""
+        context = self._ready.context
+        call.places = self._call.places
+
+        def end() -> None:
+            self._end()
+            on_end(self)
+
+        def after_last_row() -> None:
+            # an operator that was left early closes its temporary file later, perhaps during the next run
+            if self.is_kept and not context.files:
+                context.on_release = end
+
+        with ExitStack() as closing:
+            closing.callback(context.release)
+            context.prepare()
+            return await select.result_of(transaction, call, self._ready, after_last_row)
+
+    def _end(self) -> None:
+        """Release the rows, the transaction and the session."""
+        assert self._state is not None
+        self._state.restore()
+        call: Any = self._call
+        call.lane = call.work = call.schema = None
+
+
+def _tag(request: pb.Request, values: Sequence[Any], changing: set[int], *, ties: bool) -> dict[int, int]:
+    """Mark the constants in the holes ``changing`` as ``Constants`` expects it, and return the index of the parameter
+    for each of these holes. With ``ties``, equal constants are one parameter."""
+    numbers: dict[int, int] = {}
+    known: dict[Hashable, int] = {}
+    for step, hole in constant_steps(holes.places(request)):
+        step.arity = 0
+        if hole in changing:
+            same = (type(values[hole]), repr(values[hole])) if ties else hole
+            numbers[hole] = known.setdefault(same, len(known))
+            step.arity = numbers[hole] + 1
+    return numbers
+
+
+def _test_of(known: Known[Any]) -> Callable[[Any], bool]:
+    """Return the function that checks whether a value is like the one for which a plan was made."""
+    first, kind = known.peek(), known.kind
+    is_text = issubclass(kind, str | bytes)
+    if known.is_read or (is_text and len(first) > LENGTH_MAX):
+        return partial(is_same, first)
+    if kind is Path:  # the planner decides by whether it allows all keys, or only listed ones
+        form = allows_all(first), first.keys is None
+        return lambda path: (allows_all(path), path.keys is None) == form
+    if is_text:
+        return lambda value: type(value) is kind and len(value) <= LENGTH_MAX
+    return lambda value: type(value) is kind

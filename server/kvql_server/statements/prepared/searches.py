@@ -1,0 +1,108 @@
+"""Let the scans of a kept plan read the keys and the parts of indexes that follow from other constants."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, Final
+
+from kvql.errors import Error
+from kvql_server.engines.errors import Unusual
+from kvql_server.sql.expressions.constants import Known
+from kvql_server.sql.operators.sources import Scan
+from kvql_server.sql.reading import index_choice
+from kvql_server.sql.reading.index_choice import FOUND_MAX, Lookup
+from kvql_server.statements.prepared.code import need
+from kvql_server.transaction import Transaction
+
+_FACTOR: Final = 8
+"""A plan serves values for which an index finds so many times more or fewer pairs."""
+_FEW: Final = 32
+"""Below this number of pairs, the plan is the same."""
+_Again = Callable[..., Lookup | None]
+
+
+class Searches:
+    """Renews what one scan takes from constants. ``found`` is ``State.of_constants``, and loses the entries that this
+    object takes care of."""
+
+    def __init__(self, scan: Scan, found: list[tuple[object, str, Any]], transaction: Transaction) -> None:
+        self._scan = scan
+        where = scan.where
+        self._constants: Sequence[Known[Any]] = [
+            where.computed.get(node) or node.known or Known("", where.constants[at])
+            for node, at in where.places.items()
+        ]
+        self._is_fixed = all(known.is_fixed for known in self._constants)
+        self._lookup: _Again | None = None
+        self._later: list[tuple[object, str, _Again]] = []
+        """The operators that can give the scan another look-up while it runs, with the attribute that does so."""
+        found[:] = [one for one in found if not self._takes(*one)]
+        self._best: _Again | None = None
+        """Finds the best look-up for the condition, whether the plan reads it or not."""
+        self._expected = 0.0
+        if scan.is_read and scan.table.record.indexes and scan.where.terms:
+            count = partial(index_choice.expected, transaction, scan.table.namespace)
+            best = index_choice.for_condition(scan.table.record, where, count)
+            self._best = (best and self._again(best)) or self._any_best
+            self._expected = self._count(transaction, self._best(*self._values()))
+
+    def _values(self) -> list[Any]:
+        return [known.peek() for known in self._constants]
+
+    def _takes(self, owner: object, name: str, value: Any) -> bool:
+        scan = self._scan
+        if owner is scan and name == "where":
+            return True
+        if owner is scan and name == "path":
+            return bool(value == scan.keys_to_read.peek()._replace(exact=False))
+        if owner is scan and name == "lookup":
+            if not value.search.ranges and value.others is None:  # a join gives it values
+                return True
+            self._lookup = self._again(value)
+            return self._lookup is not None
+        held = getattr(owner, name, None)
+        if isinstance(held, partial) and held.func == scan.read_by and held.args[0] is value:
+            again = self._again(value)
+            if again is not None:
+                self._later.append((owner, name, again))
+            return again is not None
+        return False
+
+    def _again(self, lookup: Lookup) -> _Again | None:
+        """Return the function that makes a look-up from the constants, or None if it does not follow from them."""
+        scan = self._scan
+        if self._is_fixed:
+            return lambda *_: lookup
+        ordering = None if lookup.search.order == "all" else scan.ordered_by
+        try:
+            again = index_choice.repeated(scan.table.record, scan.where, lookup, ordering)
+            made = again(*self._values())
+        except (Unusual, Error):
+            return None
+        return again if (made.search, made.tied) == (lookup.search, lookup.tied) else None
+
+    def _any_best(self, *constants: Any) -> Lookup | None:
+        return index_choice.for_condition(self._scan.table.record, self._scan.where._replace(constants=constants))
+
+    def _count(self, transaction: Transaction, lookup: Lookup | None) -> float:
+        """Estimate the pairs that the scan must read, if it uses a look-up whenever this is worth it."""
+        table = self._scan.table
+        count = table.size if lookup is None else index_choice.expected(transaction, table.namespace, lookup)
+        return max(_FEW, min(count, table.size, _FACTOR * FOUND_MAX + 1))
+
+    def renew(self, transaction: Transaction) -> None:
+        """Follow the present values of the constants. Raise ``Unusual`` if they need another plan."""
+        scan = self._scan
+        values = self._values()
+        if not scan.keys_to_read.is_fixed:
+            scan.path = scan.keys_to_read.peek()._replace(exact=False)
+        if not self._is_fixed:
+            scan.where = scan.where._replace(constants=values)
+        if self._lookup is not None:
+            scan.lookup = self._lookup(*values)
+        for owner, name, again in self._later:
+            setattr(owner, name, partial(scan.read_by, again(*values), None))
+        if self._best is not None:
+            count = self._count(transaction, self._best(*values))
+            need(count <= _FACTOR * self._expected and self._expected <= _FACTOR * count)

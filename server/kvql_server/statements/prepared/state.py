@@ -1,0 +1,179 @@
+"""Save the state of a tree of operators before it runs, and put it back afterwards.
+
+This looks at the objects themselves, so an operator needs no code to begin again. It must hold its state in attributes,
+in lists, sets and dictionaries, or in objects of the packages ``operators`` and ``reading``.
+"""
+
+from __future__ import annotations
+
+import gc
+from collections.abc import Hashable, Iterable, Mapping
+from enum import Enum, auto
+from functools import partial
+from types import FunctionType, MethodType
+from typing import Any, Final
+
+from kvql_server.engines.index_entries import Search
+from kvql_server.request.context import Lane, Work
+from kvql_server.request.memory import Memory
+from kvql_server.sql.expressions import Builder
+from kvql_server.sql.expressions.access_path import Path
+from kvql_server.sql.expressions.constants import Constants
+from kvql_server.sql.expressions.fields import Decoder, FieldPath
+from kvql_server.sql.expressions.library.operators import Skipped
+from kvql_server.sql.expressions.restrictions import Condition
+from kvql_server.sql.expressions.trees import SUBQUERY, Node, walk
+from kvql_server.sql.operators.listings import Listing
+from kvql_server.sql.reading.index_choice import Lookup
+from kvql_server.sql.reading.pushdown import Pushed
+from kvql_server.statements.prepared.code import need
+from kvql_server.system.accounts import Held
+from kvql_server.transaction import Transaction
+
+_PACKAGES: Final = ("kvql_server.sql.operators.", "kvql_server.sql.reading.")
+_WITH_STATE: Final = (Memory, Builder, Constants, Skipped, FieldPath, Decoder)
+_OF_REQUEST: Final = (Work, Transaction, Held, Listing, Lane)
+_OF_CONSTANTS: Final = (Lookup, Search, Path, Condition, Pushed)
+
+
+class _Kind(Enum):
+    OBJECT = auto()
+    CONTAINER = auto()
+    TUPLE = auto()
+    FUNCTION = auto()
+    NODE = auto()
+    OF_REQUEST = auto()
+    OF_CONSTANTS = auto()
+
+
+class _Kinds(dict[type, _Kind | None]):
+    """The kind of each class, or None if its objects never change."""
+
+    def __missing__(self, own: type) -> _Kind | None:
+        kinds: list[tuple[Any, _Kind]] = [
+            (_OF_REQUEST, _Kind.OF_REQUEST),
+            (_OF_CONSTANTS, _Kind.OF_CONSTANTS),
+            ((list, dict, set, bytearray), _Kind.CONTAINER),
+            (tuple, _Kind.TUPLE),
+            ((partial, MethodType, FunctionType), _Kind.FUNCTION),
+            (Node, _Kind.NODE),
+            (_WITH_STATE, _Kind.OBJECT),
+        ]
+        usual = _Kind.OBJECT if own.__module__.startswith(_PACKAGES) else None
+        self[own] = next((kind for classes, kind in kinds if issubclass(own, classes)), usual)
+        return self[own]
+
+
+_KINDS: Final = _Kinds()
+
+
+class State:
+    """The state of all objects that ``roots`` lead to. ``lent`` has the objects that belong to the request.
+
+    Raises ``Unusual`` if the plan holds such an object in a place where it cannot be replaced."""
+
+    def __init__(self, roots: Iterable[object], lent: Mapping[Hashable, object]) -> None:
+        self.of_constants: list[tuple[object, str, Any]] = []
+        """The searches, paths and conditions, each after the object and the attribute that lead to it."""
+        self._lent_as = {id(one): name for name, one in lent.items()}
+        self._borrowed: list[tuple[object, str, Hashable]] = []
+        self._objects: list[tuple[object, dict[str, Any]]] = []
+        self._slots: list[tuple[object, str, Any]] = []
+        self._empty: list[Any] = []
+        self._lists: list[tuple[Any, Any]] = []
+        self._tables: list[tuple[Any, Any]] = []
+        self._seen: set[tuple[int, bool]] = set()
+        self._waiting: list[object] = []
+        for root in roots:
+            self._visit(root, None, "", is_own=True)
+        while self._waiting:
+            self._save(self._waiting.pop())
+        self._seen.clear()
+
+    def lend(self, lent: Mapping[Hashable, object]) -> None:
+        """Give the plan the objects of another request."""
+        for owner, attribute, name in self._borrowed:
+            setattr(owner, attribute, lent[name])
+
+    def restore(self) -> None:
+        """Forget all that a run has changed, and the objects of its request."""
+        for owner, attributes in self._objects:
+            owner.__dict__ = attributes.copy()
+        for owner, attribute, value in self._slots:
+            setattr(owner, attribute, value)
+        for container in filter(None, self._empty):
+            container.clear()
+        for container, items in self._lists:
+            container[:] = items
+        for container, items in self._tables:
+            container.clear()
+            container.update(items)
+
+    def _save(self, owner: object) -> None:
+        attributes = dict(getattr(owner, "__dict__", {}))
+        slots = [name for own in type(owner).__mro__ for name in getattr(own, "__slots__", ())]
+        attributes.update([(name, getattr(owner, name)) for name in slots])
+        for name, value in attributes.items():
+            kind = _KINDS[type(value)]
+            if kind is _Kind.OF_REQUEST and id(value) in self._lent_as:
+                self._borrowed.append((owner, name, self._lent_as[id(value)]))
+                attributes[name] = None
+            elif kind is not None:
+                self._visit(value, owner, name, is_own=True)
+        self._slots += [(owner, name, attributes.pop(name)) for name in slots]
+        if hasattr(owner, "__dict__"):
+            self._objects.append((owner, attributes))
+
+    def _visit(self, value: Any, owner: object, name: str, *, is_own: bool) -> None:
+        """Look at a value in an attribute. Without ``is_own``, its containers may be shared with other statements."""
+        kind = _KINDS[type(value)]
+        need(kind is not _Kind.OF_REQUEST)
+        if kind is _Kind.OF_CONSTANTS:
+            self.of_constants.append((owner, name, value))
+        if kind in (None, _Kind.OF_CONSTANTS) or (id(value), is_own) in self._seen:
+            return
+        self._seen.add((id(value), is_own))
+        parts: Iterable[Any] = value
+        if kind is _Kind.OBJECT:
+            self._seen.add((id(value), not is_own))
+            self._waiting.append(value)
+            return
+        if kind is _Kind.NODE:
+            self._visit_subqueries(value)
+            return
+        if kind is _Kind.FUNCTION:
+            parts, is_own = _held_by(value), False
+        elif kind is _Kind.CONTAINER:
+            if is_own:
+                self._save_container(value)
+            if isinstance(value, dict):
+                parts = [*value, *value.values()]
+            # the variables of generated code can be tables of the library
+            is_own = is_own and name != "variables"
+        for part in [part for part in parts if _KINDS[type(part)] is not None]:
+            self._visit(part, owner, name, is_own=is_own)
+
+    def _visit_subqueries(self, root: Node) -> None:
+        for node in walk([root], _has_subquery) if _has_subquery(root) else ():
+            if node.kind & SUBQUERY:
+                self._visit(node.value, None, "", is_own=True)
+
+    def _save_container(self, container: Any) -> None:
+        if not container:
+            self._empty.append(container)
+        elif isinstance(container, list | bytearray):
+            self._lists.append((container, container.copy()))
+        else:
+            self._tables.append((container, container.copy()))
+
+
+def _has_subquery(node: Node) -> bool:
+    return bool(node.contains & SUBQUERY)
+
+
+def _held_by(function: Any) -> list[Any]:
+    if isinstance(function, partial):
+        return [function.func, *function.args, *function.keywords.values()]
+    if isinstance(function, MethodType):
+        return [function.__self__]
+    return gc.get_referents(*function.__closure__ or ())

@@ -1,0 +1,241 @@
+"""A kept plan answers as a new one would, follows what it relies on, and holds neither pairs nor requests."""
+
+from __future__ import annotations
+
+import gc
+import sys
+from types import BuiltinFunctionType, ModuleType
+
+import pytest
+from kvql_server.catalog.auth import LOCAL, Principal
+from kvql_server.engines.entries import Entry
+from kvql_server.executor import Lane, step
+from kvql_server.request.context import Call, Work
+from kvql_server.sql.operators.batches import Batch
+from kvql_server.sql.planning import implied, queries
+from kvql_server.statements.prepared import kept
+from kvql_server.transaction import Transaction
+
+import kvql
+from kvql.compiler import compile_statement
+from kvql.compiler.parameters import Parameters
+from kvql.dialects import KVQL, POSTGRES
+from tests.server.statements.prepared import test_other_constants as constants
+from tests.server.statements.prepared.test_prepared import NEVER, executor_of
+
+SETUP = """
+    CREATE TABLE owners (id integer PRIMARY KEY, name text UNIQUE);
+    CREATE TABLE pets (id integer PRIMARY KEY, owner integer, name text, born timestamptz);
+    INSERT INTO owners SELECT n, 'hidden' || n FROM generate_series(1, 9) AS n;
+    INSERT INTO pets SELECT n, n % 10, 'hidden' || n, '2024-01-01 23:00Z' FROM generate_series(1, 30) AS n;
+    CREATE INDEX by_owner ON pets (owner); CREATE INDEX ON pets (name);
+    CREATE VIEW named AS SELECT p.id, o.name FROM pets p JOIN owners o ON o.id = p.owner
+"""
+QUERIES = (
+    "SELECT p.name, o.name FROM pets p JOIN owners o ON o.id = p.owner WHERE p.id > $1 ORDER BY 1 LIMIT 3",
+    "SELECT o.id, p.id FROM owners o FULL JOIN pets p ON p.owner = o.id AND p.id > $1 ORDER BY 1, 2",
+    "SELECT name FROM pets WHERE owner = $1 ORDER BY name DESC LIMIT 2",
+    "SELECT id, (SELECT max(name) FROM pets WHERE owner = o.id + $1) FROM owners o",
+    "SELECT id FROM owners o WHERE EXISTS (SELECT 1 FROM pets WHERE owner = o.id AND id = $1)",
+    "SELECT o.id, l.id FROM owners o, LATERAL (SELECT id FROM pets WHERE owner = o.id AND id > $1 LIMIT 1) AS l",
+    "WITH w AS (SELECT * FROM pets WHERE id > $1) SELECT count(*) FROM w a JOIN w b USING (owner)",
+    "WITH RECURSIVE r (n) AS (SELECT id FROM pets WHERE id = $1 UNION SELECT n + 1 FROM r WHERE n < 9) SELECT * FROM r",
+    "SELECT owner + $1, count(*) FROM pets GROUP BY ROLLUP (owner + $1) ORDER BY 1",
+    "SELECT id, rank() OVER (PARTITION BY owner ORDER BY name) FROM pets WHERE id <> $1 ORDER BY id",
+    "SELECT name FROM named WHERE id = $1 EXCEPT SELECT name FROM owners WHERE id = 4",
+    "SELECT id, CASE WHEN id > 20 THEN (SELECT 1 / (p.id - $1) FROM owners LIMIT 1) END FROM pets p",
+    "SELECT id FROM pets WHERE id = $1 AND born < now() FOR UPDATE",
+    "SELECT attname, format_type(atttypid, atttypmod), attrelid::regclass FROM pg_attribute WHERE attnum = $1"
+    " AND attrelid = 'pets'::regclass",
+    "SELECT relname FROM pg_class WHERE relname = 'pet' || chr(112 + $1) AND pg_table_is_visible(oid)",
+)
+
+
+@pytest.fixture
+def plannings(monkeypatch):
+    """List the plannings. No statement becomes a function."""
+    made, plan = [], queries.Planner.statement
+
+    def counting(self):
+        made.append(1)
+        return plan(self)
+
+    monkeypatch.setattr(queries.Planner, "statement", counting)
+    monkeypatch.setattr(kept.Statement, "prepare", lambda *_, **__: False)
+    return made
+
+
+@pytest.fixture
+def con():
+    with kvql.connect(":memory:", autocommit=True) as connection:
+        connection.executescript(SETUP)
+        yield connection
+
+
+def start(con, text, *values, user=LOCAL, zone="UTC"):
+    [statement] = kvql.parse(text, postgres=True)
+    request = compile_statement(statement, Parameters(values))
+    request.postgres, request.time_zone = True, zone
+    executor = executor_of(con)
+    return step(executor.execute(request, Lane("main"), user, executor.work()))
+
+
+def ask(con, text, *values, **more):
+    return list(start(con, text, *values, **more).rows)
+
+
+def reached(start):
+    """Yield all objects that ``start`` keeps in memory, without modules, classes and the store."""
+    seen, work = {id(start)}, [start]
+    while work:
+        yield (item := work.pop())
+        parts = () if isinstance(item, ModuleType | type | BuiltinFunctionType) else gc.get_referents(item)
+        if isinstance(item, Call):
+            parts = [item.request, item.lane, item.work, item.schema, item.constants]
+        for one in parts:
+            is_global = isinstance(one, dict) and one is vars(sys.modules.get(one.get("__name__"), sys))
+            if id(one) not in seen and not is_global:
+                seen.add(id(one))
+                work.append(one)
+
+
+@pytest.mark.parametrize("text", QUERIES)
+def test_a_query_is_planned_until_its_constants_have_changed(con, plannings, text):
+    answers = [ask(con, text, number) for number in (1, 2)]
+    plannings.clear()
+    answers += [ask(con, text, number) for number in (3, 1, 4)]
+    assert not plannings
+    held = [*reached(executor_of(con).kept)]
+    assert not [one for one in held if isinstance(one, Entry | Transaction | Work | Lane)]
+    assert not [
+        one for one in held if (isinstance(one, Batch) and one.columns) or (type(one) is str and "hidden1" in one)
+    ]
+    for number, answer in zip((1, 2, 3, 1, 4), answers, strict=True):
+        executor_of(con).kept._shares.clear()
+        assert answer == ask(con, text, number)
+
+
+def warmed(con, text, **more):
+    for number in (1, 2, 3):
+        ask(con, text, number, **more)
+    return text
+
+
+@pytest.mark.parametrize(
+    ("change", "text", "rows"),
+    [
+        ("ALTER TABLE owners ADD age integer DEFAULT 7", "SELECT * FROM owners WHERE id = $1", [(1, "hidden1", 7)]),
+        ("DROP VIEW named; ALTER TABLE pets ALTER owner TYPE text", "SELECT owner FROM pets WHERE id = $1", [("1",)]),
+        ("DROP INDEX by_owner", "SELECT count(*) FROM pets WHERE owner = $1", [(3,)]),
+        ("TRUNCATE pets", "SELECT count(*) FROM pets WHERE owner = $1", [(0,)]),
+        ("DROP VIEW named; CREATE VIEW named AS SELECT 1 AS id", "SELECT * FROM named WHERE id = $1", [(1,)]),
+        (
+            "DROP TABLE pets CASCADE; CREATE TABLE pets (age integer)",
+            "SELECT attname FROM pg_attribute WHERE attrelid = 'pets'::regclass AND attnum = $1",
+            [("age",)],
+        ),
+    ],
+)
+def test_a_plan_follows_the_definitions(con, plannings, change, text, rows):
+    warmed(con, text)
+    con.executescript(change)
+    assert ask(con, text, 1) == rows
+
+
+def test_a_plan_follows_the_rights(con, plannings):
+    con.executescript("CREATE USER ann PASSWORD 'long enough 1'; GRANT READ ON NAMESPACE owners TO ann")
+    transaction = Transaction(executor_of(con).engine, "")
+    record = step(executor_of(con).catalog.user(transaction, "ann"))
+    transaction.close()
+    ann = Principal("ann", generation=record.generation, id=record.id)
+    text = warmed(con, "SELECT count(*) FROM owners WHERE id >= $1", user=ann)
+    con.execute("REVOKE READ ON NAMESPACE owners FROM ann")
+    with pytest.raises(kvql.Error, match="does not exist"):
+        ask(con, text, 1, user=ann)
+
+
+def test_a_plan_follows_the_time_zone(con, plannings):
+    text = warmed(con, "SELECT born::date::text FROM pets WHERE id = $1")
+    assert ask(con, text, 1, zone="Asia/Tokyo") == [("2024-01-02",)]
+
+
+def test_a_plan_follows_the_size(con, plannings):
+    text = warmed(con, "SELECT count(*) FROM pets WHERE id > $1")
+    con.execute("INSERT INTO pets (id) SELECT n FROM generate_series(31, 200) AS n")
+    plannings.clear()
+    assert [ask(con, text, number) for number in range(5)] == [[(200 - number,)] for number in range(5)]
+    assert len(plannings) == 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("text", "usual", "other"),
+    [
+        ("SELECT count(*) FROM pets WHERE owner = $1", (1, 2, 3), 77),
+        ("SELECT count(*) FROM pets WHERE name LIKE $1", ("hidden1%", "hidden2%", "hidden3%"), "%1"),
+    ],
+)
+def test_a_value_that_needs_another_plan_gets_one(con, plannings, text, usual, other):
+    con.execute("INSERT INTO pets (id, owner) SELECT n, 77 FROM generate_series(31, 3000) AS n")
+    for values in ((*usual, other, other), (other, *usual, other)):
+        counts = []
+        for value in values:
+            plannings.clear()
+            ask(con, text, value)
+            counts.append(len(plannings))
+        assert counts == ([1, 1, 0, 1, 0] if values[0] != other else [0] * 5)
+
+
+def test_a_planner_that_reads_a_constant_ties_the_plan_to_it(con, plannings, monkeypatch):
+    def without_two(nodes, conditions):
+        return [nodes.constant(False) if one.children and one.children[-1].value == 2 else one for one in conditions]
+
+    monkeypatch.setattr(implied, "simplified", without_two)
+    text = "SELECT count(*) FROM pets WHERE owner = $1"
+    for number in (1, 2, 3, 4):
+        plannings.clear()
+        ask(con, text, number)
+        assert plannings
+
+
+def test_two_open_results_do_not_share_a_plan(con, plannings):
+    text = warmed(con, "SELECT n + $1 FROM generate_series(1, 2000) AS n")
+    first, second = [iter(start(con, text, number).rows) for number in (0, 1)]
+    assert all(a + 1 == b for (a,), (b,) in zip(first, second, strict=True))
+
+
+def test_plans_have_a_limit_of_memory(con, plannings, monkeypatch):
+    monkeypatch.setattr(kept, "SHARE_BYTES", 100_000)
+    for number in range(12):
+        warmed(con, f"SELECT name AS n{number} FROM pets WHERE id = $1")
+    assert 50_000 < executor_of(con).kept.size <= 100_000
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("dialect", [KVQL, POSTGRES], ids=["kvql", "postgres"])
+def test_each_constant_after_each_other(dialect, plannings, monkeypatch):
+    wrong, answered = [], set()
+    with kvql.connect(":memory:", autocommit=True) as connection:
+        connection.executescript(constants.SETUP)
+        executor = executor_of(connection)
+        monkeypatch.setattr(kept, "AFTER", NEVER)
+        for text in constants.STATEMENTS:
+            asked = [(*one, constants.answer(executor, one[1])) for one in constants.requests(text, dialect)]
+            for first, request, _ in asked[dialect.postgres :: 2]:
+                executor.kept._shares.clear()
+                shape, holes = kept.shape_of(request, "docs")
+                plans = executor.kept.statement(LOCAL, shape).plans
+                plans.changing, plans._wait = set(range(len(holes))), 0
+                constants.answer(executor, request)
+                made = [*plans.idle]
+                for value, other, expected in [one for one in asked if kept.shape_of(one[1], "docs")[0] == shape]:
+                    if not made or not made[0].takes(kept.shape_of(other, "docs")[1]):
+                        continue
+                    plans.idle, plans._wait = [*made], NEVER
+                    plannings.clear()
+                    if (found := constants.answer(executor, other)) != expected:
+                        wrong.append(f"{text} with {value!r} after {first!r}: {found}, not {expected}")
+                    answered |= {text} if value is not first and not plannings else set()
+                    made = [*plans.idle]
+    assert not wrong, "\n".join(wrong)
+    assert len(answered) > len(constants.STATEMENTS) // 2
