@@ -35,6 +35,8 @@ CLOCKS: Final = frozenset(
     {"current_timestamp", "localtimestamp", "current_date", "current_time", "localtime", *SESSION_NAMES}
 )
 """The names that mean the time of the statement or a fact about the session, unless a pair has a field of that name."""
+NORMAL_FORMS: Final = ("NFC", "NFD", "NFKC", "NFKD")
+"""Unicode's normal forms. The function ``normalize`` takes them without quotes."""
 EVENT: Final = "event"
 """The column ``key.event``, which exists only in the history of a namespace. It says how the pair was changed."""
 ABSENT_FIELD: Final = "no row has a field "

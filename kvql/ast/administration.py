@@ -260,6 +260,8 @@ class Constraint(Node):
     not_valid: bool = False
     nulls_equal: bool = False
     """NULLS NOT DISTINCT."""
+    index: Name | None = None
+    """The name after USING INDEX. There are no columns then."""
 
 
 @node
@@ -309,6 +311,10 @@ class Alteration(Node):
     using: Expression | None = None
     sequence: SequenceOptions | None = None
     labels: tuple[Operand, ...] = ()
+    tuning: tuple[str, ...] = ()
+    """The storage parameters of SET_STORAGE, such as ``fillfactor=70``, or their names for RESET_STORAGE."""
+    clause: str = ""
+    """The words of TUNE and TUNE_BY_INDEX, which change nothing, such as ``SET STATISTICS 100``."""
 
 
 @node
@@ -331,6 +337,8 @@ class Drop(Node):
     cascade: bool = False
     purge: bool = False
     concurrently: bool = False
+    absent: str = ""
+    """The text after IF EXISTS, for a kind that KVQL lacks, such as TRIGGER. There are no names then."""
 
 
 @node

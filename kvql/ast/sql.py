@@ -164,6 +164,8 @@ class JoinStep(Node):
     condition: Expression | None = None
     using: tuple[Name, ...] = ()
     natural: bool = False
+    alias: Name | None = None
+    """The name after ``USING (…) AS``, which has only these columns."""
 
 
 @node
@@ -303,6 +305,8 @@ class OnConflict(Node):
     target: tuple[str, ...] = ()
     target_where: Expression | None = None
     constraint: Name | None = None
+    target_expressions: tuple[Expression, ...] = ()
+    """``target`` has an empty text in the place of each."""
 
 
 @node

@@ -68,7 +68,8 @@ def parts_of(source: From | None) -> Iterator[Part]:
             for step in source.steps:
                 yield from parts_of(step.source)
                 condition = () if step.condition is None else (step.condition,)
-                yield Part(_KINDS[step.kind], expressions=condition, columns=step.using, option=step.natural)
+                kind = _KINDS[step.kind]
+                yield Part(kind, expressions=condition, alias=step.alias, columns=step.using, option=step.natural)
         case ast.Combined():
             yield Part(pb.Source.QUERY, select=source.first)
             for operand in source.steps:

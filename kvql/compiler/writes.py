@@ -13,6 +13,7 @@ from kvql.compiler.parameters import Parameters, encodable, key_of, number_of, t
 from kvql.compiler.reads import as_of, select
 from kvql.compiler.sources import as_of_in, compile_sources
 from kvql.dialects import Dialect
+from kvql.functions import Kind, is_of
 from kvql.names import joined
 from kvql.node import changed, found
 from kvql.v1 import kvql_pb2 as pb
@@ -64,6 +65,8 @@ def _insert(statement: ast.Insert, bound: Parameters, command: pb.InsertCommand)
         command.on_conflict.SetInParent()
         _assignments(conflict.assignments, bound, command.on_conflict.assignments)
         command.on_conflict.target.extend(conflict.target)
+        for expression in conflict.target_expressions:
+            compile_expression(expression, bound, command.on_conflict.target_expressions.add())
         if conflict.where is not None:
             compile_expression(conflict.where, bound, command.on_conflict.where)
         if conflict.constraint is not None:
@@ -75,14 +78,18 @@ def _insert(statement: ast.Insert, bound: Parameters, command: pb.InsertCommand)
 
 
 def with_query(statement: ast.Insert, dialect: Dialect) -> ast.Insert:
-    """Return an INSERT whose values contain subqueries as one that inserts the query ``VALUES …``.
+    """Return an INSERT whose values contain subqueries as one that inserts the query ``VALUES …``. A single row with
+    functions that return rows becomes ``SELECT …``.
 
     Return it unchanged if the query would mean something else. The server then computes the subqueries first.
     """
     computed = [
         one for row in statement.rows for one in row if type(one) is not ast.Literal and type(one) is not ast.Param
     ]
-    if not computed or not found(tuple(computed), ast.Select):
+    if not computed:
+        return statement
+    expands = len(statement.rows) == 1 and _returns_rows(tuple(computed))
+    if not expands and not found(tuple(computed), ast.Select):
         return statement
     # a query has no DEFAULT, so leave out the columns that have it in every row
     columns, rows = statement.columns, statement.rows
@@ -91,9 +98,22 @@ def with_query(statement: ast.Insert, dialect: Dialect) -> ast.Insert:
         columns, rows = tuple(compress(columns, kept)), tuple([tuple(compress(row, kept)) for row in rows])
     if (len(rows) > 1 and dialect.assigns_rows_apart) or any(_is_default(one) for row in rows for one in row):
         return statement
-    query = ast.Select((ast.Item(ast.Star()),), source=ast.Values(rows))
+    if expands:
+        # with a source, the query cannot be taken for one of the session's namespace
+        query = ast.Select(tuple(map(ast.Item, rows[0])), source=ast.Derived(ast.Select((ast.Item(ast.Literal(1)),))))
+    else:
+        query = ast.Select((ast.Item(ast.Star()),), source=ast.Values(rows))
     made: ast.Insert = changed(statement, columns=columns, rows=(), select=query)
     return made
+
+
+def _returns_rows(values: tuple[ast.Expression, ...]) -> bool:
+    """Return whether expressions call a function that returns rows, outside their subqueries."""
+    calls = [one for one in found(values, ast.Call) if is_of(one.name, Kind.ROWS)]
+    if not calls:
+        return False
+    inner = {id(one) for one in found(tuple(found(values, ast.Select)), ast.Call)}
+    return any(id(one) not in inner for one in calls)
 
 
 def _is_default(value: ast.Expression) -> bool:

@@ -36,7 +36,7 @@ _KINDS: Final = {
     "TYPED_STRING": "text", "READ": "keyword", "LABEL": "name", "TARGET_ALIAS": "name", "POWER": "operator",
     "QUALIFIED_TYPE": "name",
     "DOLLAR_STRING": "text", "QUALIFIED": "name", "BRACKETED": "name", "_SCHEMA": "name", "SIGNED_INT": "number",
-    "TILDE": "operator", "_ARROW": "operator", "OPERATOR_SIGNS": "operator",
+    "TILDE": "operator", "_ARROW": "operator", "OPERATOR_SIGNS": "operator", "LOOSE_SIGNS": "punctuation",
 }  # fmt: skip
 _WORDS: Final = {"pattern": "text", "target": "name"}
 """The kinds of the words without quotes that are not keys, by their rules."""

@@ -121,8 +121,6 @@ def refused_by_name(mistake: Mistake) -> tuple[str, str | None] | None:
             return no_subquery(kind)
     if mistake.word == "INTO" and mistake.verb() == "SELECT":
         return "SELECT INTO is not supported", "write CREATE TABLE t AS SELECT …"
-    if mistake.piece == "(" and re.search(r"(?i)CONFLICT\s*\([^()]*\Z", mistake.text[: mistake.start][-200:]):
-        return "ON CONFLICT on an expression is not supported", None
     text, start = mistake.text, mistake.seen.tokens[0].start if mistake.seen.tokens else mistake.start
     terms = [NAMES[token.term] for token in mistake.seen.tokens[:5]]
     if terms[:2] == ["_CREATE", "_TYPE"] and terms[2:] and "_ENUM" not in terms:
@@ -154,9 +152,9 @@ _LACKING: Final = r"""(?ix)(?:
 )\b"""
 """Matches the first words of the statements of other systems that KVQL lacks."""
 _LACKING_CLAUSE: Final = r"""(?ix)(?:
-    PARTITION\s+(?:BY|OF) | (?:AT|DE)TACH\s+PARTITION | INHERITS | REPLICA\s+IDENTITY
+    PARTITION\s+(?:BY|OF) | (?:AT|DE)TACH\s+PARTITION | INHERITS
     | TABLESPACE
-    | (?:ENABLE|DISABLE|FORCE)\s+(?:TRIGGER|ROW\s+LEVEL\s+SECURITY) | CLUSTER\s+ON | WITH\s+(?:\w+\s+)?CHECK\s+OPTION
+    | (?:ENABLE|DISABLE|FORCE)\s+(?:TRIGGER|ROW\s+LEVEL\s+SECURITY) | WITH\s+(?:\w+\s+)?CHECK\s+OPTION
 )\b"""
 
 

@@ -61,6 +61,8 @@ def definition(node: ast.Definition) -> str:
         case ast.Alter():
             actions = ", ".join(map(_alteration, node.actions))
             return _joined("ALTER", node.kind, node.if_exists and "IF EXISTS", _object(node.kind, node.name), actions)
+        case ast.Drop() if node.absent:
+            return f"DROP {node.kind} IF EXISTS {node.absent}"
         case ast.Drop():
             names = ", ".join([_object(node.kind, one) for one in node.names])
             head = _joined(
@@ -160,6 +162,7 @@ def constraint(node: ast.Constraint, column: ast.FieldDef | None = None) -> str:
     return _joined(
         node.name and f"CONSTRAINT {name(node.name.text)}",
         not (column and node.parent) and node.kind,
+        node.index and f"USING INDEX {name(node.index.text)}",
         node.nulls_equal and "NULLS NOT DISTINCT",
         not column and _names(node.columns),
         column and column.identity == "ON NULL" and node.kind == "PRIMARY KEY" and "AUTOINCREMENT",
@@ -211,6 +214,16 @@ def _alteration(node: ast.Alteration) -> str:
             return _joined(words, own, constraint(node.constraints[0]) or "NOT DEFERRABLE")
         case "DROP_COLUMN" | "DROP_CONSTRAINT" | "VALIDATE_CONSTRAINT":
             return _joined(words, if_exists, own, node.cascade and "CASCADE")
+        case "SET_STORAGE":
+            return f"SET ({', '.join(tuning(node.tuning))})"
+        case "RESET_STORAGE":
+            return f"RESET ({', '.join(map(name, node.tuning))})"
+        case "SET_LOGGED" | "SET_UNLOGGED":
+            return words
+        case "TUNE":
+            return _joined(own and "ALTER COLUMN", own, node.clause)
+        case "TUNE_BY_INDEX":
+            return _joined(node.clause, own)
         case "SET_SEQUENCE":
             return _joined(*_options(node.sequence)) or "CACHE 1"
         case "SET_TYPE" if node.field:

@@ -8,6 +8,7 @@ from decimal import Decimal
 from typing import Final, assert_never
 
 from kvql import ast
+from kvql.names import NORMAL_FORMS
 from kvql.printer import words
 from kvql.subscripts import follows_slice
 from kvql.values.json_text import item_text
@@ -218,6 +219,10 @@ def _keyword_call(node: ast.Call) -> tuple[Level, str] | None:
             return Level.CONCAT, f"~ {expression(operand, Level.UNARY)}"  # its precedence in PostgreSQL
         case "=>", (ast.Literal(value=str(name)), value):
             return Level.EXPR, f"{name} => {expression(value)}"
+        case "normalize", (text, ast.Literal(value=str(form))) if form in NORMAL_FORMS:
+            return Level.PRIMARY, f"normalize({expression(text)}, {form})"
+        case "normalize", (text, ast.Column(parts=(word,))) if word.upper() in NORMAL_FORMS:
+            return Level.PRIMARY, f'normalize({expression(text)}, "{word}")'
         case "grouping sets", sets:
             return Level.PRIMARY, f"GROUPING SETS ({expressions(sets)})"
         case "position", (part, text):

@@ -144,7 +144,7 @@ def _step(node: ast.JoinStep) -> str:
     text += f" JOIN {_table(node.source)}"
     if node.condition is not None:
         return f"{text} ON {expression(node.condition)}"
-    return f"{text} USING{_names(node.using)}" if node.using else text
+    return f"{text} USING{_names(node.using)}{alias(node.alias)}" if node.using else text
 
 
 def alias(node: ast.Name | None) -> str:

@@ -146,7 +146,9 @@ def _insert(node: ast.Insert) -> str:
 
 
 def _on_conflict(node: ast.OnConflict) -> str:
-    target = f" ({', '.join(map(name, node.target))})" if node.target else ""
+    computed = map(_indexed, node.target_expressions)
+    columns = [name(one) if one else next(computed, '""') for one in node.target]
+    target = f" ({', '.join(columns)})" if columns else ""
     target += f" ON CONSTRAINT {name(node.constraint.text)}" if node.constraint else _clause("WHERE", node.target_where)
     if not node.assignments:
         return f"ON CONFLICT{target} DO NOTHING"

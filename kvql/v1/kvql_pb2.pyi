@@ -1998,6 +1998,7 @@ class Source(_message.Message):
     query: _builtins.int
     """An index into Request.queries."""
     alias: _builtins.str
+    """For a join: the name after USING (…) AS, which has only these columns."""
     width: _builtins.int
     """For VALUES: the number of values in a row."""
     option: _builtins.bool
@@ -2196,6 +2197,7 @@ class OnConflict(_message.Message):
     TARGET_FIELD_NUMBER: _builtins.int
     CONSTRAINT_FIELD_NUMBER: _builtins.int
     TARGET_WHERE_FIELD_NUMBER: _builtins.int
+    TARGET_EXPRESSIONS_FIELD_NUMBER: _builtins.int
     constraint: _builtins.str
     """Language 3. ON CONSTRAINT."""
     @_builtins.property
@@ -2210,6 +2212,12 @@ class OnConflict(_message.Message):
     def target_where(self) -> Global___Expression:
         """Language 3. The WHERE after the columns, which selects a partial index. Its steps do not count for PART_STEP."""
 
+    @_builtins.property
+    def target_expressions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Expression]:
+        """The expressions of a unique index. `target` has an empty text in the place of each, which older servers refuse.
+        Their steps do not count for PART_STEP.
+        """
+
     def __init__(
         self,
         *,
@@ -2218,10 +2226,11 @@ class OnConflict(_message.Message):
         target: _abc.Iterable[_builtins.str] | None = ...,
         constraint: _builtins.str = ...,
         target_where: Global___Expression | None = ...,
+        target_expressions: _abc.Iterable[Global___Expression] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["target_where", b"target_where", "where", b"where"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignments", b"assignments", "constraint", b"constraint", "target", b"target", "target_where", b"target_where", "where", b"where"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignments", b"assignments", "constraint", b"constraint", "target", b"target", "target_expressions", b"target_expressions", "target_where", b"target_where", "where", b"where"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3134,6 +3143,7 @@ class ConstraintDefinition(_message.Message):
     DEFERRED_FIELD_NUMBER: _builtins.int
     NOT_VALID_FIELD_NUMBER: _builtins.int
     NULLS_EQUAL_FIELD_NUMBER: _builtins.int
+    INDEX_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """Empty if the server chooses the name."""
     kind: _builtins.str
@@ -3152,6 +3162,8 @@ class ConstraintDefinition(_message.Message):
     not_valid: _builtins.bool
     nulls_equal: _builtins.bool
     """UNIQUE NULLS NOT DISTINCT."""
+    index: _builtins.str
+    """USING INDEX: the unique index that becomes this key. There are no columns then."""
     @_builtins.property
     def columns(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """For a CHECK: the column after which it stands, if any."""
@@ -3177,10 +3189,11 @@ class ConstraintDefinition(_message.Message):
         deferred: _builtins.bool = ...,
         not_valid: _builtins.bool = ...,
         nulls_equal: _builtins.bool = ...,
+        index: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["check", b"check"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["check", b"check", "columns", b"columns", "deferrable", b"deferrable", "deferred", b"deferred", "kind", b"kind", "match_full", b"match_full", "name", b"name", "not_valid", b"not_valid", "nulls_equal", b"nulls_equal", "on_delete", b"on_delete", "on_update", b"on_update", "parent", b"parent", "parent_columns", b"parent_columns", "text", b"text"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["check", b"check", "columns", b"columns", "deferrable", b"deferrable", "deferred", b"deferred", "index", b"index", "kind", b"kind", "match_full", b"match_full", "name", b"name", "not_valid", b"not_valid", "nulls_equal", b"nulls_equal", "on_delete", b"on_delete", "on_update", b"on_update", "parent", b"parent", "parent_columns", b"parent_columns", "text", b"text"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3516,6 +3529,16 @@ class Alteration(_message.Message):
         """the same with BEFORE"""
         RENAME_VALUE: Alteration._Action.ValueType  # 23
         """labels (the old one and the new one)"""
+        SET_STORAGE: Alteration._Action.ValueType  # 24
+        """tuning"""
+        RESET_STORAGE: Alteration._Action.ValueType  # 25
+        """tuning (only names)"""
+        SET_LOGGED: Alteration._Action.ValueType  # 26
+        SET_UNLOGGED: Alteration._Action.ValueType  # 27
+        TUNE: Alteration._Action.ValueType  # 28
+        """clause, and name if it is about a column. It changes nothing"""
+        TUNE_BY_INDEX: Alteration._Action.ValueType  # 29
+        """the same, with the name of an index of the table"""
 
     class Action(_Action, metaclass=_ActionEnumTypeWrapper):
         """The comments name the fields that are used."""
@@ -3567,6 +3590,16 @@ class Alteration(_message.Message):
     """the same with BEFORE"""
     RENAME_VALUE: Alteration.Action.ValueType  # 23
     """labels (the old one and the new one)"""
+    SET_STORAGE: Alteration.Action.ValueType  # 24
+    """tuning"""
+    RESET_STORAGE: Alteration.Action.ValueType  # 25
+    """tuning (only names)"""
+    SET_LOGGED: Alteration.Action.ValueType  # 26
+    SET_UNLOGGED: Alteration.Action.ValueType  # 27
+    TUNE: Alteration.Action.ValueType  # 28
+    """clause, and name if it is about a column. It changes nothing"""
+    TUNE_BY_INDEX: Alteration.Action.ValueType  # 29
+    """the same, with the name of an index of the table"""
 
     ACTION_FIELD_NUMBER: _builtins.int
     NAME_FIELD_NUMBER: _builtins.int
@@ -3578,12 +3611,16 @@ class Alteration(_message.Message):
     USING_FIELD_NUMBER: _builtins.int
     SEQUENCE_FIELD_NUMBER: _builtins.int
     LABELS_FIELD_NUMBER: _builtins.int
+    TUNING_FIELD_NUMBER: _builtins.int
+    CLAUSE_FIELD_NUMBER: _builtins.int
     action: Global___Alteration.Action.ValueType
     name: _builtins.str
     """The column or the constraint."""
     new_name: _builtins.str
     if_exists: _builtins.bool
     cascade: _builtins.bool
+    clause: _builtins.str
+    """Words such as SET STATISTICS 100."""
     @_builtins.property
     def field(self) -> Global___FieldDefinition: ...
     @_builtins.property
@@ -3594,6 +3631,10 @@ class Alteration(_message.Message):
     def sequence(self) -> Global___SequenceOptions: ...
     @_builtins.property
     def labels(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def tuning(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """PostgreSQL's storage parameters, such as fillfactor=70."""
+
     def __init__(
         self,
         *,
@@ -3607,10 +3648,12 @@ class Alteration(_message.Message):
         using: Global___Expression | None = ...,
         sequence: Global___SequenceOptions | None = ...,
         labels: _abc.Iterable[_builtins.str] | None = ...,
+        tuning: _abc.Iterable[_builtins.str] | None = ...,
+        clause: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["field", b"field", "sequence", b"sequence", "using", b"using"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "cascade", b"cascade", "constraints", b"constraints", "field", b"field", "if_exists", b"if_exists", "labels", b"labels", "name", b"name", "new_name", b"new_name", "sequence", b"sequence", "using", b"using"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "cascade", b"cascade", "clause", b"clause", "constraints", b"constraints", "field", b"field", "if_exists", b"if_exists", "labels", b"labels", "name", b"name", "new_name", b"new_name", "sequence", b"sequence", "tuning", b"tuning", "using", b"using"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3628,6 +3671,7 @@ class DropCommand(_message.Message):
     CASCADE_FIELD_NUMBER: _builtins.int
     PURGE_FIELD_NUMBER: _builtins.int
     CONCURRENTLY_FIELD_NUMBER: _builtins.int
+    ABSENT_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
     """TABLE, VIEW, SEQUENCE, INDEX, SCHEMA or TYPE."""
     if_exists: _builtins.bool
@@ -3635,6 +3679,8 @@ class DropCommand(_message.Message):
     purge: _builtins.bool
     concurrently: _builtins.bool
     """For indexes, as in CreateIndexCommand."""
+    absent: _builtins.str
+    """The text after IF EXISTS, for a kind that KVQL lacks, such as TRIGGER. There are no names then."""
     @_builtins.property
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
@@ -3646,10 +3692,11 @@ class DropCommand(_message.Message):
         cascade: _builtins.bool = ...,
         purge: _builtins.bool = ...,
         concurrently: _builtins.bool = ...,
+        absent: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cascade", b"cascade", "concurrently", b"concurrently", "if_exists", b"if_exists", "kind", b"kind", "names", b"names", "purge", b"purge"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["absent", b"absent", "cascade", b"cascade", "concurrently", b"concurrently", "if_exists", b"if_exists", "kind", b"kind", "names", b"names", "purge", b"purge"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -49,6 +49,7 @@ SAMPLES: dict[str, list[str]] = {
     "CONCAT": ["||", "->", "->>", "#>", "#>>", "#-", "@>", "<@", "?", "?|", "&&", "&", "<<"],
     "MATCH_OP": ["~", "!~*", "^=", "~~", "!~~*"],
     "OPERATOR_SIGNS": ["~", "=", "+", "||", "<->"],
+    "LOOSE_SIGNS": ["(", ")", ",", ".", "10", "="],
     "_SCHEMA": ["pg_catalog."],
     "QUALIFIED_TYPE": ["pg_catalog.int4", 'shop."Mood"'],
     "QUALIFIED": ['public."shop"', '"public".other', '"a"."b"'],

@@ -61,9 +61,9 @@ _NOT_BY_CLASS: Final = frozenset(
 
 @cache
 def of_definitions() -> dict[str, Builder]:
-    from kvql.parser.build import definitions, schemas
+    from kvql.parser.build import definitions, schemas, tuning
 
-    return builders_in(vars(definitions), vars(schemas))
+    return builders_in(vars(definitions), vars(schemas), vars(tuning))
 
 
 def deferred(name: str) -> Builder:
@@ -78,6 +78,7 @@ ABSENT: Final[dict[str, Any]] = {
     **dict.fromkeys(("opt_distinct", "opt_direction", "opt_initial"), False),
     **dict.fromkeys(("opt_purge", "opt_if_exists", "opt_if_not_exists", "opt_unique", "opt_unless"), False),
     **dict.fromkeys(("opt_names", "opt_windows", "opt_partition", "opt_within", "opt_exprs"), ()),
+    "opt_given": (),
     **dict.fromkeys(("opt_all", "opt_ordinality", "opt_concurrently"), False),
     **dict.fromkeys(("opt_restart", "opt_cascade", "opt_or_replace", "opt_if_present"), False),
     **dict.fromkeys(("opt_modes", "opt_column_list", "opt_field_traits", "opt_constraint_traits"), ()),

@@ -6,9 +6,10 @@ from functools import partial
 from typing import Any, Final
 
 from kvql import errors
-from kvql.ast import Call, Column, Expression, Frame, FrameEnd, Literal, Order, Row, Star, Window
+from kvql.ast import Call, Column, Expression, Frame, FrameEnd, Literal, Not, Order, Row, Star, Window
+from kvql.names import NORMAL_FORMS, exact
 from kvql.node import maker
-from kvql.parser.build.expressions import as_array
+from kvql.parser.build.expressions import as_array, bare_word
 from kvql.span import Span
 
 _call: Final = maker(Call)
@@ -44,6 +45,8 @@ def call(
     name = name.lower()
     if name == "row" and len(given) > 1 and not (distinct or order or within or filter or over):
         return Row(given, span=span)
+    if name == "normalize" and len(given) == 2 and (form := bare_word(given[1])) in NORMAL_FORMS:
+        given = given[0], Literal(form, span=given[1].span)
     return _call(name, with_arrays(name, given), distinct, filter, within or order, bool(within), over, span)
 
 
@@ -58,7 +61,13 @@ def quoted_function(qname: str, *, span: Span) -> str:
 
 
 def named_argument(name: str, expr: Expression, *, span: Span) -> Call:
-    return Call("=>", (Literal(name.lower(), span=span), expr), span=span)
+    return Call("=>", (Literal(_parameter(name, span), span=span), expr), span=span)
+
+
+def _parameter(name: str, span: Span) -> str:
+    if not exact(name).isidentifier():
+        raise errors.error(errors.UNKNOWN_FUNCTION, f"no function has a parameter {name[:40]}", span=span)
+    return exact(name).lower()
 
 
 # ── keywords between the arguments ────────────────────────────────────────────────────────────────────────────────
@@ -99,6 +108,18 @@ def trim(side: str, characters: Expression | None, text: Expression, *, span: Sp
 
 def trim_spaces(side: str, text: Expression, *, span: Span) -> Call:
     return trim(side, None, text, span=span)
+
+
+def normalized(word: str = "NFC", *, span: Span) -> Literal:
+    return Literal(word.upper(), span=span)
+
+
+def is_normalized(text: Expression, form: Literal, *, span: Span) -> Call:
+    return _plain("is_normalized", span, text, form)
+
+
+def is_not_normalized(text: Expression, form: Literal, *, span: Span) -> Not:
+    return Not(is_normalized(text, form, span=span), span=span)
 
 
 def at_time_zone(time: Expression, zone: Expression, *, span: Span) -> Call:

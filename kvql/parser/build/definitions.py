@@ -9,7 +9,8 @@ from typing import Any, Final, NamedTuple
 from kvql import ast, errors
 from kvql.ast import Alteration, Constraint, Expression, FieldDef, Name, Select, TypeName
 from kvql.node import changed
-from kvql.parser.build.expressions import Step
+from kvql.parser.build import tuning
+from kvql.parser.build.expressions import Step, part
 from kvql.parser.build.literals import table_name
 from kvql.span import Span
 from kvql.values import INTEGER_MAX, INTEGER_MIN
@@ -49,6 +50,10 @@ def _key(kind: str, columns: _Names = (), *, span: Span) -> _Trait:
 
 def unique_key(nulls_equal: bool | None, columns: _Names = (), *, span: Span) -> _Trait:
     return {"kind": "UNIQUE", "columns": columns, "nulls_equal": bool(nulls_equal)}
+
+
+def key_of_index(word: str, index: Name, *, span: Span) -> _Trait:
+    return {"kind": "UNIQUE" if word.upper() == "UNIQUE" else "PRIMARY KEY", "index": index}
 
 
 def counting_key(*, span: Span) -> _Trait:
@@ -153,10 +158,10 @@ def create_table(
     constraints = tuple([each for one in fields for each in (one[1] if isinstance(one, tuple) else [one])])
     if filling[0] and (constraints or any(one != FieldDef(one.name, TypeName("any")) for one in columns)):
         raise errors.error(errors.SYNTAX, "CREATE TABLE AS takes only names for its columns", span=span)
-    tuning = _tuning([one for one in options if table and _only_tunes_files(one) and one.name.text.lower() != "oids"])
-    options = tuple([one for one in options if not (table and _only_tunes_files(one))])
+    stored = tuning.shown([one for one in options if table and tuning.is_of_table(one)])
+    options = tuple([one for one in options if not (table and tuning.is_of_table(one))])
     return ast.CreateNamespace(
-        namespace, columns, options, if_not_exists, table, constraints, *filling, tuning=tuning, span=span
+        namespace, columns, options, if_not_exists, table, constraints, *filling, tuning=stored, span=span
     )
 
 
@@ -164,27 +169,6 @@ def unlogged_table(
     if_not_exists: bool, namespace: Name, fields: Any, options: Any, filling: _Filling = (None, False), *, span: Span
 ) -> Any:
     return changed(create_table(if_not_exists, namespace, fields, options, filling, span=span), unlogged=True)
-
-
-def _tuning(options: Iterable[ast.Option]) -> tuple[str, ...]:
-    """Return storage parameters as ``pg_class.reloptions`` has them."""
-    found = []
-    for option in options:
-        match option.value:
-            case ast.Literal(value) | ast.Column((value,)):
-                found.append(f"{option.name.text}={value!s}".lower())
-            case _:
-                message = f'the value of "{option.name.text[:40]}" must be a constant'
-                raise errors.error(errors.INVALID, message, span=option.span)
-    return tuple(found)
-
-
-def _only_tunes_files(option: ast.Option) -> bool:
-    """Return whether an option of a table changes no result in PostgreSQL."""
-    name = option.name.text.lower()
-    if name == "oids":
-        return option.value == ast.Literal(False)
-    return name in ("fillfactor", "parallel_workers") or name.startswith(("autovacuum_", "vacuum_", "toast_"))
 
 
 class _Indexed(NamedTuple):
@@ -195,18 +179,21 @@ class _Indexed(NamedTuple):
     has_other_nulls: bool
 
 
-_INDEX_TUNING: Final = (
-    "fillfactor", "deduplicate_items", "fastupdate", "gin_pending_list_limit", "buffering", "pages_per_range",
-    "autosummarize",
-)  # fmt: skip
+def operator_class(class_name: Name, options: tuple[ast.Option, ...] = (), *, span: Span) -> Name:
+    """Leave out the options, which only tune PostgreSQL's index."""
+    if not class_name.text.lower().endswith("_ops"):
+        message = f'operator class "{class_name.text[:40]}" does not exist'
+        raise errors.error(errors.SYNTAX, message, hint="put a comma between the fields", span=class_name.span)
+    return class_name
+
+
+def class_in_schema(schema: Name, name: Name, *, span: Span) -> Name:
+    return name
 
 
 def index_column(
     path: Expression, collation: Step | None, operators: Name | None, direction: bool, nulls: bool | None, *, span: Span
 ) -> _Indexed:
-    if operators is not None and not operators.text.lower().endswith("_ops"):
-        message = f'operator class "{operators.text[:40]}" does not exist'
-        raise errors.error(errors.SYNTAX, message, hint="put a comma between the fields", span=operators.span)
     has_other_nulls = nulls is not None and nulls != direction
     return _Indexed(
         path, _collation(collation), operators.text.lower() if operators else "", direction, has_other_nulls
@@ -229,9 +216,6 @@ def create_index(
     span: Span,
 ) -> ast.CreateIndex:
     using = "" if method is None or method.text.lower() == "btree" else method.text.lower()
-    for option in storage:
-        if option.name.text.lower() not in _INDEX_TUNING:
-            raise _unsupported(f"the option {option.name.text} of an index", option.span)
     paths, collations, operators, _, _ = zip(*columns, strict=True)
     return ast.CreateIndex(
         namespace,
@@ -246,7 +230,7 @@ def create_index(
         collations=collations if any(collations) else (),
         operators=operators if any(operators) else (),
         other_nulls=tuple([at for at, one in enumerate(columns) if one.has_other_nulls]),
-        tuning=_tuning(storage),
+        tuning=tuning.of_index(storage),
         nulls_equal=bool(nulls_equal),
         concurrently=concurrently,
         span=span,
@@ -319,11 +303,14 @@ def alter_table(
     kind: str, if_exists: bool, name: Name, actions: tuple[Any, ...], *, span: Span
 ) -> ast.Alter | ast.AlterNamespace:
     """Return ``AlterNamespace`` for the changes that older servers know, too."""
-    first, is_plain = actions[0], kind == "TABLE" and not if_exists
-    if isinstance(first, ast.Option):
-        if not is_plain:
-            raise _unsupported(f"ALTER {kind}{' IF EXISTS' * if_exists} with SET (…)", span)
-        return ast.AlterNamespace(name, actions, span=span)
+    is_plain = kind == "TABLE" and not if_exists
+    actions = tuple([tuning.of_options(kind, one) if isinstance(one, tuning.Options) else one for one in actions])
+    first = actions[0]
+    if any(isinstance(one, tuple) for one in actions):
+        if not is_plain or len(actions) > 1:
+            hint = "set KVQL's own options in an ALTER TABLE with nothing else"
+            raise _unsupported(f"ALTER {kind}{' IF EXISTS' * if_exists} with SET (…)", span, hint)
+        return ast.AlterNamespace(name, first, span=span)
     if is_plain and len(actions) == 1 and first.action == "OWNER":
         return ast.AlterNamespace(name, owner=first.new_name, span=span)
     if is_plain and all(_is_plain_column(one) and one.if_exists == first.if_exists for one in actions):
@@ -391,6 +378,19 @@ def drop_table(
 
 def drop_concurrently(if_exists: bool, names: _Names, cascade: bool, *, span: Span) -> ast.Drop:
     return ast.Drop("INDEX", names, if_exists, cascade, concurrently=True, span=span)
+
+
+def drop_absent(loose_words: tuple[str, ...], *, span: Span) -> ast.Drop:
+    """Read DROP … IF EXISTS for a kind of object that KVQL lacks. Only a notice uses the words after IF EXISTS."""
+    upper = [part(word, span=span).upper() for word in loose_words]
+    at = upper.index("IF")
+    text = ""
+    for word in loose_words[at + 2 :]:
+        is_attached = not text or text[-1] in "(.[" or word in "(),.[]"
+        text += word if is_attached else f" {word}"
+    if not text or upper.count("(") != upper.count(")"):
+        raise errors.error(errors.SYNTAX, "syntax error at end of input", span=Span(span.end, span.end + 1))
+    return ast.Drop(" ".join(upper[:at]), (), if_exists=True, absent=text, span=span)
 
 
 def counter_column(dotted: _Names, *, span: Span) -> ast.Counter:

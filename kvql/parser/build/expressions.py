@@ -31,6 +31,7 @@ from kvql.ast import (
     Row,
     Select,
     Sign,
+    Subquery,
     TestKind,
     TypeName,
 )
@@ -266,6 +267,11 @@ _Each = tuple[Expression | Select, bool]
 
 def each(every: bool, right: Expression | Select, *, span: Span) -> _Each:
     return right if isinstance(right, Select) else as_array(right), every
+
+
+def each_of_subquery(every: bool, right: Select, *, span: Span) -> _Each:
+    """Read ``ANY ((SELECT …))``, whose subquery returns one array."""
+    return Subquery(right, span=right.span), every
 
 
 def quantified(left: Expression, operator: str, each: _Each, *, span: Span) -> Quantified:

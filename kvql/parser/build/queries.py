@@ -285,6 +285,14 @@ def renamed_table(namespace: Name, alias: Name, columns: tuple[Name, ...], *, sp
     return ast.Derived(select, alias, columns, span=span)
 
 
+def renamed_join(inner_tables: FromItem, heading: _Heading, *, span: Span) -> ast.Derived:
+    """Read ``(a JOIN b …) AS x`` as ``(SELECT * FROM a JOIN b …) AS x``, which hides the names of the tables, too."""
+    select = Select((ast.Item(ast.Star(span=span), span=span),), source=source(inner_tables, None, span=span))
+    has_functions = bool(found(inner_tables, ast.TableFunction))
+    is_lateral = has_functions or any(one.lateral for one in found(inner_tables, ast.Derived))
+    return ast.Derived(select, *heading, is_lateral, span=span)
+
+
 def _file_or_name(name: Name) -> Name | ast.File:
     """Read a word such as ``sales.csv`` as a file. In double quotes, it is a table of a schema, or a name of WITH."""
     if "." not in name.text or name.span is None:

@@ -165,8 +165,15 @@ def write_only(
     return made
 
 
-def arbiter(columns: tuple[ast.Column, ...], where: ast.Expression | None, *, span: Span) -> ast.OnConflict:
-    return ast.OnConflict(target=tuple([".".join(map(exact, c.parts)) for c in columns]), target_where=where)
+def arbiter_column(indexed: ast.Expression, collation: Any, operators: Name | None, *, span: Span) -> ast.Expression:
+    """Leave out the collation and the operator class. All of them find the same values equal."""
+    return indexed
+
+
+def arbiter(columns: tuple[ast.Expression, ...], where: ast.Expression | None, *, span: Span) -> ast.OnConflict:
+    target = tuple([".".join(map(exact, one.parts)) if isinstance(one, ast.Column) else "" for one in columns])
+    computed = tuple([one for one in columns if not isinstance(one, ast.Column)])
+    return ast.OnConflict(target=target, target_where=where, target_expressions=computed)
 
 
 def conflict(

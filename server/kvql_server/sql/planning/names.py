@@ -279,6 +279,30 @@ class Rows(Member):
         ]
 
 
+class Shared(Member):
+    """The name in ``JOIN … USING (id) AS j``. It has the columns of USING."""
+
+    def __init__(self, context: Context, name: str, merged: Sequence[Named]) -> None:
+        super().__init__(context, name, (), [own for own, _ in merged])
+        self._merged = merged
+
+    def declares(self, part: str) -> bool:
+        return self.lists(part)
+
+    def has(self, part: str) -> bool:
+        return self.lists(part)
+
+    def type_of(self, part: str) -> OperandType:
+        return FIELD_TYPE if self.column([part], [part]).reference is None else super().type_of(part)
+
+    def column(self, parts: Sequence[str], written: Sequence[str]) -> Node:
+        found = [node for name, node in self._merged if name == exact(parts[0])]
+        found = found or [node for name, node in self._merged if name.lower() == parts[0].lower()]
+        if not found or len(parts) > 1:
+            raise unknown(written, self.columns)
+        return found[0]
+
+
 def unknown(parts: Sequence[str], known: Sequence[str]) -> Error:
     dotted = ".".join(map(exact, parts))
     near = names.quoted(dotted) if len(parts) > 1 and dotted in known else nearest(exact(parts[-1]), known)

@@ -31,7 +31,7 @@ from kvql_server.sql.planning.binding import refuse
 from kvql_server.sql.planning.flow import Flow
 from kvql_server.sql.planning.joining import Group, Unit
 from kvql_server.sql.planning.literals import casts_in_rows
-from kvql_server.sql.planning.names import Member, Named, Names, Nest, Pairs, Rows
+from kvql_server.sql.planning.names import Member, Named, Names, Nest, Pairs, Rows, Shared
 from kvql_server.sql.planning.opening import READ, Computed, Query, View, too_many
 
 if TYPE_CHECKING:
@@ -365,7 +365,12 @@ class From:
                     slot.type = united([slot.type])
         groups = (right.group, left.group) if source.kind == Source.RIGHT else (left.group, right.group)
         group = _JOINED.get(source.kind, joining.left_outer)(*groups, conditions)
-        return Side(group, [*left.members, *right.members], [*left.merged, *right.merged, *merged], [*merged, *columns])
+        members = [*left.members, *right.members]
+        if source.alias:
+            if any(one.name == source.alias for side in self._stack for one in side.members):
+                raise errors.error(errors.DUPLICATE_ALIAS, f'table name "{source.alias}" specified more than once')
+            members.append(Shared(self._context, source.alias, merged))
+        return Side(group, members, [*left.merged, *right.merged, *merged], [*merged, *columns])
 
     def _merged(self, kind: int, left: Node, right: Node) -> Node:
         """Return the column of USING. By PostgreSQL's rules, it has the common type of both sides."""

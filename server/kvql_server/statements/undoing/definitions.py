@@ -35,7 +35,8 @@ def definition_of(relation: Relation | None, catalog: Definitions) -> object:
             constraints.append((replace(one, parent="", parent_columns=()), parent.id, columns))
     options = {name: value for name, value in record.options.items() if name != PUBLIC}
     indexes = [replace(index, id="") for index in record.indexes]
-    return relation.name, record.fields, constraints, indexes, options, _query_of(record), record.comment
+    shown = record.comment, record.unlogged, record.tuning
+    return relation.name, record.fields, constraints, indexes, options, _query_of(record), shown
 
 
 def _query_of(record: Namespace) -> str:

@@ -90,6 +90,8 @@ class TableMerge:
             keyed=bool(keys) and (now.keyed if before.keyed == after.keyed else before.keyed),
             options=self._options(),
             comment=self._merged([record.comment for record in self._records], "the comment"),
+            unlogged=self._merged([record.unlogged for record in self._records], "UNLOGGED"),
+            tuning=self._merged([record.tuning for record in self._records], "the storage parameters"),
         )
 
     def _merged(self, sides: list[T], what: str) -> T:

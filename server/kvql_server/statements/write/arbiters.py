@@ -5,8 +5,8 @@ from __future__ import annotations
 from kvql import errors
 from kvql.dialects import dialect_of
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.catalog.records import Index, Namespace
-from kvql_server.sql.expressions import Scope, partial
+from kvql_server.catalog.records import Index, Namespace, formula_in
+from kvql_server.sql.expressions import Scope, partial, shapes
 
 
 def of(request: pb.Request, namespace: str, record: Namespace) -> tuple[bool, list[Index]]:
@@ -20,13 +20,13 @@ def of(request: pb.Request, namespace: str, record: Namespace) -> tuple[bool, li
         found = [index for index in uniques if index.name == conflict.constraint]
     elif conflict.target:
         scope = Scope.of(command.alias or namespace, record, dialect_of(request))
-        columns = [scope.find(name.split(".")) for name in conflict.target]
-        if [one.column for one in columns] == ["key"]:
+        columns = [scope.find(name.split(".")) for name in conflict.target if name]
+        if [one.column for one in columns] == ["key"] and not conflict.target_expressions:
             return True, []
-        paths = {one.path if one.column == "value" else None for one in columns}
-        known = partial.terms(conflict.target_where, scope, ()) if conflict.HasField("target_where") else frozenset()
-        found = [one for one in uniques if set(one.paths) == paths]
-        found = [one for one in found if not one.condition or partial.holds(one.condition, scope, known)]
+        parts = {(one.column, one.path) for one in columns} | {
+            shapes.of(one, scope) for one in conflict.target_expressions
+        }
+        found = [one for one in uniques if _parts_of(one, scope) == parts and _covers(one, conflict, scope)]
     else:  # in a namespace without constraints, a unique index must be named
         found = (
             uniques if record.constraints or command.resolution or dialect_of(request).conflicts_on_any_index else []
@@ -41,3 +41,19 @@ def of(request: pb.Request, namespace: str, record: Namespace) -> tuple[bool, li
     key = record.enforced_by_keys
     others = [index for index in found if key is None or index.name != key.name]
     return not is_named or len(others) < len(found), others
+
+
+def _parts_of(index: Index, scope: Scope) -> set[partial.Term]:
+    return {
+        shapes.of(partial.decoded(formula), scope) if (formula := formula_in(path)) else ("value", path)
+        for path in index.paths
+    }
+
+
+def _covers(index: Index, conflict: pb.OnConflict, scope: Scope) -> bool:
+    """Return whether an index has all rows that satisfy the WHERE after the target."""
+    if not index.condition or not conflict.HasField("target_where"):
+        return not index.condition
+    if partial.holds(index.condition, scope, partial.terms(conflict.target_where, scope, ())):
+        return True
+    return shapes.implies(shapes.of(conflict.target_where, scope), shapes.of(partial.decoded(index.condition), scope))

@@ -33,6 +33,10 @@ _ACTIONS: Final[dict[int, str]] = {
     pb.Alteration.ADD_VALUE: "ADD VALUE ?",
     pb.Alteration.ADD_VALUE_BEFORE: "ADD VALUE ? BEFORE ?",
     pb.Alteration.RENAME_VALUE: "RENAME VALUE ? TO ?",
+    pb.Alteration.SET_STORAGE: "SET (…)",
+    pb.Alteration.RESET_STORAGE: "RESET (…)",
+    pb.Alteration.SET_LOGGED: "SET LOGGED",
+    pb.Alteration.SET_UNLOGGED: "SET UNLOGGED",
 }
 
 
@@ -154,6 +158,7 @@ def _constraint(out: Printer, one: pb.ConstraintDefinition) -> str:
     return words(
         clause("CONSTRAINT", name(one.name)),
         one.kind,
+        clause("USING INDEX", name(one.index)),
         flag("NULLS NOT DISTINCT", one.nulls_equal),
         f"({out.expression(one.check)})" if one.HasField("check") else out.columns(one.columns),
         f"REFERENCES {out.table(one.parent)}" if one.parent else "",

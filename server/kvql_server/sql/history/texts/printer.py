@@ -157,7 +157,8 @@ class Printer:
         if not operator.endswith("JOIN"):
             return f"({words(left, operator, flag('ALL', one.option), right)})"
         on = clause("ON", self.each(self.expression, one.expressions)) or clause("USING", self.columns(one.columns))
-        return words(left, "NATURAL" if one.option else flag("CROSS", not on), operator, right, on)
+        alias = clause("AS", name(one.alias))
+        return words(left, "NATURAL" if one.option else flag("CROSS", not on), operator, right, on, alias)
 
     def _source(self, one: pb.Source) -> str:
         match one.kind:

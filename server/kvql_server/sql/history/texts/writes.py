@@ -95,8 +95,14 @@ def _rows(out: Printer, insert: pb.InsertCommand) -> str:
 
 
 def _on_conflict(out: Printer, conflict: pb.OnConflict) -> str:
-    # a target can be the text of an expression, with its values
-    target = out.each(lambda column: name(column) if column.isidentifier() else CUT, conflict.target)
+    expressions = map(out.expression, conflict.target_expressions)
+
+    def column(one: str) -> str:
+        if not one:
+            return next(expressions, CUT)
+        return name(one) if one.isidentifier() else CUT  # it can be the text of an expression, with its values
+
+    target = out.each(column, conflict.target)
     return words(
         "ON CONFLICT",
         flag(f"({target})", target),

@@ -29,7 +29,7 @@ from kvql_server.catalog.records import (
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.request.context import Call
 from kvql_server.statements.admin import roles
-from kvql_server.statements.admin.tables import columns, constraints, fields, retyping, rows, sequences, views
+from kvql_server.statements.admin.tables import columns, constraints, fields, retyping, rows, sequences, tuning, views
 from kvql_server.statements.admin.tables.schema import (
     INDEX,
     INVALID_DEFINITION,
@@ -77,6 +77,8 @@ async def alter(transaction: Transaction, call: Call) -> Result:
             await _move(schema, kind, name, action)
         elif action.action == _DO.OWNER and kind != INDEX:
             await give(schema, name, action.new_name)
+        elif action.action in tuning.ACTIONS:
+            await tuning.alter(schema, kind, name, action)
         elif kind != (wanted := SEQUENCE if action.action == _DO.SET_SEQUENCE else TABLE):
             raise wrong_kind(name, wanted, kind)
         elif kind == SEQUENCE:

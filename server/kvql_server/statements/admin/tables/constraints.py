@@ -20,15 +20,19 @@ from kvql_server.sql.expressions import Scope
 from kvql_server.sql.expressions.library.readings import NUMBERS
 from kvql_server.statements.admin.tables import formulas, rows
 from kvql_server.statements.admin.tables.schema import (
+    INDEX,
     INVALID_DEFINITION,
     TABLE,
     VIEW,
+    WRONG_KIND,
+    WRONG_STATE,
     Schema,
     beside,
     changed,
     check_name,
     default_name,
     field_of,
+    missing,
     named,
     taken,
     without,
@@ -60,6 +64,9 @@ async def add_all(schema: Schema, table: str, given: Sequence[pb.ConstraintDefin
     keys = set[tuple[str, ...]]()
     for one in sorted(given, key=lambda one: list(_ENDINGS).index(one.kind)):
         await schema.call.work.turn()
+        if one.index:
+            await _add_of_index(schema, table, one)
+            continue
         new = await _read(schema, table, one)
         if new.kind == UNIQUE and new.columns in keys and not (new.name or new.nulls_equal):
             continue  # as in ``id integer PRIMARY KEY UNIQUE``
@@ -126,12 +133,52 @@ async def check_free(schema: Schema, table: str, name: str, *, is_index: bool) -
         raise errors.error(errors.DUPLICATE_USER, f'constraint "{name}" for relation "{table}" already exists')
 
 
-async def _add(schema: Schema, table: str, new: Constraint) -> None:
+async def _add_of_index(schema: Schema, table: str, given: pb.ConstraintDefinition) -> None:
+    """Carry out ``ADD PRIMARY KEY | UNIQUE USING INDEX``. The index gets the name of the constraint."""
+    if not schema.call.request.HasField("alter"):
+        raise errors.error(errors.NOT_SUPPORTED, "cannot use an existing index in CREATE TABLE")
+    record = await schema.get(table)
+    index = named(record.shown_indexes, given.index)
+    if index is None:
+        if await schema.with_index(beside(table, given.index)):
+            raise errors.error(WRONG_STATE, f'index "{given.index}" does not belong to table "{table}"')
+        raise missing(INDEX, given.index)
+    if index.constraint:
+        raise errors.error(WRONG_STATE, f'index "{index.name}" is already associated with a constraint')
+    if given.kind not in (PRIMARY_KEY, UNIQUE):
+        raise errors.error(errors.INVALID, "unknown kind of constraint or action")
+    if reason := _why_no_key(index):
+        hint = "cannot create a primary key or unique constraint using such an index"
+        raise errors.error(WRONG_KIND, f'index "{index.name}" {reason}', hint=hint)
+    with_columns = pb.ConstraintDefinition(columns=[path[0] for path in index.paths], nulls_equal=index.nulls_equal)
+    with_columns.MergeFrom(given)
+    new = replace(await _read(schema, table, with_columns), name=given.name or index.name)
+    schema.put(table, replace(record, indexes=without(record.indexes, index.name)))
+    await check_free(schema, table, new.name, is_index=True)
+    await _add(schema, table, new, like=index)
+
+
+def _why_no_key(index: Index) -> str:
+    if not index.unique:
+        return "is not a unique index"
+    if index.condition:
+        return "is a partial index"
+    if any(len(path) != 1 for path in index.paths):
+        return "contains expressions"
+    if index.descending or index.other_nulls or index.operators or index.collations:
+        return "does not have default sorting behavior"
+    return ""
+
+
+async def _add(schema: Schema, table: str, new: Constraint, like: Index | None = None) -> None:
+    """Add a constraint. Its index keeps the clauses of the one that it is ``like``."""
     record, is_empty = await schema.get(table), await rows.is_empty(schema, table)
     indexes = record.indexes
     if new.kind != CHECK:
         paths = tuple([(column,) for column in new.columns])
         index = Index(new.index_name, paths, new.kind != FOREIGN_KEY, constraint=new.kind, nulls_equal=new.nulls_equal)
+        if like is not None:
+            index = replace(index, included=like.included, tuning=like.tuning, comment=like.comment)
         indexes += (await schema.built(table, record.fields, index),)
     schema.put(table, replace(record, indexes=indexes, constraints=(*record.constraints, new)))
     if new.kind == FOREIGN_KEY:

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from kvql import errors
 from kvql.full_names import schema_of
+from kvql.names import short
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import records
@@ -32,6 +33,10 @@ from kvql_server.transaction import Transaction
 async def drop(transaction: Transaction, call: Call) -> Result:
     """Carry out DROP of tables, views, sequences, indexes, schemas or types."""
     schema, command = Schema(transaction, call), call.request.drop
+    if command.absent:
+        return Result(
+            notices=[Notice(f"{short(command.kind.lower())} {short(command.absent)} does not exist, skipping")]
+        )
     if command.kind in (SCHEMA, TYPE):
         from kvql_server.statements.admin.schemas import enums, statements
 
