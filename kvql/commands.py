@@ -124,6 +124,7 @@ COMMANDS: Final[dict[str, Command]] = {
     "alter": Command({"Alter": "altered"}, writes=True, long=True, audit=True, right="ADMIN"),
     "drop": Command({"Drop": "dropped"}, writes=True, long=True, audit=True, right="ADMIN"),
     "create_view": Command({"CreateView": "view created"}, writes=True, long=True, audit=True),
+    "refresh_view": Command({"RefreshView": "view refreshed"}, writes=True, long=True, audit=True, right="ADMIN"),
     "create_sequence": Command({"CreateSequence": "sequence created"}, writes=True, audit=True),
     "create_schema": Command({"CreateSchema": "schema created"}, writes=True, audit=True),
     "create_type": Command({"CreateType": "type created"}, writes=True, audit=True),

@@ -97,6 +97,8 @@ class Facts(TypedDict, total=False):
     """The offending values, if the hint has them. Drivers of PostgreSQL look for them in a field of their own."""
     routine: str
     """The name of the function in PostgreSQL's source by which drivers recognise the error."""
+    written_view: str
+    """The view that a write has named in the place of a table."""
     script_only: str
     """The statement or clause that only scripts and the shell support, such as ``IMPORT``."""
     variable: str

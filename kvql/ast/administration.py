@@ -290,11 +290,25 @@ class CreateSequence(Node):
 
 @node
 class CreateView(Node):
+    """CREATE [MATERIALIZED] VIEW. ``tuning`` has the options, such as ``check_option=local``."""
+
     name: Name
     select: Select
     columns: tuple[Name, ...] = ()
     or_replace: bool = False
     if_not_exists: bool = False
+    tuning: tuple[str, ...] = ()
+    materialized: bool = False
+    no_data: bool = False
+
+
+@node
+class RefreshView(Node):
+    """The statement REFRESH MATERIALIZED VIEW."""
+
+    name: Name
+    no_data: bool = False
+    concurrently: bool = False
 
 
 @node
@@ -399,6 +413,7 @@ Definition: TypeAlias = (
     | GrantSchema
     | CreateSequence
     | CreateView
+    | RefreshView
     | Alter
     | Drop
     | CommentOn

@@ -67,7 +67,10 @@ def request(statement: ast.Management | ast.Definition, bound: Parameters) -> pb
         case ast.ShowGrants(user=of):
             grants = pb.AccessListCommand(what=pb.AccessListCommand.GRANTS, user="" if of is None else user_of(of))
             return pb.Request(access_list=grants)
-    return pb.Request(**{_COMMANDS[type(statement).__name__]: _message(statement, bound)})
+    out = pb.Request(**{_COMMANDS[type(statement).__name__]: _message(statement, bound)})
+    if out.create_view.materialized or out.create_view.tuning or out.HasField("refresh_view"):
+        out.language = 4  # an older server would create a plain view
+    return out
 
 
 def _grant(statement: ast.Grant, bound: Parameters) -> pb.GrantCommand:

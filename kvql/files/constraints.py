@@ -6,7 +6,7 @@ The texts may come from a stranger's file. So each must parse as exactly one par
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any, Final
 
@@ -113,7 +113,9 @@ class Constraints:
         ]
         return [self.adding(table, name, declared) for name in names]
 
-    def after_rows(self, found: Constraints, table: str, declared: Declared, *, foreign: bool) -> dict[str, Step]:
+    def after_rows(
+        self, found: Constraints, table: str, declared: Declared, *, foreign: bool, kind: str = "TABLE"
+    ) -> dict[str, Step]:
         """Return the statements for the foreign keys, or for all other parts, that a table with ``found`` lacks."""
         out = {
             f"constraint {name}": self.adding(table, name, declared)
@@ -125,7 +127,7 @@ class Constraints:
             if wanted and own and wanted[2] not in ("", own[2]):
                 restart = "" if "RESTART" in wanted[2] else " RESTART"
                 out[f"counter of {column}"] = Step(only(f"ALTER SEQUENCE {own[1]}{wanted[2]}{restart}"))
-        return out if foreign else out | self.commenting(found, table, "TABLE")
+        return out if foreign else out | self.commenting(found, table, kind)
 
     def commenting(self, found: Constraints, table: str, kind: str) -> dict[str, Step]:
         """Return the statements for the comments that a TABLE or VIEW with ``found`` lacks."""
@@ -153,10 +155,10 @@ class Constraints:
         return Step(only(f"{head} {text}", dialect), dialect)
 
 
-def views_of(session: Session) -> list[str]:
+def views_of(session: Session, kinds: Container[str] = ("view",)) -> list[str]:
     """Return the views that the user may read. An older server and a foreign store have none."""
     try:
         rows: Iterable[Any] = () if session.foreign is not None else session.run("SHOW TABLES").rows
     except errors.NotSupportedError:
         return []
-    return [name for name, kind, _ in rows if kind == "view"]
+    return [name for name, kind, _ in rows if kind in kinds]

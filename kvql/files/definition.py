@@ -51,6 +51,11 @@ class Definition:
     """The views that read it."""
     enums: dict[str, list[str]] = field(default_factory=dict)
     """The labels of the enums that it uses."""
+    materialized: str = ""
+    """The query, if this is a materialized view. Its rows are exported like those of a table."""
+    has_data: bool = True
+    """False for a materialized view after WITH NO DATA."""
+    view_options: dict[str, str] = field(default_factory=dict)
 
     @property
     def hides_pair(self) -> bool:
@@ -97,7 +102,21 @@ class Definition:
         left_out += table.remove_unreadable()
         readers = tuple([row[1] for row in rows if row[0] == "read by"])
         enums = {row[1]: schemas.labels_in(row[2]) for row in rows if row[0] == "enum"}
-        return cls(options, fields, indexes, tuple(left_out), table, view, Declared.of_rows(rows), readers, enums)
+        stored = {state: query for kind, state, query in rows if kind == "materialized view"}
+        return cls(
+            options,
+            fields,
+            indexes,
+            tuple(left_out),
+            table,
+            view,
+            Declared.of_rows(rows),
+            readers,
+            enums,
+            materialized="".join(stored.values()),
+            has_data="no data" not in stored,
+            view_options={row[1]: row[2] for row in rows if row[0] == "view option"},
+        )
 
     @classmethod
     def of_script(cls, start: str) -> Definition:
@@ -201,9 +220,22 @@ class Definition:
         return steps
 
     def view_step(self, name: str, *, replaces: bool) -> Step:
-        dialect, text = self.declared.text("view", self.view)
+        """Return the CREATE for a view of either kind. A materialized one gets no data."""
+        dialect, text = self.declared.text("view", self.view or self.materialized)
         head = f"CREATE {'OR REPLACE ' * replaces}VIEW {in_quotes(name)} ({', '.join(map(in_quotes, self.fields))})"
-        return Step(only(f"{head} AS {text}", dialect), dialect)
+        tuning = tuple([f"{option}={value}" for option, value in self.view_options.items()])
+        is_stored = bool(self.materialized)
+        made = changed(only(f"{head} AS {text}", dialect), tuning=tuning, materialized=is_stored, no_data=is_stored)
+        return Step(made, dialect)
+
+    def default_steps(self, name: str) -> dict[str, Step]:
+        """Return the statements that give the columns of a view their defaults."""
+        steps = {}
+        for dialect, column in self._columns():
+            if column.default is not None:
+                action = ast.Alteration("SET_DEFAULT", column.name, field=column)
+                steps[f"default of {column.name.text}"] = Step(ast.Alter("VIEW", ast.Name(name), (action,)), dialect)
+        return steps
 
     def meanings(self, table: str) -> dict[str, object]:
         """Return the parts that decide what a table accepts and a view answers, in a form for comparing.
@@ -211,7 +243,7 @@ class Definition:
         ``table`` is the name of the copy. Parts with the same meaning are equal, whatever their names and dialects.
         """
         if self.view:
-            return {"columns": tuple(self.fields), "query": only(self.view)}
+            return {"columns": tuple(self.fields), "query": only(self.view), "options": self.view_options}
         parts: dict[str, object] = {f"field {one.name.text}": _with_usual_type(one) for one in self.nodes()[1]}
         parts |= {f"type {name}": (name, *labels) for name, labels in self.enums.items()}
         parts |= {f"constraint {name}": one for name, one in self.table.meanings(table).items()}

@@ -142,9 +142,9 @@ def refused_by_name(mistake: Mistake) -> tuple[str, str | None] | None:
 
 
 _LACKING: Final = r"""(?ix)(?:
-    (?:CREATE(?:\s+OR\s+REPLACE)?|ALTER|DROP|REFRESH|COMMENT\s+ON)\s+
+    (?:CREATE(?:\s+OR\s+REPLACE)?|ALTER|DROP|COMMENT\s+ON)\s+
     (?: (?:(?:CONSTRAINT|EVENT)\s+)?TRIGGER | FUNCTION | PROCEDURE | AGGREGATE | DOMAIN | EXTENSION | RULE
-      | MATERIALIZED\s+VIEW | (?:VIRTUAL|FOREIGN)\s+TABLE | TEMP(?:ORARY)?\s+TRIGGER
+      | (?:VIRTUAL|FOREIGN)\s+TABLE | TEMP(?:ORARY)?\s+TRIGGER
       | COLLATION | POLICY
       | PUBLICATION | SUBSCRIPTION | STATISTICS | OPERATOR | CAST | TABLESPACE | TEXT\s+SEARCH | DEFAULT\s+PRIVILEGES )
     | DO(?=\s*[$']|\s+LANGUAGE\s) | CALL | CHECKPOINT
@@ -154,7 +154,7 @@ _LACKING: Final = r"""(?ix)(?:
 _LACKING_CLAUSE: Final = r"""(?ix)(?:
     PARTITION\s+(?:BY|OF) | (?:AT|DE)TACH\s+PARTITION | INHERITS
     | TABLESPACE
-    | (?:ENABLE|DISABLE|FORCE)\s+(?:TRIGGER|ROW\s+LEVEL\s+SECURITY) | WITH\s+(?:\w+\s+)?CHECK\s+OPTION
+    | (?:ENABLE|DISABLE|FORCE)\s+(?:TRIGGER|ROW\s+LEVEL\s+SECURITY)
 )\b"""
 
 

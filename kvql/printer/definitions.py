@@ -45,8 +45,15 @@ def definition(node: ast.Definition) -> str:
                 *_options(node.sequence),
             )
         case ast.CreateView():
-            head = _joined("CREATE", node.or_replace and "OR REPLACE", "VIEW", node.if_not_exists and "IF NOT EXISTS")
-            return _joined(head, namespace(node.name), _names(node.columns), "AS", select(node.select))
+            return _view(node)
+        case ast.RefreshView():
+            head = _joined("REFRESH MATERIALIZED VIEW", node.concurrently and "CONCURRENTLY")
+            own = (
+                name(node.name.text, "CONCURRENTLY")
+                if node.name.text.upper() == "CONCURRENTLY"
+                else namespace(node.name)
+            )
+            return _joined(head, own, node.no_data and "WITH NO DATA")
         case ast.CreateSchema():
             owner = node.owner and f"AUTHORIZATION {namespace(node.owner)}"
             return _joined("CREATE SCHEMA", node.if_not_exists and "IF NOT EXISTS", _object("SCHEMA", node.name), owner)
@@ -84,6 +91,26 @@ def definition(node: ast.Definition) -> str:
             return f"SET CONSTRAINTS {names} {'DEFERRED' if node.deferred else 'IMMEDIATE'}"
         case _:
             assert_never(node)
+
+
+def _view(node: ast.CreateView) -> str:
+    options = list(node.tuning)
+    ending = "WITH NO DATA" if node.no_data else ""
+    if not node.materialized and options[-1:] in (["check_option=local"], ["check_option=cascaded"]):
+        ending = f"WITH {options.pop().partition('=')[2].upper()} CHECK OPTION"
+    return _joined(
+        "CREATE",
+        node.or_replace and "OR REPLACE",
+        node.materialized and "MATERIALIZED",
+        "VIEW",
+        node.if_not_exists and "IF NOT EXISTS",
+        namespace(node.name),
+        _names(node.columns),
+        options and f"WITH ({', '.join(tuning(tuple(options)))})",
+        "AS",
+        select(node.select),
+        ending,
+    )
 
 
 def elements(node: ast.CreateNamespace) -> str:

@@ -76,7 +76,7 @@ def _tables(connection: Any, names: Collection[str], schema: str | None, cache: 
     known: dict[str, _Table] = {} if cache is None else cache.setdefault(("kvql", schema), {})
     if wanted := {name for name in names if name not in known}:
         new = {
-            one.oid: _Table(one, [], [], []) for one in _relations(connection, "rv", schema) if one.relname in wanted
+            one.oid: _Table(one, [], [], []) for one in _relations(connection, "rvm", schema) if one.relname in wanted
         }
         for part, query in (("columns", _COLUMNS), ("constraints", _CONSTRAINTS), ("indexes", _INDEXES)):
             for row in connection.exec_driver_sql(query, [([*new],)]):
@@ -112,18 +112,21 @@ class Reflecting(default.DefaultDialect):
     def get_view_names(self, connection: Any, schema: str | None = None, **kw: Any) -> list[str]:
         return [one.relname for one in _relations(connection, "v", schema)]
 
+    def get_materialized_view_names(self, connection: Any, schema: str | None = None, **kw: Any) -> list[str]:
+        return [one.relname for one in _relations(connection, "m", schema)]
+
     def get_sequence_names(self, connection: Any, schema: str | None = None, **kw: Any) -> list[str]:
         return [one.relname for one in _relations(connection, "S", schema)]
 
     def has_table(self, connection: Any, table_name: str, schema: str | None = None, **kw: Any) -> bool:
-        return bool(_relations(connection, "rv", schema, table_name))
+        return bool(_relations(connection, "rvm", schema, table_name))
 
     @reflection.cache
     def has_sequence(self, connection: Any, sequence_name: str, schema: str | None = None, **kw: Any) -> bool:
         return bool(_relations(connection, "S", schema, sequence_name))
 
     def get_view_definition(self, connection: Any, view_name: str, schema: str | None = None, **kw: Any) -> str:
-        for one in _relations(connection, "v", schema, view_name):
+        for one in _relations(connection, "vm", schema, view_name):
             return str(one.query).strip(" ;")
         raise exc.NoSuchTableError(view_name)
 

@@ -122,7 +122,7 @@ def _written(node: Node, in_use: str) -> Iterator[str]:
             yield from [full_name(schema_of(name.text), own_name(new.text)) for new in renamed]
             homes = [one.new_name for one in actions if one.action == "SET_SCHEMA" and one.new_name is not None]
             yield from [full_name(home.text, own_name(name.text)) for home in homes]
-        case ast.CreateView(name=name) | ast.CreateSequence(name=name):
+        case ast.CreateView(name=name) | ast.RefreshView(name=name) | ast.CreateSequence(name=name):
             yield name.text
         case ast.CommentOn(kind=kind, name=name) if kind not in _NO_TABLES:
             yield name.text

@@ -727,6 +727,7 @@ class Request(_message.Message):
     SHOW_HISTORY_FIELD_NUMBER: _builtins.int
     LOCK_FIELD_NUMBER: _builtins.int
     PURGE_ROWS_FIELD_NUMBER: _builtins.int
+    REFRESH_VIEW_FIELD_NUMBER: _builtins.int
     id: _builtins.int
     """Chosen by the client, unique among its requests in flight. 0 in Execute and Select."""
     lane: _builtins.int
@@ -928,6 +929,10 @@ class Request(_message.Message):
     def lock(self) -> Global___LockCommand: ...
     @_builtins.property
     def purge_rows(self) -> Global___PurgeRowsCommand: ...
+    @_builtins.property
+    def refresh_view(self) -> Global___RefreshViewCommand:
+        """Language 4."""
+
     def __init__(
         self,
         *,
@@ -1011,14 +1016,15 @@ class Request(_message.Message):
         show_history: Global___ShowHistoryCommand | None = ...,
         lock: Global___LockCommand | None = ...,
         purge_rows: Global___PurgeRowsCommand | None = ...,
+        refresh_view: Global___RefreshViewCommand | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "expire", b"expire", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "insert", b"insert", "list", b"list", "lock", b"lock", "merge", b"merge", "namespaces", b"namespaces", "purge_rows", b"purge_rows", "rename", b"rename", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_history", b"show_history", "text", b"text", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "expire", b"expire", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "insert", b"insert", "list", b"list", "lock", b"lock", "merge", b"merge", "namespaces", b"namespaces", "purge_rows", b"purge_rows", "refresh_view", b"refresh_view", "rename", b"rename", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_history", b"show_history", "text", b"text", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "application", b"application", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment", b"comment", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "day_first", b"day_first", "deadline_ms", b"deadline_ms", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "exact_values", b"exact_values", "expire", b"expire", "export", b"export", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "id", b"id", "idempotency_key", b"idempotency_key", "inputs", b"inputs", "insert", b"insert", "iso_intervals", b"iso_intervals", "lane", b"lane", "language", b"language", "list", b"list", "lock", b"lock", "locks_rows", b"locks_rows", "merge", b"merge", "mode", b"mode", "namespace", b"namespace", "namespaces", b"namespaces", "on_error", b"on_error", "postgres", b"postgres", "purge_rows", b"purge_rows", "queries", b"queries", "rename", b"rename", "repeat_key", b"repeat_key", "repeat_sequence", b"repeat_sequence", "resolves", b"resolves", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "session_comment", b"session_comment", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_history", b"show_history", "standalone", b"standalone", "tell_changed", b"tell_changed", "tell_expiry", b"tell_expiry", "text", b"text", "time_zone", b"time_zone", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "application", b"application", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment", b"comment", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "day_first", b"day_first", "deadline_ms", b"deadline_ms", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "exact_values", b"exact_values", "expire", b"expire", "export", b"export", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "id", b"id", "idempotency_key", b"idempotency_key", "inputs", b"inputs", "insert", b"insert", "iso_intervals", b"iso_intervals", "lane", b"lane", "language", b"language", "list", b"list", "lock", b"lock", "locks_rows", b"locks_rows", "merge", b"merge", "mode", b"mode", "namespace", b"namespace", "namespaces", b"namespaces", "on_error", b"on_error", "postgres", b"postgres", "purge_rows", b"purge_rows", "queries", b"queries", "refresh_view", b"refresh_view", "rename", b"rename", "repeat_key", b"repeat_key", "repeat_sequence", b"repeat_sequence", "resolves", b"resolves", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "session_comment", b"session_comment", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_history", b"show_history", "standalone", b"standalone", "tell_changed", b"tell_changed", "tell_expiry", b"tell_expiry", "text", b"text", "time_zone", b"time_zone", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__resume: _TypeAlias = _typing.Literal["resume"]  # noqa: Y015
     _WhichOneofArgType__resume: _TypeAlias = _typing.Literal["_resume", b"_resume"]  # noqa: Y015
-    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["write", "get", "has", "delete", "expire", "list", "namespaces", "use", "select", "transaction", "create_namespace", "drop_namespace", "text", "insert", "update_rows", "delete_rows", "truncate", "describe", "assertion", "restore", "alter_namespace", "watch", "restore_namespace", "rename", "create_user", "alter_user", "drop_user", "create_role", "drop_role", "grant", "access_list", "cancel", "check_access", "rotate_key", "create_index", "drop_index", "vacuum", "alter", "drop", "create_view", "create_sequence", "comment_on", "set_constraints", "merge", "writing_select", "show_create", "create_schema", "create_type", "grant_schema", "restore_revision", "show_history", "lock", "purge_rows"]  # noqa: Y015
+    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["write", "get", "has", "delete", "expire", "list", "namespaces", "use", "select", "transaction", "create_namespace", "drop_namespace", "text", "insert", "update_rows", "delete_rows", "truncate", "describe", "assertion", "restore", "alter_namespace", "watch", "restore_namespace", "rename", "create_user", "alter_user", "drop_user", "create_role", "drop_role", "grant", "access_list", "cancel", "check_access", "rotate_key", "create_index", "drop_index", "vacuum", "alter", "drop", "create_view", "create_sequence", "comment_on", "set_constraints", "merge", "writing_select", "show_create", "create_schema", "create_type", "grant_schema", "restore_revision", "show_history", "lock", "purge_rows", "refresh_view"]  # noqa: Y015
     _WhichOneofArgType_command: _TypeAlias = _typing.Literal["command", b"command"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__resume) -> _WhichOneofReturnType__resume | None: ...
@@ -3411,17 +3417,30 @@ class CreateViewCommand(_message.Message):
     COLUMNS_FIELD_NUMBER: _builtins.int
     SELECT_FIELD_NUMBER: _builtins.int
     TEXT_FIELD_NUMBER: _builtins.int
+    TUNING_FIELD_NUMBER: _builtins.int
+    MATERIALIZED_FIELD_NUMBER: _builtins.int
+    NO_DATA_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     or_replace: _builtins.bool
     if_not_exists: _builtins.bool
     text: _builtins.str
     """The text of `select`."""
+    materialized: _builtins.bool
+    """CREATE MATERIALIZED VIEW. Other commands call this kind of object MATERIALIZED VIEW."""
+    no_data: _builtins.bool
+    """WITH NO DATA."""
     @_builtins.property
     def columns(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """New names for the first columns."""
 
     @_builtins.property
     def select(self) -> Global___SelectCommand: ...
+    @_builtins.property
+    def tuning(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Language 4:
+        The options, as `name=value`. WITH CHECK OPTION is `check_option=cascaded`.
+        """
+
     def __init__(
         self,
         *,
@@ -3431,14 +3450,45 @@ class CreateViewCommand(_message.Message):
         columns: _abc.Iterable[_builtins.str] | None = ...,
         select: Global___SelectCommand | None = ...,
         text: _builtins.str = ...,
+        tuning: _abc.Iterable[_builtins.str] | None = ...,
+        materialized: _builtins.bool = ...,
+        no_data: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["select", b"select"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["columns", b"columns", "if_not_exists", b"if_not_exists", "name", b"name", "or_replace", b"or_replace", "select", b"select", "text", b"text"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["columns", b"columns", "if_not_exists", b"if_not_exists", "materialized", b"materialized", "name", b"name", "no_data", b"no_data", "or_replace", b"or_replace", "select", b"select", "text", b"text", "tuning", b"tuning"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___CreateViewCommand: _TypeAlias = CreateViewCommand  # noqa: Y015
+
+@_typing.final
+class RefreshViewCommand(_message.Message):
+    """REFRESH MATERIALIZED VIEW."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    NO_DATA_FIELD_NUMBER: _builtins.int
+    CONCURRENTLY_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    no_data: _builtins.bool
+    """WITH NO DATA."""
+    concurrently: _builtins.bool
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        no_data: _builtins.bool = ...,
+        concurrently: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["concurrently", b"concurrently", "name", b"name", "no_data", b"no_data"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RefreshViewCommand: _TypeAlias = RefreshViewCommand  # noqa: Y015
 
 @_typing.final
 class AlterCommand(_message.Message):

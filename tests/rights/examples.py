@@ -59,6 +59,7 @@ EXAMPLES: Final = {
     "Drop": "DROP TABLE shop CASCADE",
     "CommentOn": "COMMENT ON TABLE shop IS 'a'",
     "CreateView": "CREATE VIEW shop AS SELECT 1 AS n",
+    "RefreshView": "REFRESH MATERIALIZED VIEW shop",
     "CreateSequence": "CREATE SEQUENCE shop",
     "CreateSchema": "CREATE SCHEMA shop",
     "CreateType": "CREATE TYPE shop AS ENUM ('a')",

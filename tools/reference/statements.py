@@ -109,7 +109,7 @@ def _titles(forms: dict[str, str]) -> dict[str, str]:
     keywords = {rule: re.findall(r"\b(?!AS\b)[A-Z]{2,}", form) for rule, form in forms.items()}
     short = {rule: re.match(r"[A-Z]+( [A-Z]{2,}(?!\S))*", form) for rule, form in forms.items()}
     titles = {rule: match[0] for rule, match in short.items() if match}
-    named_by_rule = ("create_view", "comment_on", "set_constraints", "copy_from")
+    named_by_rule = ("create_view", "create_materialized_view", "comment_on", "set_constraints", "copy_from")
     titles |= {rule: rule.replace("_", " ").upper() for rule in named_by_rule}
     count = Counter(titles.values())
     return {

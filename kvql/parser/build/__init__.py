@@ -54,7 +54,7 @@ def builder(name: str, children: str) -> Builder | None:
 
 _NOT_BY_CLASS: Final = frozenset(
     {"create_namespace", "alter_namespace", "drop_namespace", "create_index", "create_sequence", "set_constraints"}
-    | {"field"}
+    | {"field", "create_view"}
 )
 """The rules of ``definitions`` that are named like a class."""
 
@@ -89,6 +89,7 @@ ABSENT: Final[dict[str, Any]] = {
     "opt_wait": "",
     "opt_lock_mode": "ACCESS EXCLUSIVE",
     "opt_nowait": False,
+    "opt_no_data": False,
     "opt_verbose": False,
     **dict.fromkeys(("opt_if_absent", "opt_if_known", "opt_if_new"), False),
     "opt_into": (None, None),

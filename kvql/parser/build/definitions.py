@@ -171,6 +171,48 @@ def unlogged_table(
     return changed(create_table(if_not_exists, namespace, fields, options, filling, span=span), unlogged=True)
 
 
+def check_option(word: str | None = None, *, span: Span) -> str:
+    return (word or "cascaded").lower()
+
+
+def create_view(
+    or_replace: bool,
+    if_not_exists: bool,
+    name: Name,
+    columns: _Names,
+    options: tuple[ast.Option, ...],
+    select: Select,
+    check_option: str | None,
+    *,
+    span: Span,
+) -> ast.CreateView:
+    stored = tuning.shown(options)
+    if check_option:
+        stored += (f"check_option={check_option}",)
+    return ast.CreateView(name, select, columns, or_replace, if_not_exists, stored, span=span)
+
+
+def create_materialized_view(
+    if_not_exists: bool,
+    name: Name,
+    columns: _Names,
+    options: tuple[ast.Option, ...],
+    select: Select,
+    no_data: bool,
+    *,
+    span: Span,
+) -> ast.CreateView:
+    return ast.CreateView(name, select, columns, False, if_not_exists, tuning.shown(options), True, no_data, span=span)
+
+
+def refresh_concurrently(name: Name, no_data: bool, *, span: Span) -> ast.RefreshView:
+    return ast.RefreshView(name, no_data, concurrently=True, span=span)
+
+
+def materialized_kind(*, span: Span) -> str:
+    return "MATERIALIZED VIEW"
+
+
 class _Indexed(NamedTuple):
     path: Expression
     collation: str

@@ -90,9 +90,18 @@ def temporary_table(
 
 
 def temporary_view(
-    or_replace: bool, name: Name, columns: tuple[Name, ...], select: ast.Select, *, span: Span
+    or_replace: bool,
+    name: Name,
+    columns: tuple[Name, ...],
+    options: tuple[ast.Option, ...],
+    select: ast.Select,
+    check_option: str | None,
+    *,
+    span: Span,
 ) -> ast.CreateView:
-    return ast.CreateView(_temporary(name), select, columns, or_replace, span=span)
+    return definitions.create_view(
+        or_replace, False, _temporary(name), columns, options, select, check_option, span=span
+    )
 
 
 def temporary_sequence(if_not_exists: bool, name: Name, options: Any, *, span: Span) -> ast.CreateSequence:

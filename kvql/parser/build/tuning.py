@@ -22,6 +22,7 @@ _OF_INDEXES: Final = (
     "fillfactor", "deduplicate_items", "fastupdate", "gin_pending_list_limit", "buffering", "pages_per_range",
     "autosummarize",
 )  # fmt: skip
+_OF_VIEWS: Final = ("check_option", "security_barrier", "security_invoker")
 _OF_COLUMNS: Final = ("n_distinct", "n_distinct_inherited")
 _STORAGES: Final = ("PLAIN", "EXTERNAL", "EXTENDED", "MAIN", "PGLZ", "LZ4", "DEFAULT")
 
@@ -83,7 +84,7 @@ def of_options(kind: str, given: Options) -> Alteration | _Options:
     options = given.options
     if kind == "INDEX":
         stored = of_index(options)
-    elif kind != "VIEW" and all(map(is_of_table, options)):
+    elif kind == "VIEW" or all(is_of_table(one) or one.name.text.lower() in _OF_VIEWS for one in options):
         stored = shown(options)
     elif given.resets:
         return tuple([changed(one, value=ast.Literal(None, span=one.span)) for one in options])

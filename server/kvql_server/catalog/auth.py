@@ -70,6 +70,10 @@ class Principal(Struct, frozen=True):
     """Whether keys may contain dots and spaces in namespaces that this request creates. Redis clients need that."""
     temporary: str = ""
     """The temporary schema of the session."""
+    writes_into: str = ""
+    """The materialized view whose rows this request may write."""
+    expands: str = ""
+    """The materialized view for which a query reads the definition instead of the rows."""
 
 
 LOCAL: Final = Principal(LOCAL_USER, local=True)
@@ -273,8 +277,8 @@ class Access:
             return None
         if rights.right < right:
             raise lacking(name, record, principal.name, right)
-        if record.view is not None and right == WRITE:
-            raise of_view(name)
+        if right == WRITE and (record.view or record.materialized):
+            _check_view_write(principal, name, record)
         transaction.open(name, record.storage_of(name), rights.reach, record.conversion)
         if record.constrained and right > READ:
             transaction.writing.constrain(name)
@@ -480,8 +484,8 @@ class Access:
         if record is not None:
             rights = await self.rights(transaction, principal, subject, name, record)
             if rights.right >= right:
-                if record.view is not None and right == WRITE:
-                    raise of_view(name)
+                if right == WRITE and (record.view or record.materialized):
+                    _check_view_write(principal, name, record)
                 transaction.open(name, record.storage_of(name), rights.reach, record.conversion)
                 if record.constrained and right > READ:
                     transaction.writing.constrain(name)
@@ -528,6 +532,19 @@ def of_view(name: str) -> Error:
     """Return the error 0A000 for a statement that needs the pairs of a view."""
     hint = f"read it with SELECT * FROM {quoted(name)}; write to its tables"
     return errors.error(errors.NOT_SUPPORTED, f"{name} is a view, and has no pairs", hint=hint, part=pb.PART_NAMESPACE)
+
+
+def of_materialized(name: str) -> Error:
+    hint = f"write to its tables, and then run REFRESH MATERIALIZED VIEW {quoted(name)}"
+    return errors.error("42809", f'cannot change materialized view "{name}"', hint=hint, part=pb.PART_NAMESPACE)
+
+
+def _check_view_write(principal: Principal, name: str, record: Namespace) -> None:
+    """Refuse a write to a view of either kind. The executor sends INSERT, UPDATE and DELETE on to a view's table."""
+    if record.view is not None:
+        raise of_view(name).about(written_view=name)
+    if principal.writes_into != name:
+        raise of_materialized(name)
 
 
 def restoring(name: str, new: str = "") -> str:

@@ -190,13 +190,19 @@ class Constraint(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class View(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The query of a view: a serialized ``pb.Request`` in Base64, its text, and the namespaces that it names."""
+    """The query of a view: a serialized ``pb.Request`` in Base64, its text, and the namespaces that it reads.
+
+    A RENAME changes neither the request nor the text. ``catalog.view_names`` translates the names in them."""
 
     query: str
     text: str
     reads: tuple[str, ...] = ()
     widths: tuple[int, ...] = ()
     """The number of columns that the view sees in each of ``reads``. Later ones do not change what ``*`` means."""
+    names: tuple[str, ...] = ()
+    """The names that the query has for ``reads``. It is empty if these are their present names."""
+    columns: tuple[tuple[int, int, str], ...] = ()
+    """For each renamed column: the position of its table in ``reads``, its number, and its name in the query."""
 
 
 class ColumnChange(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -319,6 +325,24 @@ class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
     """PostgreSQL's storage parameters, such as ``fillfactor=70``."""
     pair_names: tuple[str, ...] = ()
     """Which of the names ``key`` and ``value`` a column has had. It outlasts ``changes``."""
+    materialized: View | None = None
+    """If this is set, the table is a materialized view: only REFRESH writes its rows, from this query."""
+    refresh: str = ""
+    """A random text that identifies the REFRESH whose rows a materialized view has. It is empty after WITH NO DATA."""
+
+    @property
+    def query(self) -> View | None:
+        """The query of a view of either kind."""
+        return self.view or self.materialized
+
+    @property
+    def check_option(self) -> str:
+        """For a view: ``local``, ``cascaded``, or empty."""
+        options = dict([one.split("=", 1) for one in self.tuning])
+        return options.get("check_option", "")
+
+    def with_query(self, query: View) -> Namespace:
+        return replace(self, view=query) if self.view else replace(self, materialized=query)
 
     @cached_property
     def retired_names(self) -> frozenset[str]:
@@ -356,6 +380,8 @@ class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
     @property
     def noun(self) -> str:
         """The word by which messages call it."""
+        if self.materialized:
+            return "materialized view"
         return "view" if self.view else "table" if self.fields else "namespace"
 
     @property
@@ -413,7 +439,7 @@ class Dropped(msgspec.Struct, frozen=True, omit_defaults=True):
     sequences: dict[str, Sequence] = {}
     """The sequences that its columns owned."""
     parents: dict[str, tuple[str, int]] = {}
-    """The ``identity`` of each table that its foreign keys named."""
+    """The ``identity`` of each table that its foreign keys named, or that its query read."""
 
 
 class Role(msgspec.Struct, frozen=True, omit_defaults=True):

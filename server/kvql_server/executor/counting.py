@@ -10,7 +10,7 @@ from kvql_server.transaction import Transaction
 
 _OF_ROWS: Final = frozenset(
     {"insert", "update_rows", "delete_rows", "merge", "purge_rows", "restore", "truncate", "writing_select"}
-    | {"delete", "alter_namespace", "restore_namespace"}
+    | {"delete", "alter_namespace", "restore_namespace", "refresh_view"}
 )
 """The commands whose messages differ for tables and for namespaces of documents."""
 

@@ -27,6 +27,8 @@ def mode_of(request: pb.Request, name: str, before: Namespace, after: Namespace 
         return modes.ACCESS_EXCLUSIVE
     if command == "create_index":
         return modes.SHARE_UPDATE_EXCLUSIVE if request.create_index.concurrently else modes.SHARE
+    if request.refresh_view.concurrently:
+        return modes.EXCLUSIVE
     if request.drop.concurrently and after.constraints == before.constraints:
         return modes.SHARE_UPDATE_EXCLUSIVE
     if command == "alter" and request.alter.name == name:

@@ -89,6 +89,7 @@ STATEMENTS: Final[dict[str | None, tuple[str, str]]] = {
     "comment_on": ("admin.tables.altering", "comment"),
     "drop": ("admin.tables.dropping", "drop"),
     "create_view": ("admin.tables.views", "create"),
+    "refresh_view": ("admin.tables.materialized", "refresh"),
     "create_sequence": ("admin.tables.creating", "sequence"),
     "create_schema": ("admin.schemas.statements", "create"),
     "create_type": ("admin.schemas.enums", "create"),
@@ -112,7 +113,21 @@ missing here, because the module ``transactions`` handles them."""
 def _plain(command: str | None) -> Statement:
     module, name = STATEMENTS[command]
     function: Statement = getattr(load("kvql_server.statements." + module), name)
+    if command in _THROUGH_VIEWS:
+        return partial(_through_views, function)
     return partial(_defining, function) if command in _DEFINING else function
+
+
+async def _through_views(statement: Statement, transaction: Transaction, call: Call, **more: Any) -> Result:
+    """Carry out a write. If it names a view, this fails before any effect, and the write goes to the view's table."""
+    try:
+        return await statement(transaction, call, **more)
+    except Error as e:
+        if more or "written_view" not in e.facts:
+            raise
+    from kvql_server.statements.write import through_views
+
+    return await through_views.write(statement, transaction, call)
 
 
 def _defining(statement: Statement, transaction: Transaction, call: Call) -> Any:
@@ -162,6 +177,7 @@ class Steps(NamedTuple):
 _PLANNED: Final = frozenset({"select", "insert", "update_rows", "delete_rows", "write"})
 """The commands that are faster if they are prepared."""
 _COMPUTING: Final = frozenset({"insert", "update_rows", "delete_rows", "merge", "writing_select"})
+_THROUGH_VIEWS: Final = frozenset({"insert", "update_rows", "delete_rows"})
 _DEFINING: Final = frozenset(
     {"create_namespace", "alter_namespace", "alter", "create_index", "create_view", "create_sequence"}
 )

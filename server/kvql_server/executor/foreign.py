@@ -62,6 +62,7 @@ SUPPORTED: Final[dict[str, set[str]]] = {
 _NAMES: Final = {
     "rename": "RENAME KEY", "access_list": "SHOW USERS, ROLES, GRANTS, SESSIONS or STATUS",
     "rotate_key": "ALTER SYSTEM", "purge_rows": "PURGE FROM", "show_create": "SHOW CREATE TABLE",
+    "refresh_view": "REFRESH MATERIALIZED VIEW",
     "as_of": "AS OF", "history": "HISTORY OF", "idempotency_key": "an idempotency key", "repeat_key": "a repeat key",
 }  # fmt: skip
 

@@ -104,6 +104,7 @@ def _essence(record: Namespace) -> Namespace:
         record,
         comment="",
         readers=(),
+        refresh=record.refresh and "any",  # the guards of the rows decide
         fields=tuple([replace(one, comment="") for one in record.fields]),
         indexes=tuple([replace(one, comment="") for one in record.indexes]),
         constraints=tuple([replace(one, comment="", not_valid=False) for one in record.constraints]),

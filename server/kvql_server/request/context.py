@@ -393,6 +393,8 @@ class Call(Struct, eq=False):
     """The request without its values, if the search for a prepared function has found that out."""
     described: Any = None
     """The ``describing.Column`` of each column of a query for the PostgreSQL port, if its plan has shown them."""
+    written_keys: list[str] | None = None
+    """If this is set, INSERT and UPDATE add the keys of their rows, for the CHECK OPTION of a view."""
 
     @property
     def dialect(self) -> Dialect:

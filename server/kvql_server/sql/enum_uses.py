@@ -45,7 +45,7 @@ def of_record(record: Namespace) -> dict[int, EnumType]:
     formulas = [one.default or one.generated for one in record.fields]
     formulas += [one.check for one in record.constraints]
     formulas += [formula for one in record.indexes for formula in formulas_of(one)]
-    in_view = of_formulas([record.view.query], pb.Request) if record.view else {}
+    in_view = of_formulas([record.query.query], pb.Request) if record.query else {}
     return in_view | of_formulas(formulas) | of_types([one.type for one in record.fields])
 
 
@@ -81,10 +81,10 @@ def with_enum(record: Namespace, old: EnumType, new: EnumType) -> Namespace:
         return b64encode(root.SerializeToString(deterministic=True)).decode()
 
     fields = [replace(one, type=type_name(one.type), default=formula(one.default)) for one in record.fields]
-    view = record.view
-    if view is not None:
+    if (view := record.query) is not None:
         view = replace(view, query=formula(view.query, pb.Request), text=_with_name(view, old.name, new.name))
-    return with_formulas(replace(record, fields=tuple(fields), view=view), formula)
+        record = record.with_query(view)
+    return with_formulas(replace(record, fields=tuple(fields)), formula)
 
 
 def _with_name(view: View, old: str, new: str) -> str:

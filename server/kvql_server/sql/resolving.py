@@ -39,6 +39,7 @@ _NAMING: Final[dict[type, tuple[str, ...]]] = {
     pb.SequenceOptions: ("table",),
     pb.AlterCommand: ("name",),
     pb.CommentCommand: ("name",),
+    pb.RefreshViewCommand: ("name",),
     pb.DropCommand: ("names",),
     pb.LockCommand: ("names",),
 }
@@ -270,6 +271,8 @@ class Resolver:
         from kvql.parser import parse
         from kvql.printer import unparse
 
+        if reads_temporary and command.materialized:
+            return  # the statement refuses this
         if reads_temporary and "." not in command.name:
             command.name = full_name(TEMPORARY, command.name)
         if reads_temporary and not is_temporary(self._new_name(command.name)):

@@ -4,7 +4,6 @@ The answer has a row for each namespace and sequence that the statement uses, al
 
 from __future__ import annotations
 
-from binascii import a2b_base64
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
@@ -13,6 +12,7 @@ from kvql.commands import COMMANDS
 from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
+from kvql_server.catalog import view_names
 from kvql_server.catalog.auth import NAMES, READ, WRITE, Subject, is_of_catalog, rights_on
 from kvql_server.catalog.records import Grant, Namespace
 from kvql_server.engines.base import Compacted
@@ -117,7 +117,7 @@ async def _rows_of_undo(
 def _implied(call: Call, needs: Needs, record: Namespace) -> list[Needs]:
     """Return the rights on the sources of a view, or on the tables to which a TRUNCATE cascades."""
     if record.view is not None:
-        query = pb.Request.FromString(a2b_base64(record.view.query))
+        query = view_names.request_of(record.view)
         return _reads(call, query, query.select)
     if call.request.check_access.statement.truncate.cascade:
         return [needs._replace(namespace=child) for child in record.children]
@@ -168,6 +168,9 @@ async def _row(
     allowed, because = decide(subject, needs, record, creates=call.access.may_create(subject))
     if allowed and record is not None and record.view is not None and not needs.is_source:
         allowed, because = False, f"{needs.namespace} is a view, and has no pairs"
+    writes_rows = needs.right > READ and not command.statement.HasField("purge_rows")
+    if allowed and record is not None and record.materialized and writes_rows:
+        allowed, because = False, f"{needs.namespace} is a materialized view, which only REFRESH changes"
     if record is not None and not is_visible and _is_about_another(call):
         because = f"{subject.name} has no right on the namespace"
     return allowed, NAMES[needs.right], needs.namespace, because

@@ -31,6 +31,8 @@ INDEX_CLAUSES: Final = 11
 """The first format of a folder whose indexes can have NULLS NOT DISTINCT, or a condition that computes."""
 NEXT_NUMBERS: Final = 12
 """The first format of a folder in which the counter of a sequence can have the next number."""
+VIEWS: Final = 12
+"""The first format of a folder with materialized views, options of views, and views of renamed tables and columns."""
 
 
 def has(engine: Engine, needed: int) -> bool:

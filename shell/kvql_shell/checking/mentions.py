@@ -14,6 +14,7 @@ _FIELDS: Final[dict[type[Node], tuple[str, ...]]] = {
     ast.Constraint: ("parent",),
     ast.FieldDef: ("like",),
     ast.Lock: ("names",),
+    ast.RefreshView: ("name",),
     ast.SequenceOptions: ("table",),
     ast.Truncate: ("namespace", "others"),
 }

@@ -329,7 +329,7 @@ class Rehearsal:
                 self._create(name.text)
 
     def _remove_stand_in(self, name: ast.Name) -> None:
-        for kind in ("TABLE", "VIEW"):
+        for kind in ("TABLE", "VIEW", "MATERIALIZED VIEW"):
             with suppress(Error):
                 self._run(ast.Drop(kind, (name,), if_exists=True, cascade=True))
                 return
@@ -349,5 +349,7 @@ def _may_read_session(select: ast.Select) -> bool:
 
 def _without_rows(statement: ast.Statement) -> ast.Statement:
     if isinstance(statement, ast.CreateNamespace) and statement.select is not None:
+        statement = changed(statement, no_data=True)
+    if isinstance(statement, ast.CreateView) and statement.materialized:
         statement = changed(statement, no_data=True)
     return statement

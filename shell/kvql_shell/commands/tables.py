@@ -73,7 +73,8 @@ class Description:
         return "".join(lines)
 
     def _title(self) -> str:
-        title = f"view {self._name}" if self._of["view"] else f"table {self._name}"
+        kind = next((one for one in ("view", "materialized view") if self._of[one]), "table")
+        title = f"{kind} {self._name}"
         if (pairs := self._of["pairs"].get(None, "")).isdecimal():
             title += f", {counted(int(pairs), 'row')}"
         comment = self._of["comment"].get(None)
@@ -90,7 +91,7 @@ class Description:
         # the plain row of an index lacks DESC
         exact = {part: text for kind in _EXACT_KINDS for part, text in of[kind].items()}
         return {
-            "query": list(of["view"].values()),
+            "query": [*of["view"].values(), *of["materialized view"].values()],
             "constraints": [f"{name} {text}" for name, text in of["constraint"].items()],
             "indexes": [f"{name} {exact.get(f'index {name}', text)}" for name, text in of["index"].items()],
             "referenced by": [f"{name} {text}" for kind, name, text in self._rows if kind == "referenced by"],

@@ -20,6 +20,7 @@ from kvql import errors
 from kvql.client import Client
 from kvql.errors import Error
 from kvql.files import schemas
+from kvql.files.constraints import views_of
 from kvql.files.host import namespaces, with_pairs
 from kvql.names import listed
 from kvql.transport.target import Target
@@ -186,8 +187,9 @@ class Command:
     def _add(self, target: Client) -> None:
         """Add the namespaces to copy that are not known yet."""
         source = self._source
+        computed = views_of(source, [copy_views.MATERIALIZED]) if self._options.all else []
         for name in namespaces(source) if self._options.all else [source.namespace]:
-            if name not in self._copies:
+            if name not in self._copies and name not in computed:
                 names = (name, name if self._options.all else target.namespace)
                 self._copies[name] = copy = _Namespace(source, target, names, self._options)
                 copy.check(self._hint)

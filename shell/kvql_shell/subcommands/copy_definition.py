@@ -52,7 +52,8 @@ def complete(target: Client, wanted: Definition, output: Output, *, had_pairs: b
     name = ast.Name(target.namespace)
     found = of(target)
     lacking = [f"field {field}" for field in wanted.fields if target.foreign is not None]
-    statements = wanted.table.after_rows(found.table, name.text, wanted.declared, foreign=False)
+    kind = "MATERIALIZED VIEW" if found.materialized else "TABLE"
+    statements = wanted.table.after_rows(found.table, name.text, wanted.declared, foreign=False, kind=kind)
     for option in wanted.nodes()[0]:
         key = option.name.text
         # a shorter history could erase the pairs that the copy has replaced

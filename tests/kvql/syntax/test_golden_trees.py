@@ -19,6 +19,7 @@ from tests.golden import harness
 IN_USE = "namespace in use"
 WITH_NAMES = (
     pb.CreateViewCommand, pb.CreateSequenceCommand, pb.AlterCommand, pb.DropCommand, pb.CommentCommand, pb.LockCommand,
+    pb.RefreshViewCommand,
 )  # fmt: skip
 WITHOUT_TABLES = (
     ast.CreateUser, ast.AlterUser, ast.DropUser, ast.CreateRole, ast.DropRole, ast.Grant, ast.GrantRole,

@@ -51,6 +51,7 @@ _TAGS: Final = {
     "Restore": "RESTORE {}", "Truncate": "TRUNCATE TABLE", "CommentOn": "COMMENT", "Explain": "EXPLAIN",
     "CreateUser": "CREATE ROLE", "AlterUser": "ALTER ROLE", "DropUser": "DROP ROLE", "DryRun": "SELECT {}",
     "RestoreRevision": "RESTORE {}", "GrantSchema": "GRANT", "PurgeRows": "PURGE {}",
+    "RefreshView": "REFRESH MATERIALIZED VIEW",
 }  # fmt: skip
 
 
@@ -349,6 +350,8 @@ def _tag(node: ast.Statement | None) -> str:
     """Return the words that report a statement's success. ``{}`` stands for its number of rows."""
     if isinstance(node, ast.CreateNamespace) and node.select is not None:
         return "SELECT {}"
+    if isinstance(node, ast.CreateView) and node.materialized:
+        return "CREATE MATERIALIZED VIEW" if node.no_data else "SELECT {}"
     words = _words(type(node).__name__)
     if isinstance(node, ast.Alter | ast.Drop):
         return f"{words} {node.kind}"

@@ -52,6 +52,9 @@ class Creation:
             head = f"CREATE SEQUENCE IF NOT EXISTS {printer.relation(name)} AS {sequence.type}"
             yield f"{head} {sequence_options(sequence)}".rstrip()
         yield self.creation()
+        for field in record.fields if record.view else ():
+            if (default := printer.default(field)) is not None:
+                yield f"ALTER VIEW {self._name} ALTER COLUMN {printer.name(field.name)} SET DEFAULT {default}"
         if options:
             settings = [f"{name} = {text if text.isdigit() else literal(text)}" for name, text in options.items()]
             yield f"ALTER NAMESPACE {self._name} SET ({', '.join(settings)})"
@@ -65,9 +68,11 @@ class Creation:
     def creation(self, *, is_alone: bool = False) -> str:
         """Return the statement CREATE. If it ``is_alone``, it has the constraints that ``statements`` adds later."""
         printer, record = self._printer, self._record
-        if record.view is not None:
+        if record.query is not None:
             columns = printer.names([one.name for one in record.fields])
-            return f"CREATE VIEW {self._name} {columns} AS {printer.view(self._records)}"
+            head = f"CREATE {record.noun.upper()} {self._name} {columns}{with_tuning(record.tuning)}"
+            ending = " WITH NO DATA" if record.materialized and not record.refresh else ""
+            return f"{head} AS {printer.view(self._records)}{ending}"
         if not record.fields:
             return f"CREATE {'NAMESPACE' if is_namespace_name(printer.table) else 'TABLE'} {self._name}"
         inline = [self._counting_key(one) for one in record.fields]
@@ -138,7 +143,7 @@ class Creation:
 
     def _comments(self) -> Iterator[str]:
         printer, record = self._printer, self._record
-        comments = [(f"{'VIEW' if record.view else 'TABLE'} {self._name}", record.comment)]
+        comments = [(f"{record.noun.upper() if record.query else 'TABLE'} {self._name}", record.comment)]
         comments += [(f"COLUMN {self._name}.{printer.name(one.name)}", one.comment) for one in record.fields]
         comments += [(f"CONSTRAINT {printer.namespace(c.name)} ON {self._name}", c.comment) for c in record.constraints]
         home = schema_of(printer.table)

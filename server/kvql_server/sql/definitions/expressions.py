@@ -62,8 +62,9 @@ class Expressions:
 
     def qualifier(self, source: Source, sources: Sources) -> tuple[str, ...]:
         """Return the name of a source before a column. It has the schema only if another source has the same name."""
-        own = own_name(source.name)
-        return tuple(map(self.part, [own] if sources.source(own) is source else source.name.split(".")))
+        shown = source.shown or source.name
+        is_plain = sources.source(own_name(source.name)) is source
+        return tuple(map(self.part, [own_name(shown)] if is_plain else shown.split(".")))
 
     def part(self, name: str) -> str:
         return in_quotes(name) if self._is_standard and quote_ident(name) != name else part(name)
@@ -74,7 +75,7 @@ class Expressions:
             case ast.Column():
                 return self._column(node, place)
             case ast.Star(str(qualifier)) if (source := place.sources.source(qualifier)) is not None:
-                return changed(node, qualifier=self.part(own_name(source.name)))
+                return changed(node, qualifier=self.part(own_name(source.shown or source.name)))
             case ast.Name(text):
                 return self.name(text.lower() if self._is_standard else text)  # only windows have names here
             case ast.TypeName():
@@ -146,7 +147,8 @@ class Expressions:
         if len(parts) == 1 and place.alias is not None and (aliased := place.alias(parts[0])) is not None:
             return aliased
         if found := place.sources.find(parts, self.translation.source):
-            if found[0].source.is_open and len(found) == 1 and not (self.is_translated or self._is_standard):
+            is_as_written = not (self.is_translated or self._is_standard or found[0].source.shown)
+            if found[0].source.is_open and len(found) == 1 and is_as_written:
                 return _without_table(node) if place.subquery is None and found[0].is_qualified else node
             return self.merged(found, place)
         source = place.sources.source(parts[0])
@@ -154,7 +156,10 @@ class Expressions:
             clock = ast.Column((parts[0].upper(),)) if self._is_standard else node
             return self.types.marked(clock, _type_of_clock(parts[0].lower()))
         if len(parts) == 1 and source is not None and source.is_narrowed:
-            members = [(ast.Literal(name), self.merged((Reference(source, name),), place)) for name in source.columns]
+            members = [
+                (ast.Literal(source.present.get(name, name)), self.merged((Reference(source, name),), place))
+                for name in source.columns
+            ]
             return self.types.marked(ast.Call("json_build_object", tuple(chain(*members))), JSONB)
         if source is not None and parts[0].lower() not in RESERVED:
             return ast.Column((*self.qualifier(source, place.sources), *map(self._other_part, parts[1:])))
@@ -174,15 +179,18 @@ class Expressions:
     def _reference(self, reference: Reference, place: Place) -> ast.Expression:
         """Return a column. It gets the name of its source wherever another column could have its name."""
         source, sources = reference.source, place.sources
-        is_plain = sources.members == [source] and reference.column.lower() not in place.hidden
+        name = source.present.get(reference.column, reference.column)
+        is_plain = sources.members == [source] and name.lower() not in place.hidden
         is_item = bool(source.item) and reference.column == source.name
         is_needed = reference.is_qualified or not is_plain or (reference.path and sources.source(reference.column))
         is_usable = source.name.lower() not in RESERVED or (
             self.translation.reader.prefers_sources and not source.is_open
         )
         is_possible = source.name and is_usable and sources.source(source.name) is source
-        before = self.qualifier(source, sources) if is_needed and is_possible and not is_item else ()
-        column = ast.Column((*before, self.part(reference.column)))
+        before = (
+            self.qualifier(source, sources) if source.is_unique or (is_needed and is_possible and not is_item) else ()
+        )
+        column = ast.Column((*before, self.part(name)))
         self.types.marked(column, reference.type)
         if not reference.path:
             return column

@@ -25,6 +25,7 @@ from kvql.printer.expressions import type_text
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import literal
 from kvql.values.sql_types import SqlType, named
+from kvql_server.catalog import view_names
 from kvql_server.catalog.records import CHECK, NO_ACTION, ON_NULL, Constraint, Field, Index, Namespace, View, formula_in
 from kvql_server.sql.definitions.decoding import tree_of
 from kvql_server.sql.definitions.expressions import Expressions, Place
@@ -214,24 +215,25 @@ class Printer:
 
     # ── views ─────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def view(self, records: Mapping[str, Namespace], *, has_names: bool = False) -> str:
+    def view(self, records: Mapping[str, Namespace], *, has_names: bool = False, alias: str = "") -> str:
         """Return the query of the view. ``records`` has those of its tables that the reader may see. With
-        ``has_names``, the columns get the names that they have in the view."""
-        view = self.record.view
+        ``has_names``, the columns get the names that they have in the view. ``alias`` is that of ``Queries.view``."""
+        view = self.record.query
         assert view is not None
         names = tuple([one.name for one in self.record.fields]) if has_names else ()
-        return self._commented(_query(view, _tables_of(view, records), names, self.reader))
+        return self._commented(_query(view, _tables_of(view, records), names, alias, self.reader))
 
     def view_columns(self, records: Mapping[str, Namespace]) -> list[tuple[str, str]]:
         """Return the columns that the view reads, each after the name of its table."""
-        view = self.record.view
+        view = self.record.query
         assert view is not None
         found: set[tuple[str, str]] = set()
 
         def rewrite(expressions: Expressions) -> ast.Select:
             queries = Queries(expressions, dict(_tables_of(view, records)))
-            select = queries.view(_select_of(view), [one.name for one in self.record.fields])
-            found.update([(table, column) for table, source in queries.read for column in source.used])
+            select = queries.view(select_of(view), [one.name for one in self.record.fields])
+            for table, source in queries.read:
+                found.update([(table, source.present.get(column, column)) for column in source.used])
             return select
 
         _printed(dialect_of_view(view), self.reader, rewrite)
@@ -289,14 +291,16 @@ def _index_condition(stored: str, table: _Columns, source: Dialect, reader: Read
 
 
 @lru_cache(maxsize=256)
-def _query(view: View, tables: tuple[tuple[str, Table], ...], names: tuple[str, ...], reader: Reader) -> _Text:
+def _query(
+    view: View, tables: tuple[tuple[str, Table], ...], names: tuple[str, ...], alias: str, reader: Reader
+) -> _Text:
     def rewrite(expressions: Expressions) -> ast.Select:
-        return Queries(expressions, dict(tables)).view(_select_of(view), names)
+        return Queries(expressions, dict(tables)).view(select_of(view), names, alias)
 
     return _printed(dialect_of_view(view), reader, rewrite)
 
 
-def _select_of(view: View) -> ast.Select:
+def select_of(view: View) -> ast.Select:
     [select] = parse(view.text)  # ``unparse`` has written it, so it follows KVQL's grammar in each dialect
     if not isinstance(select, ast.Select):
         raise ValueError(view.text)
@@ -304,8 +308,11 @@ def _select_of(view: View) -> ast.Select:
 
 
 def _tables_of(view: View, records: Mapping[str, Namespace]) -> tuple[tuple[str, Table], ...]:
-    widths = zip(view.reads, view.widths, strict=True)
-    return tuple([(name, Table(records[name].fields, width)) for name, width in widths if name in records])
+    tables = []
+    for written, (name, sight) in zip(view.names or view.reads, view_names.sights(view).items(), strict=True):
+        fields = records[name].fields if name in records else None
+        tables.append((written, Table(name, fields, sight.fields(fields or ()))))
+    return tuple(tables)
 
 
 def _with_array(node: ast.Expression, fields: Iterable[Field]) -> ast.Expression:

@@ -1,6 +1,7 @@
 """Rewrite the query of a view so that its text alone gives its meaning.
 
 A view sees only the columns that its tables had when it was created. So each star and each NATURAL JOIN is written out.
+Names are looked up as the query has them, and printed as its tables and columns have them today.
 """
 
 from __future__ import annotations
@@ -8,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import count
 from typing import NamedTuple
 
 from kvql import ast
@@ -15,10 +17,12 @@ from kvql.compiler.operands import column_name
 from kvql.full_names import own_name
 from kvql.names import RESERVED, exact
 from kvql.node import changed, found
+from kvql.printer.words import Verbatim
 from kvql.values.sql_types import SqlType
 from kvql_server.catalog.records import Field
 from kvql_server.sql.definitions.expressions import Columns, Expressions, Place
 from kvql_server.sql.definitions.sources import Reference, Source, Sources
+from kvql_server.sql.definitions.spelling import QUALIFIED
 from kvql_server.sql.definitions.translation import type_named
 from kvql_server.sql.definitions.typed import BIGINT, JSONB, TEXT, UNKNOWN, with_operands
 from kvql_server.sql.expressions.library import functions
@@ -26,10 +30,17 @@ from kvql_server.sql.expressions.library.functions import RowFunction
 
 
 class Table(NamedTuple):
-    """The fields of a table that a view reads. The view sees the first ``width`` of them."""
+    """A table that a view reads, with its present name and fields. ``seen`` has the first ones as the view knows them.
+    ``fields`` is None if the reader may not see the table."""
 
-    fields: tuple[Field, ...]
-    width: int
+    name: str
+    fields: tuple[Field, ...] | None
+    seen: tuple[Field, ...]
+
+    @property
+    def present(self) -> dict[str, str]:
+        pairs = zip(self.seen, self.fields or (), strict=False)
+        return {old.name: new.name for old, new in pairs if old.name != new.name}
 
 
 class _Result(NamedTuple):
@@ -46,7 +57,7 @@ _Named = Mapping[str, tuple[str, Columns | None]]
 
 
 class Queries:
-    """Rewrites the queries of one view. ``tables`` lacks those that the reader may not see."""
+    """Rewrites the queries of one view. ``tables`` has its tables, by the names that the query has for them."""
 
     def __init__(self, expressions: Expressions, tables: Mapping[str, Table]) -> None:
         self._expressions = expressions
@@ -55,11 +66,20 @@ class Queries:
         self._unnamed = 0
         self.read: list[tuple[str, Source]] = []
         """The sources that are tables, each after the name of its table."""
-        is_narrowed = any(one.width < len(one.fields) for one in tables.values())
-        self._replaces_aliases = expressions.is_translated or is_narrowed
+        is_narrowed = any(len(one.seen) < len(one.fields or ()) for one in tables.values())
+        has_renamed = any(one.present for one in tables.values())
+        self._replaces_aliases = expressions.is_translated or is_narrowed or has_renamed
+        self._taken: list[str] = []
+        """The names of all aliases and tables in the query, in lower case."""
+        self._aliases: dict[int, str] = {}
+        """The aliases that the caller has chosen, by the ``id`` of their sources."""
 
-    def view(self, select: ast.Select, names: Sequence[str] = ()) -> ast.Select:
-        """Return the query of the view. With ``names``, its columns get these names."""
+    def view(self, select: ast.Select, names: Sequence[str] = (), alias: str = "") -> ast.Select:
+        """Return the query of the view. With ``names``, its columns get these names. With ``alias``, its only source
+        gets this alias, which then stands before each of its columns."""
+        self._taken = [one.text.lower() for one in found(select, ast.Name) if one.text not in self._tables]
+        self._taken += [own_name(one.name).lower() for one in self._tables.values()]
+        self._aliases = {id(select.source): alias} if alias else {}
         return self._query(select, None, {}, names)[0]
 
     def _query(
@@ -272,7 +292,7 @@ class Queries:
                 return self._joined(node, before, named)
             case ast.Source():
                 name, source = self._table(node, named)
-                node = changed(node, namespace=name)
+                node = changed(node, namespace=name, alias=ast.Name(source.shown) if source.is_unique else node.alias)
             case ast.Derived():
                 node, source = self._derived(node, before if node.lateral else before.outer, named)
             case ast.TableFunction():
@@ -301,9 +321,30 @@ class Queries:
             is_catalog = schema in ("pg_catalog", "information_schema")
             source = _of_columns(node.alias or ast.Name(own if is_catalog else name), None)
             return node.namespace if is_catalog else self._expressions.name(name), source
-        source = Source.of_table((node.alias or node.namespace).text, *table)
-        self.read.append((name, source))
-        return self._expressions.relation(name), source
+        if table.fields is None:
+            source = _of_columns(node.alias or node.namespace, None)
+        else:
+            source = Source.of_table((node.alias or node.namespace).text, table.seen)
+            source.is_narrowed = 0 < len(table.seen) < len(table.fields)
+            source.present = table.present
+            self.read.append((table.name, source))
+        if id(node) in self._aliases:
+            source.shown = self._aliases[id(node)]
+            source.is_unique = True
+        elif table.name != name and node.alias is None:
+            self._show_renamed(source, table.name)
+        if table.name.lower() in named:  # a query of WITH has the new name
+            return ast.Name(Verbatim(QUALIFIED.name(table.name))), source
+        return self._expressions.relation(table.name), source
+
+    def _show_renamed(self, source: Source, name: str) -> None:
+        """Give a source the present name of its table. If the query uses that for something else, add a number."""
+        own = own_name(name)
+        source.shown = name
+        if self._taken.count(own.lower()) > 1 or own.lower() in RESERVED:
+            source.shown = next(one for one in (f"{own}_{n}" for n in count(1)) if one.lower() not in self._taken)
+            source.is_unique = True
+            self._taken.append(source.shown.lower())
 
     def _function(self, node: ast.TableFunction, place: Place) -> tuple[ast.TableFunction, Source]:
         call = with_operands(node.call, lambda one: self._expressions.rewritten(one, place))
@@ -340,9 +381,21 @@ class Queries:
             condition = self._expressions.condition(step.condition, self._place(both, named))
             if step.natural and not shared:
                 condition = ast.Literal(True)
-            steps.append(ast.JoinStep(step.kind, source, condition, tuple(map(self._expressions.name, shared))))
+            using = tuple(map(self._expressions.name, shared))
+            if shared and any(one.present for one in both.members):  # the two sides may have different names now
+                condition = self._equal(left, right, shared, self._place(both, named))
+                using = ()
+            steps.append(ast.JoinStep(step.kind, source, condition, using))
             left = left.joined(right, step.kind, shared)
         return ast.Joined(first, tuple(steps), node.as_of), left
+
+    def _equal(self, left: Sources, right: Sources, shared: Sequence[str], place: Place) -> ast.Expression:
+        """Return the condition of USING."""
+        terms = []
+        for name in shared:
+            own, other = [self._expressions.merged(side.find([name]), place) for side in (left, right)]
+            terms.append(ast.Compare("=", own, other))
+        return terms[0] if len(terms) == 1 else ast.And(tuple(terms))
 
 
 def _declared(sources: Sources, name: str) -> str:

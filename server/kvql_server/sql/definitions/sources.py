@@ -33,13 +33,19 @@ class Source:
     """For a function with one column: the name that PostgreSQL also accepts for this column."""
     used: set[str] = field(default_factory=set)
     """The columns that the definition has named so far, also with ``*``."""
+    shown: str = ""
+    """The name to print, if that differs from the one in the definition."""
+    is_unique: bool = False
+    """Whether nothing else has the ``shown`` name. Then it stands before each column."""
+    present: dict[str, str] = field(default_factory=dict)
+    """The present names of the columns that were renamed after the view was created."""
 
     @classmethod
-    def of_table(cls, name: str, fields: Sequence[Field], width: int | None = None) -> Source:
-        if not fields or width == 0:
+    def of_table(cls, name: str, fields: Sequence[Field]) -> Source:
+        if not fields:
             return cls(name, {KEY: TEXT, VALUE: UNKNOWN}, has_pairs=True, is_open=True)
-        columns = {one.name: named(one.type, one.arguments) for one in fields[:width]}
-        return cls(name, columns, has_pairs=True, is_narrowed=len(columns) < len(fields))
+        columns = {one.name: named(one.type, one.arguments) for one in fields}
+        return cls(name, columns, has_pairs=True)
 
     def declared(self, part: str) -> str | None:
         """Return the column with this name, which may be written in another case."""

@@ -5,7 +5,7 @@ The server needs this form for the statements that it writes itself, such as the
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from copy import copy
 from typing import Any
 
@@ -44,17 +44,41 @@ def applied(op: Any, operands: Sequence[pb.Expression], name: str = "") -> pb.Ex
     made = pb.Expression()
     constants: list[Any] = []
     for operand in operands:
-        for step in operand.steps:
-            made.steps.append(step)
-            if step.op == pb.OP_CONSTANT:
-                made.steps[-1].argument += len(constants)
-            elif step.op in WITH_NAMES:
-                made.steps[-1].argument += len(made.names)
-        made.names.extend(operand.names)
-        constants += decode_values(operand.constants, intervals=True)
+        _append(made, constants, operand)
     made.steps.add(op=op, arity=len(operands), argument=len(made.names) if name else 0)
     if name:
         made.names.append(name)
+    encode_values(constants, made.constants)
+    return made
+
+
+def among(operand: pb.Expression, values: Sequence[Any]) -> pb.Expression:
+    """Return ``operand IN (values)``."""
+    made = applied(pb.OP_IN, [operand, *map(constant, values)])
+    made.steps[-1].arity = len(values)
+    return made
+
+
+def _append(made: pb.Expression, constants: list[Any], operand: pb.Expression) -> None:
+    for step in operand.steps:
+        made.steps.append(step)
+        if step.op == pb.OP_CONSTANT:
+            made.steps[-1].argument += len(constants)
+        elif step.op in WITH_NAMES:
+            made.steps[-1].argument += len(made.names)
+    made.names.extend(operand.names)
+    constants += decode_values(operand.constants, intervals=True)
+
+
+def with_operands(expression: pb.Expression, operands: Mapping[int, pb.Expression]) -> pb.Expression:
+    """Return a copy in which other expressions replace the columns at these indexes of its steps."""
+    made = pb.Expression(names=expression.names)
+    constants = list(decode_values(expression.constants, intervals=True))
+    for at, step in enumerate(expression.steps):
+        if at in operands:
+            _append(made, constants, operands[at])
+        else:
+            made.steps.append(step)
     encode_values(constants, made.constants)
     return made
 
@@ -89,6 +113,14 @@ def with_constants(expression: pb.Expression, values: Sequence[Any]) -> pb.Expre
         node.step.argument = at
     encode_values(values, out.constants)
     return out
+
+
+def shift_queries(command: pb.SelectCommand, offset: int) -> None:
+    """Prepare a query for a statement that has so many other queries before those that it refers to."""
+    renumber_subqueries(command, lambda index: index + offset)
+    for source in command.sources:
+        source.query += offset
+    command.named[:] = [index + offset for index in command.named]
 
 
 def renumber_subqueries(command: pb.SelectCommand, new: Callable[[int], int]) -> None:

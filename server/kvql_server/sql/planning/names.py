@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Callable, Collection, Hashable, Sequence
+from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -18,6 +18,8 @@ from kvql.full_names import own_name
 from kvql.names import CLOCKS, RESERVED, exact, listed, nearest, short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
+from kvql_server.catalog.records import Field
+from kvql_server.catalog.view_names import Sight
 from kvql_server.sql.expressions.comparands import note
 from kvql_server.sql.expressions.items import HAS_ELSE, HAS_OPERAND, NEGATED, OF_ROW
 from kvql_server.sql.expressions.library.operand_types import (
@@ -74,6 +76,8 @@ class Member(ABC):
     """The namespaces whose present pairs its rows are, each with the slot of their keys. FOR UPDATE locks these."""
     presence: Slot | None = None
     """A slot that is NULL only where an outer join has found no row."""
+    renamed: Mapping[str, Field] = {}
+    """In a view: the columns that have got other names, by the names that the view has for them."""
 
     def __init__(self, context: Context, name: str, slots: Sequence[Slot], columns: Sequence[str]) -> None:
         self.nodes, self.name, self.slots = context.nodes, name, slots
@@ -107,7 +111,8 @@ class Member(ABC):
         """Return the row as a JSON object, for the query whose ``imported`` reads the columns. If columns share a name,
         the last keeps it. The others get a number, unless the row ``is_json``, as for ``to_jsonb``."""
         nodes = self.nodes
-        columns = [(name, imported(node)) for name, node in self.star()]
+        present = {old: field.name for old, field in self.renamed.items()}
+        columns = [(present.get(name, name), imported(node)) for name, node in self.star()]
         row = self._object(columns if is_json else _numbered(columns))
         exists = None
         if self.presence is not None:
@@ -147,14 +152,17 @@ def _numbered(columns: Sequence[Named]) -> list[Named]:
 
 
 class Pairs(Member):
-    """A namespace, or its first ``width`` columns. With ``nullable``, an outer join can leave its pair out."""
+    """A namespace, perhaps in the ``sight`` of a view. With ``nullable``, an outer join can leave its pair out."""
 
-    def __init__(self, context: Context, name: str, table: Table, width: int | None, *, nullable: bool) -> None:
-        self.table, fields = table, table.record.fields[:width]
+    def __init__(self, context: Context, name: str, table: Table, sight: Sight | None, *, nullable: bool) -> None:
+        self.table = table
+        fields = table.record.fields if sight is None else sight.fields(table.record.fields)
+        if sight is not None and sight.earlier:
+            self.renamed = {old.name: new for old, new in zip(fields, table.record.fields, strict=False) if old != new}
         self.keys, self.entries = context.slot(exactly(Type.TEXT), name="key"), context.slot()
         super().__init__(context, name, [self.keys, self.entries], [one.name for one in fields] or ["key", "value"])
         self.scope = Scope("", fields, history=table.is_history, nullable=nullable)
-        if width is None:  # the names in a view keep the meaning that they had
+        if sight is None:  # the names in a view keep the meaning that they had
             self.scope.retired = retired_names(table.record, context.dialect)
         self.has_documents, self._context = not fields, context
         self.presence = self.keys if nullable else None
@@ -178,6 +186,8 @@ class Pairs(Member):
         found = self.scope.find(parts)
         if found.clock and len(written) > len(parts):  # after the name of a namespace, it is always a field
             found = self.scope.find(["key", "value", *parts])
+        if self.renamed and found.path and (field := self.renamed.get(found.path[0])) is not None:
+            found = found._replace(path=(field.name, *found.path[1:]), declared=found.declared and field)
         if self.is_typed and self.has_documents and found.column == "value" and not found.clock:
             found = found._replace(seen=self.seen(found.path))
         elif found.path in self.table.times:
@@ -214,11 +224,10 @@ class Pairs(Member):
     def is_decided_by(self, identities: Collection[int]) -> bool:
         """Return whether rows that are equal in these expressions have the same pair."""
         declared = self.table.record.primary_key
-        primary = (
-            [self.column([names.part(name)], [name]) for name in declared.columns]
-            if declared and all(map(self.declares, declared.columns))
-            else []
-        )
+        earlier = {field.name: old for old, field in self.renamed.items()}
+        columns = [earlier.get(name, name) for name in declared.columns] if declared else []
+        is_seen = all(map(self.declares, columns))
+        primary = [self.column([names.part(name)], [name]) for name in columns] if is_seen else []
         unique = [[self.key], primary] if primary and self.table.is_current else [[self.key]]
         return not self.table.is_history and any(all(one.identity in identities for one in each) for each in unique)
 

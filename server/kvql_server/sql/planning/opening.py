@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from binascii import a2b_base64
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from itertools import accumulate
@@ -14,8 +13,9 @@ from kvql.dialects import Dialect, dialect_of
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values.sql_types import SQL_TYPES, spelling
-from kvql_server.catalog import layouts
+from kvql_server.catalog import layouts, view_names
 from kvql_server.catalog.records import Field, Namespace
+from kvql_server.catalog.view_names import Sight
 from kvql_server.engines.errors import Unusual
 from kvql_server.request.context import SOURCES_MAX, SUBQUERIES_MAX, Call
 from kvql_server.sql.costing import count_steps, expressions_of, steps_of
@@ -82,8 +82,8 @@ class Query(NamedTuple):
     """The inputs among ``sources`` by their index, each with its rows if the client lends them."""
     others: Mapping[int, Computed | View] = {}
     """The names among ``sources`` that have no pairs, by their index."""
-    widths: Mapping[str, int] = {}
-    """In a view: the number of columns that each namespace had when the view was created."""
+    sights: Mapping[str, Sight] = {}
+    """In a view: the columns that each namespace had when the view was created."""
 
 
 def queries_of(request: pb.Request) -> Sequence[pb.SelectCommand]:
@@ -125,7 +125,7 @@ async def opened(
     queries = queries_of(call.statement)
     commands, bases = [command, *queries], [base, *accumulate(map(steps_of, queries), initial=end)]
     out: dict[int, Query] = {}
-    widths: dict[int, Mapping[str, int]] = {}
+    sights: dict[int, Mapping[str, Sight]] = {}
     call.schema = None
     count, computed = 0, dict[str, Computed]()
     for index, one in enumerate(commands, STATEMENT):  # views add to the list
@@ -141,7 +141,7 @@ async def opened(
             len(commands) > 1,
             call.request.tell_expiry,
             others=others,
-            widths=widths.get(index, {}),
+            sights=sights.get(index, {}),
         )
         if call.written is not None and index in call.written.rows:
             reader, others[0] = (
@@ -176,14 +176,14 @@ async def opened(
                 if isinstance(found, Computed):
                     computed[name] = found
                 found = found or await _sequence(transaction, call, name)
-                if not isinstance(found, Computed) and not found.view:
+                if not isinstance(found, Computed) and not found.view and name != call.principal.expands:
                     query.tables[at] = await _table(transaction, call, query, source, found, closing)
                 elif source.kind == pb.Source.HISTORY or one.HasField("as_of"):
                     raise errors.error(
                         errors.NOT_SUPPORTED, f"{name} has no history", hint="read earlier states from tables"
                     )
                 else:
-                    others[at] = found if isinstance(found, Computed) else _view(found, commands, widths)
+                    others[at] = found if isinstance(found, Computed) else _view(found, commands, sights)
                     out[index] = query._replace(tells_expiry=False)
             except Error as e:
                 if e.part == pb.PART_NAMESPACE:
@@ -243,16 +243,13 @@ def _schemas(call: Call) -> ModuleType:
     return schemas
 
 
-def _view(record: Namespace, commands: list[pb.SelectCommand], widths: dict[int, Mapping[str, int]]) -> View:
+def _view(record: Namespace, commands: list[pb.SelectCommand], sights: dict[int, Mapping[str, Sight]]) -> View:
     """Append the queries of a view to ``commands``, which has the statement and its queries."""
-    assert record.view is not None
-    request, first = pb.Request.FromString(a2b_base64(record.view.query)), len(commands)
+    assert record.query is not None
+    request, first = view_names.request_of(record.query), len(commands)
     for command in (request.select, *request.queries):
-        encoding.renumber_subqueries(command, lambda index: index + first)
-        for source in command.sources:
-            source.query += first
-        command.named[:] = [index + first for index in command.named]
-        widths[len(commands) + STATEMENT] = dict(zip(record.view.reads, record.view.widths, strict=True))
+        encoding.shift_queries(command, first)
+        sights[len(commands) + STATEMENT] = view_names.sights(record.query)
         commands.append(command)
     return View(first + STATEMENT, record, dialect_of(request))
 

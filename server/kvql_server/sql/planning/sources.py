@@ -136,11 +136,13 @@ class From:
             table = self._query.tables[at]
             if isinstance(table, Error):
                 raise table
+            if table.record.materialized and not table.record.refresh and table.is_current:
+                self._check_only_planned(table.namespace)
             member = Pairs(
                 self._context,
                 source.alias or table.namespace,
                 table,
-                self._query.widths.get(table.namespace),
+                self._query.sights.get(table.namespace),
                 nullable=self._is_nullable,
             )
             if member.is_typed and (self._context.describes or self._query.has_others):
@@ -168,6 +170,12 @@ class From:
             return self._values(source, self._bind(source, self._names()))
         raise malformed("a source is incomplete")
 
+    def _check_only_planned(self, name: str) -> None:
+        """Raise 55000 if the statement would read a materialized view that has no data."""
+        if not self._context.describes and self._context.call.request.mode != pb.MODE_EXPLAIN:
+            hint = f"run REFRESH MATERIALIZED VIEW {names.quoted(name)}"
+            raise errors.error("55000", f'materialized view "{name}" has not been populated', hint=hint)
+
     def _computed(self, computed: Computed, name: str) -> Plan:
         slots = [self._context.slot(type_of_field(one), name=one.name) for one in computed.fields]
         return Plan(Listed(self._context, name, slots, computed.rows), slots, [one.name for one in computed.fields])
@@ -184,8 +192,9 @@ class From:
         if len(plan.slots) != len(own):
             message = f"view {name} no longer fits the columns of its tables"
             raise errors.error(errors.INVALID_REFERENCE, message, hint="drop the view, and create it again")
-        width = self._query.widths.get(name)
-        return plan._replace(names=own[:width], slots=plan.slots[:width])
+        if (sight := self._query.sights.get(name)) is not None:
+            own = sight.names(view.record.fields)
+        return plan._replace(names=own, slots=plan.slots[: len(own)])
 
     def _input(self, at: int, source: pb.Source) -> Side:
         from kvql_server.sql.operators.inputs import InputRows

@@ -45,6 +45,7 @@ from kvql_server.sql.schemas.objects import (
     BUILT_IN,
     DATABASE_OID,
     INDEX,
+    MATERIALIZED,
     SCHEMAS,
     SEQUENCE,
     TABLE,
@@ -383,7 +384,7 @@ _define(
 )
 
 
-_NOUNS: Final = {TABLE: "table", VIEW: "view", INDEX: "index", SEQUENCE: "sequence"}
+_NOUNS: Final = {TABLE: "table", VIEW: "view", MATERIALIZED: "materialized view", INDEX: "index", SEQUENCE: "sequence"}
 _NAMED: Final[dict[str, tuple[str, Callable[[Call, int], str | None]]]] = {
     "pg_type": ("type", _type_name),
     "pg_proc": ("function", _procedure_name),
@@ -412,7 +413,7 @@ def object_title(call: Call, catalog: int, oid: int, at: int) -> str | None:
     if kind == "pg_constraint" and (found := schema.constraints.get(oid)):
         return f"constraint {found.record.name} on {_relation_title(call, found.table)}"
     for table in schema.tables.values():
-        if kind == "pg_rewrite" and table.kind == VIEW and schema.oid("rule", table.oid) == oid:
+        if kind == "pg_rewrite" and table.record.query and schema.oid("rule", table.oid) == oid:
             return f"rule _RETURN on {_relation_title(call, table)}"
         for column in range(1, len(table.fields) + 1) if kind == "pg_attrdef" else ():
             if schema.oid("default", table.oid, column) == oid:

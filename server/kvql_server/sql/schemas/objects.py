@@ -51,6 +51,7 @@ FIRST_USER: Final = 10
 OWNER_OID, OWNER = 6171, "pg_database_owner"
 """The role that owns ``public``. pg_dump would write statements for any other owner, rights or comment."""
 TABLE, VIEW, INDEX, SEQUENCE = "r", "v", "i", "S"
+MATERIALIZED: Final = "m"
 _FIRST_OID: Final = 16384
 _PAIR: Final = (Field(KEY, "text", not_null=True), Field(VALUE, "any"))
 _NO_RECORD: Final = Namespace(LOCAL_USER)
@@ -279,13 +280,23 @@ class Schema:
 
     def records(self, view: Relation) -> dict[str, Namespace]:
         """Return the tables of a view that the user may see."""
-        reads = view.record.view.reads if view.record.view else ()
+        reads = view.record.query.reads if view.record.query else ()
         return {name: self.tables[name].record for name in reads if name in self.tables}
 
     def view_definition(self, view: Relation | None) -> str | None:
-        if view is None or view.record.view is None:
+        if view is None or view.record.query is None:
             return None
         return f" {self.printer(view).view(self.records(view), has_names=True)};"
+
+    def writable_columns(self, table: Relation) -> set[str] | None:
+        """Return the columns that a write to a table or view can set, or None if not even DELETE works."""
+        if table.kind == TABLE:
+            return {field.name for field in self.columns(table)}
+        from kvql_server.sql.definitions import updatable
+
+        return updatable.writable_columns(
+            table.full_name, lambda name: self.tables[name].record if name in self.tables else None
+        )
 
     def index_definition(self, index: TableIndex, *, is_pretty: bool = False) -> str:
         printer, one = self.printer(index.table), index.record
@@ -306,7 +317,8 @@ class Schema:
             rights = await call.access.rights(transaction, call.principal, self.subject, name, record)
             if not rights.right:
                 continue
-            storage, kind = record.storage_of(name), VIEW if record.view else TABLE
+            storage = record.storage_of(name)
+            kind = VIEW if record.view else MATERIALIZED if record.materialized else TABLE
             table = Relation(
                 self.oid("table", storage),
                 own_name(name),

@@ -15,6 +15,7 @@ from kvql_server.sql.definitions.printing import has_sequence_default
 from kvql_server.sql.schemas import methods
 from kvql_server.sql.schemas.layouts import LAYOUTS
 from kvql_server.sql.schemas.objects import (
+    MATERIALIZED,
     TABLE,
     VIEW,
     Relation,
@@ -55,16 +56,18 @@ def storage_of(sql: SqlType, prefix: str, collation: str = "") -> dict[str, Any]
 def class_row(one: Relation, owner: int, home: int, count: int = -1) -> dict[str, Any]:
     record = one.record
     persistence = "t" if is_temporary(one.full_name) else "u" if one.unlogged else "p"
+    has_rows = one.kind in (TABLE, MATERIALIZED)
     # relpages stays 0, or DuckDB would read by ctid. psql shows foreign keys only with relhastriggers.
     return {
         "oid": one.oid, "relname": one.name, "relnamespace": home, "relowner": owner,
-        "relam": HEAP if one.kind == TABLE else methods.method_oid(one.method), "reltuples": float(count),
+        "relam": HEAP if has_rows else methods.method_oid(one.method), "reltuples": float(count),
         "reloptions": list(one.tuning) or None,
         "relhasindex": bool(record.shown_indexes), "relpersistence": persistence,
-        "relkind": one.kind, "relnatts": len(one.fields), "relispopulated": True, "relhasrules": bool(record.view),
+        "relkind": one.kind, "relnatts": len(one.fields), "relhasrules": bool(record.query),
+        "relispopulated": one.kind != MATERIALIZED or bool(record.refresh),
         "relchecks": sum(constraint.kind == CHECK for constraint in record.constraints),
         "relhastriggers": bool(record.foreign_keys or record.children),
-        "relreplident": "d" if one.kind == TABLE and one.schema not in OF_CATALOG else "n",
+        "relreplident": "d" if has_rows and one.schema not in OF_CATALOG else "n",
     }  # fmt: skip
 
 
@@ -188,9 +191,9 @@ def _dependencies(schema: Schema) -> Rows:
     for table in schema.tables.values():
         for oid in enum_uses.of_record(table.record):
             yield _needs("pg_class", table.oid, oid) | {"refclassid": LAYOUTS["pg_type"].oid}
-        if table.kind == VIEW:
+        if table.record.query:
             yield _needs("pg_rewrite", schema.oid("rule", table.oid), table.oid) | {"deptype": "i"}
-        for name in filter(schema.tables.__contains__, table.record.view.reads if table.record.view else ()):
+        for name in filter(schema.tables.__contains__, table.record.query.reads if table.record.query else ()):
             yield _needs("pg_rewrite", schema.oid("rule", table.oid), schema.tables[name].oid)
         for at, field in enumerate(table.fields, 1):
             sequence = schema.named.get((schema_of(field.sequence), own_name(field.sequence)))
@@ -238,12 +241,26 @@ def _views(schema: Schema) -> Rows:
             }
 
 
+@rows_of("pg_matviews")
+def _materialized_views(schema: Schema) -> Rows:
+    for one in schema.tables.values():
+        if one.kind == MATERIALIZED:
+            yield {
+                "schemaname": one.schema,
+                "matviewname": one.name,
+                "matviewowner": one.owner,
+                "hasindexes": bool(one.record.shown_indexes),
+                "ispopulated": bool(one.record.refresh),
+                "definition": schema.view_definition(one),
+            }
+
+
 @rows_of("pg_rewrite")
 def _rules(schema: Schema) -> Rows:
     """List the rule that each view has in PostgreSQL. Programs find the tables of a view through it."""
     rule = {"rulename": "_RETURN", "ev_type": "1", "ev_enabled": "O", "is_instead": True}
     for one in schema.tables.values():
-        if one.kind == VIEW:
+        if one.record.query:
             yield rule | {"oid": schema.oid("rule", one.oid), "ev_class": one.oid}
 
 

@@ -14,7 +14,17 @@ from kvql_server.sql.definitions.creation import Creation
 from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.partial import decoded
-from kvql_server.sql.schemas.objects import TABLE, VIEW, Rows, Schema, identity_of, rows_of, type_of
+from kvql_server.sql.schemas.objects import (
+    MATERIALIZED,
+    TABLE,
+    VIEW,
+    Relation,
+    Rows,
+    Schema,
+    identity_of,
+    rows_of,
+    type_of,
+)
 from kvql_server.sql.session_settings import DATABASE
 
 
@@ -45,15 +55,20 @@ def _numbers(one: Sequence, *columns: str) -> dict[str, str]:
     return dict(zip(columns, map(str, values), strict=True))
 
 
+def _standard(schema: Schema) -> list[Relation]:
+    """Return the tables and views. The standard has no materialized views."""
+    return [table for table in schema.tables.values() if table.kind != MATERIALIZED]
+
+
 @rows_of("information_schema.tables")
 def _tables(schema: Schema) -> Rows:
-    for name, table in schema.tables.items():
+    for table in _standard(schema):
         kind = "BASE TABLE" if table.kind == TABLE else "VIEW"
-        kind = "LOCAL TEMPORARY" if is_temporary(name) else kind
+        kind = "LOCAL TEMPORARY" if is_temporary(table.full_name) else kind
         yield (
             names_of(table.schema, table=table.name)
             | {"table_type": kind}
-            | yes_no(is_insertable_into=table.kind == TABLE, is_typed=False)
+            | yes_no(is_insertable_into=table.kind == TABLE or schema.writable_columns(table), is_typed=False)
         )
 
 
@@ -61,8 +76,11 @@ def _tables(schema: Schema) -> Rows:
 def _views(schema: Schema) -> Rows:
     for table in schema.tables.values():
         if table.kind == VIEW:
-            row = {"view_definition": schema.view_definition(table), "check_option": "NONE"}
-            yield names_of(table.schema, table=table.name) | row | yes_no(is_updatable=False, is_insertable_into=False)
+            option = table.record.check_option or "none"
+            row = {"view_definition": schema.view_definition(table), "check_option": option.upper()}
+            columns = schema.writable_columns(table)
+            row |= yes_no(is_updatable=columns, is_insertable_into=columns)
+            yield names_of(table.schema, table=table.name) | row
 
 
 @rows_of(
@@ -70,7 +88,8 @@ def _views(schema: Schema) -> Rows:
 )
 def _columns(schema: Schema) -> Rows:
     sequences = {schema.relations[oid].full_name: one for oid, one in schema.sequences.items()}
-    for table in schema.tables.values():
+    for table in _standard(schema):
+        writable = schema.writable_columns(table) or ()
         for at, field in enumerate(schema.columns(table), 1):
             identity = identity_of(field)
             row = {
@@ -78,7 +97,7 @@ def _columns(schema: Schema) -> Rows:
                 "generation_expression" if field.generated else "column_default": schema.printer(table).default(field),
                 "is_generated": "ALWAYS" if field.generated else "NEVER", "is_self_referencing": "NO",
                 "identity_generation": identity, "identity_cycle": "NO",
-                **yes_no(is_nullable=not field.not_null, is_identity=identity, is_updatable=table.kind == TABLE),
+                **yes_no(is_nullable=not field.not_null, is_identity=identity, is_updatable=field.name in writable),
             }  # fmt: skip
             if field.collation:
                 row |= names_of(PG_CATALOG, collation=field.collation)
@@ -160,7 +179,7 @@ def _used_tables(schema: Schema) -> Rows:
 
 @rows_of("information_schema.view_table_usage")
 def _tables_of_views(schema: Schema) -> Rows:
-    for view in schema.tables.values():
+    for view in _standard(schema):
         for name in schema.records(view):
             yield names_of(view.schema, view=view.name) | names_of(schema_of(name), table=own_name(name))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from kvql_server.sql.schemas.objects import BUILT_IN, TABLE, Relation, Rows, Schema, rows_of
+from kvql_server.sql.schemas.objects import BUILT_IN, MATERIALIZED, TABLE, Relation, Rows, Schema, rows_of
 
 
 def _about(one: Relation) -> dict[str, Any]:
@@ -14,7 +14,7 @@ def _about(one: Relation) -> dict[str, Any]:
 
 def _tables(schema: Schema, relations: Iterable[Relation]) -> Rows:
     counts = schema.counts()
-    return (_about(one) | {"n_live_tup": counts.get(one.oid)} for one in relations if one.kind == TABLE)
+    return (_about(one) | {"n_live_tup": counts.get(one.oid)} for one in relations if one.kind in (TABLE, MATERIALIZED))
 
 
 @rows_of("pg_stat_user_tables", "pg_statio_user_tables", "pg_stat_xact_user_tables", varies_with=Schema.counts)

@@ -78,6 +78,9 @@ async def describe(transaction: Transaction, call: Call) -> Result:
     rows += [("default", one.name, printer.default(one) or "") for one in record.fields if one.default]
     if record.view is not None:
         rows.append(("view", None, printer.view(tables)))
+        rows += [("view option", *one.split("=", 1)) for one in record.tuning]
+    if record.materialized is not None:
+        rows.append(("materialized view", None if record.refresh else "no data", printer.view(tables)))
     if record.constrained or record.readers:
         rows += await _of_table(Schema(transaction, call), printer)
     rows += [("index", one.name, _index(printer, one)) for one in record.indexes if not one.constraint]
@@ -95,7 +98,7 @@ async def describe(transaction: Transaction, call: Call) -> Result:
 
 async def _tables(transaction: Transaction, call: Call, record: Namespace) -> dict[str, Namespace]:
     """Return the tables of a view that the user may see."""
-    reads = record.view.reads if record.view else ()
+    reads = record.query.reads if record.query else ()
     found = {name: await call.access.find(transaction, call.principal, name) for name in reads}
     return {name: one for name, one in found.items() if one is not None}
 
@@ -117,7 +120,7 @@ def _as_declared(name: str, record: Namespace, tables: Mapping[str, Namespace]) 
         if not index.constraint:
             text = "UNIQUE " * index.unique + printer(dialect := dialect_of(index)).index(index)
             yield dialect.name, f"index {index.name}", text
-    if record.unlogged or record.tuning:
+    if record.unlogged or (record.tuning and record.view is None):
         yield KVQL.name, "storage", f"CREATE {'UNLOGGED ' * record.unlogged}TABLE t{with_tuning(record.tuning)}"
     for field in record.fields:
         if field.collation:
@@ -127,7 +130,7 @@ def _as_declared(name: str, record: Namespace, tables: Mapping[str, Namespace]) 
     for constraint in record.constraints:
         if constraint.check and (dialect := dialect_of(constraint)) is not KVQL:
             yield dialect.name, f"constraint {constraint.name}", printer(dialect).constraint(constraint)
-    if record.view is not None and (dialect := dialect_of_view(record.view)) is not KVQL:
+    if record.query is not None and (dialect := dialect_of_view(record.query)) is not KVQL:
         yield dialect.name, "view", printer(dialect).view(tables)
 
 

@@ -23,6 +23,7 @@ from kvql.errors import Error
 from kvql.result import Notice, Result, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NAMESPACE_LENGTH_MAX, Json, display
+from kvql_server.catalog import view_names
 from kvql_server.catalog.auth import ADMIN, refused, restoring
 from kvql_server.catalog.records import (
     ADDED_COLUMNS,
@@ -71,8 +72,8 @@ async def drop(transaction: Transaction, call: Call) -> Result:
         return Result(notices=await put_away(transaction, call, name, {}, purge=command.purge))
     from kvql_server.statements.admin.tables import dropping, schema
 
-    if command.table and found.view is not None:
-        raise schema.wrong_kind(name, schema.TABLE, schema.VIEW)
+    if command.table and found.query is not None:
+        raise schema.wrong_kind(name, schema.TABLE, schema.kind_of(found))
     await dropping.namespaces(changes := schema.Schema(transaction, call), [name], cascade=False, purge=command.purge)
     return changes.result()
 
@@ -96,11 +97,12 @@ async def put_away(
         # another namespace of this name was dropped in the same microsecond, so count this DROP a microsecond later
         number += 1
     transaction.delete(SYSTEM_NAMESPACE, key)
-    parents = {
-        one.parent: parent.identity(one.parent)
-        for one in record.foreign_keys
-        if (parent := await call.access.catalog.namespace(transaction, one.parent)) is not None
-    }
+    view = record.materialized
+    needed = view.reads if view else [one.parent for one in record.foreign_keys]
+    tables = {one: table for one in needed if (table := await call.access.catalog.namespace(transaction, one))}
+    parents = {one: table.identity(one) for one, table in tables.items()}
+    if view and len(tables) == len(needed):
+        record = record.with_query(view_names.with_all_columns(view, [one.fields for one in tables.values()]))
     dropped = Dropped(record, now + keep_us if keep_us else 0, sequences, parents)
     transaction.put(SYSTEM_NAMESPACE, kept, encode(dropped), None)
     transaction.put(SYSTEM_NAMESPACE, STORAGE + storage, Json.dump({}), None)

@@ -121,6 +121,8 @@ def _check_for_table(name: str, record: Namespace, given: dict[str, Any]) -> Non
     """Raise 0A000 for an option that would break a constraint."""
     if record.view is not None:
         raise of_view(name)
+    if record.materialized and given.get("default_ttl"):
+        raise errors.error(errors.NOT_SUPPORTED, f"rows of materialized view {name} cannot expire")
     if is_temporary(name) and given.keys() & {retention.HISTORY, PUBLIC}:
         raise errors.error(errors.NOT_SUPPORTED, "a temporary table has no history, and cannot be public")
     if record.children and given.get("default_ttl"):

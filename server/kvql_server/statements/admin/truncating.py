@@ -19,7 +19,7 @@ async def truncate(transaction: Transaction, call: Call) -> Result:
     command = call.request.truncate
     names = [call.namespace(command.namespace)]
     record, count, notices = await call.access.existing(transaction, call.principal, names[0], ADMIN), 0, []
-    if record.constrained or command.others:
+    if record.constrained or record.materialized or command.others:
         from kvql_server.statements.admin.tables import dropping, schema
 
         names = await dropping.truncated(changes := schema.Schema(transaction, call), names[0], command)

@@ -41,7 +41,7 @@ class ByKeys:
         """Check the rights on the namespace that the statement changes, or reads by its keys."""
         call, namespace = self._call, self._call.namespace(named)
         record = step(call.access.existing(self._transaction, call.principal, namespace, right))
-        need(record.view is None)
+        need(record.query is None)
         # the first write must create the namespace that a program begins with
         need(right == READ or step(call.access.catalog.namespace(self._transaction, namespace)))
         self._storage = self._code.bind(self._transaction.storage(namespace))

@@ -5,7 +5,10 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack
+from copy import copy
 from typing import Final
+
+from msgspec.structs import replace
 
 from kvql import errors
 from kvql.names import counted, listed, short
@@ -41,8 +44,12 @@ async def purge(transaction: Transaction, call: Call) -> Result:
     if not request.purge_rows.HasField("where"):
         raise errors.error(errors.INVALID, "PURGE needs a WHERE", hint="to erase all rows, run: DROP TABLE name PURGE")
     name = call.namespace(request.purge_rows.namespace)
-    if (await call.access.existing(transaction, call.principal, name, ADMIN)).view is not None:
+    record = await call.access.existing(transaction, call.principal, name, ADMIN)
+    if record.view is not None:
         raise of_view(name)
+    if record.materialized:  # its history has copies that no REFRESH erases
+        call = copy(call)
+        call.principal = replace(call.principal, writes_into=name)
     started = time.perf_counter()
     statement = _Purge(transaction, call, name, _engine(transaction, call))
     # a bulk commit has no record in the log, where the marks must be
@@ -104,6 +111,7 @@ class _Purge:
         for one in plans:
             await self._check_right(one.past.name)
         result = Result(row_count=len(plan.rows), notices=await self._notices(plans))
+        result.notices += await self._copies(plans)
         if call.request.mode == pb.MODE_DRY_RUN:
             gone = sorted([life for life in plan.rows if life.end != NOW], key=lambda life: life.key)
             result.rows = [("ERASE", life.key, plan.past.value(life.last), None) for life in gone]
@@ -183,6 +191,27 @@ class _Purge:
                     transaction.delete(SYSTEM_NAMESPACE, erasure.mark)
         await outcomes.erase(transaction, self._call, plans)
         await erased.note(transaction)
+
+    async def _copies(self, plans: list[Plan]) -> list[Notice]:
+        """Warn of the materialized views that read the purged tables, also through other views."""
+        transaction, call = self._transaction, self._call
+        notices: list[Notice] = []
+        waiting = list(dict.fromkeys([name for plan in plans if plan.rows for name in plan.past.record.readers]))
+        for name in waiting:  # the list grows
+            record = await call.access.catalog.namespace(transaction, name)
+            waiting += [one for one in record.readers if one not in waiting] if record else []
+            if record is None or record.materialized is None:
+                continue
+            if await call.access.find(transaction, call.principal, name) is None:
+                message, hint = (
+                    "a materialized view of another user may have copies of the rows",
+                    "tell an administrator",
+                )
+            else:
+                message = f"materialized view {name} may have copies of the rows"
+                hint = f"refresh it, and erase its history with PURGE FROM {name} WHERE …"
+            notices.append(WarningNotice(message, hint))
+        return notices
 
     async def _notices(self, plans: list[Plan]) -> list[Notice]:
         transaction, call = self._transaction, self._call

@@ -250,4 +250,5 @@ def _event(old: _Named | None, new: _Named | None) -> str:
 def _own_parts(record: Namespace) -> tuple[object, ...]:
     """Return the definition in a record: no rights, and no references from other namespaces, which may be hidden."""
     options = {name: value for name, value in record.options.items() if name != PUBLIC}
-    return record.fields, record.constraints, record.indexes, record.view, record.comment, options
+    query = record.query and record.query.query
+    return record.fields, record.constraints, record.indexes, query, record.comment, options

@@ -11,7 +11,8 @@ from collections.abc import Hashable
 from msgspec.structs import replace
 
 from kvql.full_names import is_temporary
-from kvql_server.catalog.records import PUBLIC, Namespace, View
+from kvql_server.catalog import view_names
+from kvql_server.catalog.records import PUBLIC, Namespace
 from kvql_server.statements.undoing import sequences, tables
 from kvql_server.statements.undoing.catalogs import Definitions, Id, Relation, Sides
 from kvql_server.statements.undoing.commits import Commits
@@ -36,11 +37,12 @@ def definition_of(relation: Relation | None, catalog: Definitions) -> object:
     options = {name: value for name, value in record.options.items() if name != PUBLIC}
     indexes = [replace(index, id="") for index in record.indexes]
     shown = record.comment, record.unlogged, record.tuning
-    return relation.name, record.fields, constraints, indexes, options, _query_of(record), shown
+    return relation.name, record.fields, constraints, indexes, options, _query_of(record), record.refresh, shown
 
 
-def _query_of(record: Namespace) -> str:
-    return record.view.query if record.view else ""
+def _query_of(record: Namespace) -> tuple[str, ...]:
+    """Return the query of a view, with its options."""
+    return (record.view.query, *record.tuning) if record.view else ()
 
 
 def changed_by(commits: Commits) -> list[Id]:
@@ -73,6 +75,8 @@ class Target:
         self.undone_rules: dict[Id, set[str]] = {}
         self._sources: dict[Id, Sides[Definitions]] = {}
         """The catalogs whose records are merged, for each namespace of the target."""
+        self._views: dict[Id, tuple[Namespace, bool]] = {}
+        """The merged record of each view, still with earlier names for its tables, and whether its query goes back."""
 
     async def merge(self, changed: list[Id]) -> None:
         now, turn = self._catalogs.now, self._commits.call.work.turn
@@ -123,6 +127,9 @@ class Target:
         self._names.relations[id] = self._report.merged(before.name, after.name, now.name, now.name, "its name")
         if now.record.view is None:
             self._names.columns[id] = tables.column_names(sides, self._report)
+        else:
+            self._views[id] = self._merged_view(sides)
+            self._names.columns[id] = view_names.numbered(self._views[id][0].fields)
 
     def _merge_sequences(self) -> None:
         """Merge the sequences, and check that no two objects get the same name."""
@@ -148,44 +155,58 @@ class Target:
         sides = self._sides(id)
         is_restored = id not in self._catalogs.now.live
         if sides.now.record.view is not None:
-            return self._view(sides, is_restored)
+            record, is_restored = self._views[id]
+            return self._following(sides.now, record, is_restored)
         parts = Sides(*[Translation(self._names, catalog, catalog.live[id]) for catalog in self._sources[id]])
         merge = tables.TableMerge(sides, parts, self._commits.title_of(sides.now), self._report)
         merge.is_restored = is_restored
         self.undone_rules[id] = merge.undone_rules
-        return merge.record(self._names.columns[id])
+        record = merge.record(self._names.columns[id])
+        if record.materialized is None:
+            return record
+        return self._following(sides.now, replace(record, refresh=self._refresh(sides)), is_restored)
 
-    def _view(self, sides: Sides[Relation], is_restored: bool) -> Namespace:
+    def _refresh(self, sides: Sides[Relation]) -> str:
+        """Return the REFRESH whose rows a materialized view gets. Those of two different ones must never be mixed."""
+        before, after, now = [side.record.refresh for side in sides]
+        if after not in (before, now):
+            self._report.withdraw(sides.now.id, Conflict(sides.now.name, "it was refreshed later"))
+        return before if now == after else now
+
+    def _merged_view(self, sides: Sides[Relation]) -> tuple[Namespace, bool]:
         before, after, now = [side.record for side in sides]
-        id, name = sides.now.id, sides.now.name
-        query = self._report.merged(_query_of(before), _query_of(after), _query_of(now), name, "its query")
-        comment = self._report.merged(before.comment, after.comment, now.comment, name, "the comment")
-        is_restored |= query != _query_of(now)
-        catalog = self._catalogs.before if is_restored else self._catalogs.now
-        source = catalog.live[id].record
-        assert source.view is not None
-        for read in source.view.reads:
-            table = catalog.named.get(read)
-            if table is not None and self._names.relations.get(table.id) == read:
-                continue
-            if is_restored or table is None:
-                self._report.withdraw(id, Conflict(name, f"it reads {read}, which no longer exists"))
-            else:
-                self._report.withdraw(table.id, Conflict(read, f"{self._commits.title_of(sides.now)} depends on it"))
-        view = replace(source.view, widths=self._widths(source.view, catalog))
-        return replace(now, view=view, fields=source.fields, comment=comment)
+        name = sides.now.name
+        merged = self._report.merged
+        query = merged(_query_of(before), _query_of(after), _query_of(now), name, "its query")
+        source = now if query == _query_of(now) else before
+        fields = list(source.fields)
+        # the columns of a view never move
+        for at, (old, new, present) in enumerate(zip(before.fields, after.fields, now.fields, strict=False)):
+            typed = [replace(one, type=fields[at].type, arguments=fields[at].arguments) for one in (old, new, present)]
+            fields[at] = merged(typed[0], typed[1], typed[2], name, f"column {present.name}")
+        if len({field.name for field in fields}) < len(fields):
+            self._report.withdraw(sides.now.id, Conflict(name, "two of its columns would have the same name"))
+        comment = merged(before.comment, after.comment, now.comment, name, "the comment")
+        record = replace(now, view=source.view, tuning=source.tuning, fields=tuple(fields), comment=comment)
+        return record, source is not now or sides.now.id not in self._catalogs.now.live
 
-    def _widths(self, view: View, catalog: Definitions) -> tuple[int, ...]:
-        """Count the columns of the target up to the last one that a view sees in each of its tables."""
-        widths = []
-        for name, width in zip(view.reads, view.widths, strict=True):
-            table = catalog.named.get(name)
-            if table is None or table.id not in self._names.columns or not width:
-                widths.append(width)
+    def _following(self, now: Relation, record: Namespace, is_restored: bool) -> Namespace:
+        """Return the record of a view of either kind with the names that its tables and columns have in the target."""
+        catalog = self._catalogs.before if is_restored else self._catalogs.now
+        view = record.query
+        assert view is not None
+        reads = list(view.reads)
+        for at, read in enumerate(view.reads):
+            table = catalog.named.get(read)
+            if table is not None and table.id in self._names.relations:
+                reads[at] = self._names.relations[table.id]
+                earlier = view_names.numbered(table.record.fields)
+                view = view_names.with_columns(view, at, earlier, self._names.columns[table.id])
+            elif is_restored or table is None:
+                self._report.withdraw(now.id, Conflict(now.name, f"it reads {read}, which no longer exists"))
             else:
-                last = table.record.fields[width - 1].number
-                widths.append(sum(number <= last for number in self._names.columns[table.id]))
-        return tuple(widths)
+                self._report.withdraw(table.id, Conflict(read, f"{self._commits.title_of(now)} depends on it"))
+        return record.with_query(view_names.with_tables(view, reads))
 
     def _link(self) -> None:
         children: dict[str, list[str]] = {}
@@ -193,7 +214,7 @@ class Target:
         for name, record, _ in self.relations.values():
             for key in record.foreign_keys:
                 children.setdefault(key.parent, []).append(name)
-            for read in record.view.reads if record.view else ():
+            for read in record.query.reads if record.query else ():
                 readers.setdefault(read, []).append(name)
         for id, (name, record, _) in self.relations.items():
             linked = replace(

@@ -15,8 +15,12 @@ def described(now: Relation, target: Relation, undone_rules: set[str]) -> list[s
         for field in new.fields:
             parts += _of_column(fields.pop(field.number, None), field)
         parts += [f"column {field.name} is dropped" for field in fields.values()]
-    elif old.view.query != new.view.query:
+    elif (old.view.query, old.tuning) != (new.view.query, new.tuning):
         parts.append("its query goes back")
+    else:
+        parts += [part for both in zip(old.fields, new.fields, strict=False) for part in _of_column(*both)]
+    if old.refresh != new.refresh:
+        parts.append("its earlier rows come back" if new.refresh else "it has no data again")
     before, after = _named_parts(old), _named_parts(new)
     for title in before | after:
         if title not in before or title not in after:

@@ -133,7 +133,17 @@ class Installation:
         if kept is not None:
             await transaction.get(SYSTEM_NAMESPACE, kept.key)  # the commit fails if it is purged meanwhile
             transaction.delete(SYSTEM_NAMESPACE, kept.key)
-            parts = "fields", "indexes", "constraints", "keyed", "options", "comment", "children", "readers"
+            parts: tuple[str, ...] = (
+                "fields",
+                "indexes",
+                "constraints",
+                "keyed",
+                "options",
+                "comment",
+                "children",
+                "readers",
+            )
+            parts += "materialized", "refresh"
             record = replace(kept.record, **{part: getattr(record, part) for part in parts})
         elif record.view is None:
             raise self._commits.missing("a namespace was removed permanently")

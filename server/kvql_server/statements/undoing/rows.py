@@ -120,6 +120,8 @@ class PairUndo:
     async def run(self, epochs: Epochs) -> None:
         if self.id not in self._commits.written and not self.values.changes_all:
             return
+        if self.target.materialized and self.id in self._report.withdrawn:
+            return  # its rows belong to the REFRESH that stays
         writes = self._transaction.writes
         self._is_unwritten = not writes.of(self.id[0]) and self.id[0] not in writes.cleared
         await (self._run_mixed(epochs) if self._commits.is_mixed else self._run_whole())

@@ -43,7 +43,7 @@ def _parents(catalog: Definitions, table: Relation) -> list[Relation]:
 
 
 def _kind(table: Relation) -> str:
-    return table.title.partition(" ")[0]
+    return table.record.noun
 
 
 def displaced(catalogs: Sides[Definitions], report: Report) -> list[Relation]:

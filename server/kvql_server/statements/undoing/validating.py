@@ -9,11 +9,9 @@ from msgspec.structs import replace
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.v1 import kvql_pb2 as pb
-from kvql_server.catalog.auth import LOCAL, rights_on
+from kvql_server.catalog.auth import rights_on
 from kvql_server.catalog.records import FOREIGN_KEY, Constraint, Index, Namespace
 from kvql_server.model import content_types
-from kvql_server.sql.expressions import encoding
 from kvql_server.statements.admin import indexes
 from kvql_server.statements.admin.tables import constraints, rows, views
 from kvql_server.statements.admin.tables.schema import Schema, token
@@ -166,18 +164,14 @@ class Validation:
 
     async def _check_views(self, record: Namespace) -> None:
         """Check that this view, and those that stay on top of this namespace, still give their columns."""
-        if record.view is not None and record.view.query != (self._now.view and self._now.view.query):
+        is_back = record.materialized is not None and self._id not in self._commits.catalogs.now.live
+        if is_back or (record.view is not None and record.view.query != (self._now.view and self._now.view.query)):
             with self._blaming(reason="its query no longer fits its tables"):
-                await self._plan(self._name)
+                await views.check_fit(self._schema, self._name)
         if record.fields != self._now.fields:
             for name in [name for name in record.readers if name in self._now.readers]:
                 with self._blaming(reason=f"{await self._title_of(name)} depends on its columns"):
-                    await self._plan(name)
-
-    async def _plan(self, name: str) -> None:
-        star = pb.Projection(expression=encoding.star())
-        request = views.request_for(self._schema.call, pb.SelectCommand(namespace=name, projections=[star]))
-        await views.fields_of(self._schema, request, (), LOCAL)
+                    await views.check_fit(self._schema, name)
 
 
 def _title(index: Index) -> str:

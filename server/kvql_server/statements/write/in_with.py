@@ -15,7 +15,7 @@ from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.auth import WRITE
-from kvql_server.catalog.records import Field
+from kvql_server.catalog.records import Field, Namespace
 from kvql_server.request.context import Call, pages_of
 from kvql_server.sql.costing import expressions_of
 from kvql_server.sql.describing.writes import WRITES, command_of
@@ -45,8 +45,8 @@ async def run(function_of: Callable[[str | None], Statement], transaction: Trans
             raise errors.error(errors.NOT_SUPPORTED, "WITH can have INSERT, UPDATE, DELETE and MERGE, without BATCHES")
         else:
             getattr(own, kind).CopyFrom(command)
-            namespace = call.namespace(command.namespace)
-            is_declared = bool((await call.access.existing(transaction, call.principal, namespace, WRITE)).fields)
+            namespace, record = await _written_table(transaction, call, call.namespace(command.namespace))
+            is_declared = bool(record.fields)
             written.before.setdefault(namespace, transaction.reading.decided(namespace))
         part = call.other(own, call.lane, call.principal, call.work)
         part.places, part.written = {}, written
@@ -69,6 +69,18 @@ async def run(function_of: Callable[[str | None], Statement], transaction: Trans
     result = await function_of(request.WhichOneof("command"))(transaction, call)
     result.notices[:0] = notices
     return result
+
+
+async def _written_table(transaction: Transaction, call: Call, name: str) -> tuple[str, Namespace]:
+    """Return the table that a write to a table or view changes."""
+    try:
+        return name, await call.access.existing(transaction, call.principal, name, WRITE)
+    except errors.Error as e:
+        if "written_view" not in e.facts:
+            raise
+    from kvql_server.statements.write import through_views
+
+    return await through_views.table_behind(transaction, call, name)
 
 
 def _computed_once(request: pb.Request) -> set[int]:

@@ -32,6 +32,7 @@ as ``value`` means: the old one for DELETE, and the new one for all other statem
 MESSAGE_SPARE_BYTES = 65_536
 _ROWS: Final = 1_024
 _HEAVY_ROWS: Final = 16
+_KEY_BYTES: Final = 80
 
 
 class Returning:
@@ -56,6 +57,7 @@ class Returning:
         self.rows: list[tuple[Any, ...]] = []
         self._work = call.work
         self._reply = 0
+        self._keys = call.written_keys
         self.columns: tuple[ResultColumn, ...] = ()
         self._function: Callable[..., list[Any]] | None = None
         if not projections:
@@ -89,11 +91,14 @@ class Returning:
 
     @property
     def wanted(self) -> bool:
-        return self._function is not None
+        return self._function is not None or self._keys is not None
 
     async def add(self, changes: Sequence[Change]) -> None:
         """Compute the rows that RETURNING gives for some changed pairs. Raise 53400 or 54001 if the rows are too
         large."""
+        if self._keys is not None:
+            self._work.take(_KEY_BYTES * len(changes))
+            self._keys += [key for key, _, _ in changes]
         if self._function is None:
             return
         size = _HEAVY_ROWS if self.builder.heavy else _ROWS

@@ -58,7 +58,12 @@ def statement(out: Printer, request: pb.Request) -> str:
             return words("DROP INDEX", _object(out, "INDEX", index_drop.name))
         case pb.CreateViewCommand() as view:
             verb = "CREATE OR REPLACE VIEW" if view.or_replace else "CREATE VIEW"
-            return words(verb, out.table(view.name), out.columns(view.columns), "AS", out.select(view.select))
+            verb = "CREATE MATERIALIZED VIEW" if view.materialized else verb
+            head = words(verb, out.table(view.name), out.columns(view.columns))
+            return words(head, "AS", out.select(view.select), flag("WITH NO DATA", view.no_data))
+        case pb.RefreshViewCommand() as refresh:
+            head = words("REFRESH MATERIALIZED VIEW", flag("CONCURRENTLY", refresh.concurrently))
+            return words(head, out.table(refresh.name), flag("WITH NO DATA", refresh.no_data))
         case pb.CreateSequenceCommand() as sequence:
             return words("CREATE SEQUENCE", _object(out, "SEQUENCE", sequence.name))
         case pb.CreateSchemaCommand() as schema:
@@ -67,14 +72,18 @@ def statement(out: Printer, request: pb.Request) -> str:
             return words("CREATE TYPE", _object(out, "TYPE", enum.name), f"AS ENUM ({CUT})")
         case pb.AlterCommand() as alter:
             actions = out.each(partial(_action, out), alter.actions)
-            return words("ALTER", name(alter.kind), _object(out, alter.kind, alter.name), actions)
+            return words("ALTER", _kind(alter.kind), _object(out, alter.kind, alter.name), actions)
         case pb.DropCommand() as drop:
             names = out.each(partial(_object, out, drop.kind), drop.names)
-            return words("DROP", name(drop.kind), names, flag("CASCADE", drop.cascade))
+            return words("DROP", _kind(drop.kind), names, flag("CASCADE", drop.cascade))
         case pb.CommentCommand() as comment:
             what = _object(out, comment.kind, comment.name) + flag(f".{name(comment.part)}", comment.part)
-            return words("COMMENT ON", name(comment.kind), what, "IS ?")
+            return words("COMMENT ON", _kind(comment.kind), what, "IS ?")
     return ""
+
+
+def _kind(kind: str) -> str:
+    return kind if kind == "MATERIALIZED VIEW" else name(kind)
 
 
 def _object(out: Printer, kind: str, given: str) -> str:

@@ -183,7 +183,7 @@ async def drop_one(changes: Schema, name: str, *, cascade: bool) -> None:
         if (record := await changes.catalog.namespace(changes.transaction, table)) is None:
             continue  # CASCADE has dropped this view
         await _check_own(changes, table, name)
-        if record.view is not None:
+        if record.query is not None:
             await views.drop_all(changes, [table], f"type {name}", cascade=cascade)
         else:
             await _drop_uses(changes, table, f"type {name}", oid, cascade=cascade)

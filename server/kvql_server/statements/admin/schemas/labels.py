@@ -123,7 +123,7 @@ class Renaming(NamedTuple):
     async def in_definition(self, changes: Schema, table: str) -> Namespace:
         record = await changes.get(table)
         for name in (table, *record.readers):
-            if (view := (await changes.get(name)).view) is not None and self._is_in_query(view.query):
+            if (view := (await changes.get(name)).query) is not None and self._is_in_query(view.query):
                 views.check_none([name], self._title)
         return self.in_record(table, record)
 

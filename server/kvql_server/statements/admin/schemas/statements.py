@@ -128,7 +128,8 @@ async def empty(changes: Schema, name: str, *, cascade: bool, purge: bool) -> No
     tables = await schemas.names_in(transaction, name, NAMESPACE)
     for table in tables:
         await call.work.turn()
-        kind = "view" if (await changes.own(table)).view else "table"
+        record = await changes.own(table)
+        kind = record.noun if record.query else "table"
         changes.cascade(f"schema {name}", f"{kind} {table}", allowed=cascade)
     await dropping.namespaces(changes, tables, cascade=cascade, purge=purge)
     for sequence in await schemas.names_in(transaction, name, SEQUENCES):

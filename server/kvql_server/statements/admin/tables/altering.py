@@ -33,10 +33,12 @@ from kvql_server.statements.admin.tables import columns, constraints, fields, re
 from kvql_server.statements.admin.tables.schema import (
     INDEX,
     INVALID_DEFINITION,
+    MATERIALIZED,
     SCHEMA,
     SEQUENCE,
     TABLE,
     TYPE,
+    VIEW,
     WRONG_KIND,
     WRONG_STATE,
     Schema,
@@ -52,6 +54,8 @@ from kvql_server.transaction import Transaction
 
 _DO: Final = pb.Alteration
 _OF_CONSTRAINT: Final = (_DO.DROP_CONSTRAINT, _DO.RENAME_CONSTRAINT, _DO.VALIDATE_CONSTRAINT, _DO.ALTER_CONSTRAINT)
+_OF_VIEWS: Final = {VIEW: (_DO.RENAME_COLUMN, _DO.SET_DEFAULT, _DO.DROP_DEFAULT), MATERIALIZED: (_DO.RENAME_COLUMN,)}
+"""The actions on columns that each kind of view allows."""
 _COMMENT_BYTES_MAX: Final = 10_000
 
 
@@ -79,6 +83,8 @@ async def alter(transaction: Transaction, call: Call) -> Result:
             await give(schema, name, action.new_name)
         elif action.action in tuning.ACTIONS:
             await tuning.alter(schema, kind, name, action)
+        elif action.action in _OF_VIEWS.get(kind, ()):
+            await _of_column(schema, name, field_of(name, await schema.own(name), action.name), action)
         elif kind != (wanted := SEQUENCE if action.action == _DO.SET_SEQUENCE else TABLE):
             raise wrong_kind(name, wanted, kind)
         elif kind == SEQUENCE:
@@ -216,13 +222,8 @@ async def rename(schema: Schema, name: str, new: str) -> None:
     """Move the record of a table or view. The pairs stay in their storage (ADR 24)."""
     transaction = schema.transaction
     await schema.new(new)
-    readers = (await schema.own(name)).readers
-    if readers and own_name(new) == own_name(name):
-        from kvql_server.statements.admin.schemas import moving
-
-        await moving.follow(schema, readers, name, new)
-    else:
-        views.check_none(readers, f"rename {name}")
+    await schema.own(name)
+    await views.follow_table(schema, name, new)
     keys = (await schema.get(name)).foreign_keys
     for child, key in await constraints.referencing(schema, name):
         await schema.change(child, constraints=changed((await schema.get(child)).constraints, key.name, parent=new))
@@ -237,7 +238,7 @@ async def rename(schema: Schema, name: str, new: str) -> None:
     schema.put(new, replace(record, storage=storage, created_at=record.created_at or entry.created_at))
     transaction.names.forget(name)
     transaction.open(new, storage, None, record.conversion)
-    await views.replace_reader(schema, record.view, name, new)
+    await views.replace_reader(schema, record.query, name, new)
     for owned in await sequences.owned(schema, new) if schema_of(new) != schema_of(name) else ():
         await sequences.rename(schema, owned, beside(new, own_name(owned)))
 

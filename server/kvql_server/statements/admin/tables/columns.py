@@ -28,9 +28,9 @@ from kvql_server.statements.admin.tables import column_changes, constraints, fie
 from kvql_server.statements.admin.tables.schema import (
     INVALID_DEFINITION,
     TABLE,
-    VIEW,
     Schema,
     changed,
+    kind_of,
     without,
     wrong_kind,
 )
@@ -42,8 +42,8 @@ _FILL_LENGTH_MAX: Final = 2_000
 
 def check_table(name: str, record: Namespace) -> None:
     """Raise an error unless a namespace has columns that can be changed."""
-    if record.view is not None:
-        raise wrong_kind(name, TABLE, VIEW)
+    if record.query is not None:
+        raise wrong_kind(name, TABLE, kind_of(record))
     if not record.fields:
         raise errors.error(
             errors.INVALID,
@@ -186,8 +186,6 @@ async def rename(schema: Schema, table: str, old: str, new: str) -> None:
     name_key = schema.dialect.name_key
     if new == old or any(name_key(field.name) == name_key(new) for field in without(record.fields, old)):
         raise errors.error(errors.DUPLICATE_COLUMN, f'column "{new}" of relation "{table}" already exists')
-    views.check_none(await views.reading(schema, table, old, by_meaning=False), f"rename column {old}")
-    meanings = await views.meanings(schema, table)
     scope = Scope(table, record.fields)
 
     def names(columns: Sequence[str]) -> tuple[str, ...]:
@@ -208,7 +206,9 @@ async def rename(schema: Schema, table: str, old: str, new: str) -> None:
         await schema.change(child, constraints=theirs)
     for name, sequence in (await sequences.owned(schema, table, old)).items():
         sequences.put(schema, name, replace(sequence, column=new))
-    await views.check_renamed(schema, table, old, new, meanings)
+    await views.follow_columns(schema, table, record.fields)
+    if record.view is not None:
+        return
     await column_changes.follow(schema, table, record.fields)
     await build_again(schema, table, {one: index(one) for one in indexes_on(table, record, old)})
 

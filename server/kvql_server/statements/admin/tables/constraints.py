@@ -23,7 +23,6 @@ from kvql_server.statements.admin.tables.schema import (
     INDEX,
     INVALID_DEFINITION,
     TABLE,
-    VIEW,
     WRONG_KIND,
     WRONG_STATE,
     Schema,
@@ -32,6 +31,7 @@ from kvql_server.statements.admin.tables.schema import (
     check_name,
     default_name,
     field_of,
+    kind_of,
     missing,
     named,
     taken,
@@ -235,8 +235,8 @@ async def link(schema: Schema, table: str, key: Constraint) -> None:
         raise errors.error(INVALID_DEFINITION, f"constraints on {kind} tables may reference only {kind} tables")
     if parent.on_commit == "DELETE ROWS" and not (await schema.get(table)).on_commit:
         raise errors.error(errors.NOT_SUPPORTED, "unsupported ON COMMIT and foreign key combination")
-    if parent.view is not None:
-        raise wrong_kind(key.parent, TABLE, VIEW)
+    if parent.query is not None:
+        raise wrong_kind(key.parent, TABLE, kind_of(parent))
     names = key.parent_columns or (parent.primary_key.columns if parent.primary_key else ())
     if not names:
         raise errors.error(errors.NO_SUCH_OBJECT, f'there is no primary key for referenced table "{key.parent}"')

@@ -17,6 +17,7 @@ from kvql_server.statements.admin import dropped
 from kvql_server.statements.admin.tables import constraints, sequences, views
 from kvql_server.statements.admin.tables.schema import (
     INDEX,
+    MATERIALIZED,
     SCHEMA,
     SEQUENCE,
     TABLE,
@@ -25,6 +26,7 @@ from kvql_server.statements.admin.tables.schema import (
     Schema,
     changed,
     index_named,
+    kind_of,
     wrong_kind,
 )
 from kvql_server.transaction import Transaction
@@ -55,7 +57,7 @@ async def drop(transaction: Transaction, call: Call) -> Result:
         record = await schema.get(table := await schema.table_of_index(name))
         if index := index_named(table, record, name):
             await constraints.drop_index(schema, table, index, cascade=command.cascade)
-    if command.kind in (TABLE, VIEW):
+    if command.kind in (TABLE, VIEW, MATERIALIZED):
         await namespaces(schema, names, cascade=command.cascade, purge=command.purge)
     return schema.result()
 
@@ -69,10 +71,10 @@ async def namespaces(schema: Schema, names: Sequence[str], *, cascade: bool, pur
         del left[name := next(free, next(iter(left)))]
         if (record := await schema.catalog.namespace(schema.transaction, name)) is None:
             continue  # CASCADE has dropped this view
-        if record.view is not None:
-            await views.drop(schema, name, cascade=cascade)
+        if record.query is not None:
+            await views.drop(schema, name, cascade=cascade, purge=purge)
             continue
-        await views.drop_all(schema, record.readers, f"table {name}", cascade=cascade)
+        await views.drop_all(schema, record.readers, f"table {name}", cascade=cascade, purge=purge)
         for child, key in await constraints.referencing(schema, name):
             if child != name:
                 dependent = f"constraint {key.name} on table {child}"
@@ -87,6 +89,11 @@ async def namespaces(schema: Schema, names: Sequence[str], *, cascade: bool, pur
 async def restored(schema: Schema, old: str, name: str, kept: records.Dropped) -> None:
     """Give a table that was dropped under the name ``old`` its sequences back, and check its foreign keys."""
     transaction, record = schema.transaction, await schema.own(name)
+    if record.materialized:
+        from kvql_server.statements.admin.tables import materialized
+
+        await materialized.restored(schema, name, kept)
+        return
     names = {}
     for was, sequence in kept.sequences.items():
         is_taken = await schema.catalog.sequence(transaction, was) or await schema.catalog.namespace(transaction, was)
@@ -142,8 +149,8 @@ async def truncated(schema: Schema, first: str, command: pb.TruncateCommand) -> 
     names = list(dict.fromkeys([first, *command.others]))
     for name in names:  # the list grows
         await schema.call.work.turn()
-        if (record := await schema.own(name)).view is not None:
-            raise wrong_kind(name, TABLE, VIEW)
+        if (record := await schema.own(name)).query is not None:
+            raise wrong_kind(name, TABLE, kind_of(record))
         for child in [child for child in record.children if child not in names]:
             if not command.cascade:
                 message = "cannot truncate a table referenced in a foreign key constraint"

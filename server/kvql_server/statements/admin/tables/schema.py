@@ -27,6 +27,7 @@ from kvql_server.statements import formats
 from kvql_server.transaction import Transaction
 
 TABLE, VIEW, SEQUENCE, INDEX = "TABLE", "VIEW", "SEQUENCE", "INDEX"
+MATERIALIZED: Final = "MATERIALIZED VIEW"
 SCHEMA: Final = "SCHEMA"
 TYPE: Final = "TYPE"
 WRONG_KIND: Final = "42809"
@@ -122,7 +123,7 @@ class Schema:
             return INDEX
         if (record := await self.catalog.namespace(transaction, name)) is not None:
             if await call.access.find(transaction, call.principal, name, ADMIN) is not None:
-                kind = TABLE if record.view is None else VIEW
+                kind = kind_of(record)
         elif await self.catalog.sequence(transaction, name) is not None:
             kind = SEQUENCE
         elif await self.with_index(name):
@@ -156,6 +157,10 @@ class Schema:
         index = replace(index, id=token())  # the engine may still have an earlier index with the same record
         await indexes.build(self.transaction, self.call, table, index, fields)
         return index
+
+
+def kind_of(record: Namespace) -> str:
+    return TABLE if record.query is None else record.noun.upper()
 
 
 def check_unreserved(name: str) -> None:

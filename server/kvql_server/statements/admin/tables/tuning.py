@@ -12,7 +12,7 @@ from kvql.full_names import is_temporary
 from kvql.names import short
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.statements.admin import options
-from kvql_server.statements.admin.tables import columns
+from kvql_server.statements.admin.tables import columns, views
 from kvql_server.statements.admin.tables.schema import (
     INDEX,
     INVALID_DEFINITION,
@@ -35,11 +35,17 @@ async def alter(schema: Schema, kind: str, name: str, action: pb.Alteration) -> 
     if kind == INDEX and action.action in (*_OF_PARAMETERS, _DO.TUNE):
         await _of_index(schema, name, action)
         return
+    if kind == VIEW and action.action in _OF_PARAMETERS:
+        record = await schema.own(name)
+        await schema.change(name, tuning=_changed(record.tuning, action))
+        views.check_options(schema, await schema.get(name))
+        return
     if kind in (INDEX, VIEW):
         raise wrong_kind(name, TABLE, kind)
     record = await schema.own(name)
     if action.action in _OF_PARAMETERS:
         await schema.change(name, tuning=_changed(record.tuning, action))
+        views.check_options(schema, await schema.get(name))
     elif action.action in _OF_LOGGING:
         if is_temporary(name):
             raise errors.error(INVALID_DEFINITION, "cannot change the logged status of a temporary table")

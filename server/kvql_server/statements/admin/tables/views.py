@@ -1,4 +1,4 @@
-"""Create and drop views, and find those that a change of a table would break."""
+"""Create and drop views of both kinds, let them follow a RENAME, and find those that a change would break."""
 
 from __future__ import annotations
 
@@ -13,12 +13,15 @@ from kvql.errors import Error
 from kvql.full_names import schema_of
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
+from kvql_server.catalog import view_names
 from kvql_server.catalog.auth import LOCAL, Principal
-from kvql_server.catalog.records import NAMESPACE, Field, View
+from kvql_server.catalog.records import NAMESPACE, Field, Namespace, View
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions import encoding
-from kvql_server.statements.admin.tables.schema import INVALID_DEFINITION, TABLE, VIEW, Schema, without, wrong_kind
+from kvql_server.statements import formats
+from kvql_server.statements.admin import dropped, options
+from kvql_server.statements.admin.tables.schema import INVALID_DEFINITION, VIEW, Schema, kind_of, without, wrong_kind
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
@@ -29,6 +32,8 @@ Meanings: TypeAlias = "dict[str, list[Meaning] | None]"
 _BYTES_MAX: Final = 200_000
 _READERS_MAX: Final = 1_000
 _RECURSION: Final = "42P17"
+_BOOLEANS: Final = ("true", "false", "on", "off", "1", "0")
+_OPTIONS: Final = {"check_option": ("local", "cascaded"), "security_barrier": _BOOLEANS, "security_invoker": _BOOLEANS}
 
 
 def request_for(call: Call, select: pb.SelectCommand) -> pb.Request:
@@ -69,34 +74,74 @@ async def create(transaction: Transaction, call: Call) -> Result:
     """Carry out ``CREATE [OR REPLACE] VIEW``."""
     schema, command = Schema(transaction, call), call.request.create_view
     name = command.name
+    if command.materialized:
+        from kvql_server.statements.admin.tables import materialized
+
+        return await materialized.create(schema)
     if command.or_replace and await schema.catalog.namespace(transaction, name) is not None:
         if (record := await schema.own(name)).view is None:
-            raise wrong_kind(name, VIEW, TABLE)
+            raise wrong_kind(name, VIEW, kind_of(record))
     elif new := await schema.new(name, if_not_exists=command.if_not_exists):
         record = replace(new, options={})
     else:
         return schema.result()
-    request, named = _query(call)
-    fields = await fields_of(schema, request, command.columns, call.principal)
+    fields = await fields_of(schema, query_of(call)[0], command.columns, call.principal)
     if [field.name for field in fields[: len(record.fields)]] != [field.name for field in record.fields]:
         raise errors.error(INVALID_DEFINITION, "cannot drop or rename columns of a view", hint="drop the view first")
     if (not schema.dialect.replaces_view_types or record.readers) and any(
         a.type != b.type for a, b in zip(record.fields, fields, strict=False)
     ):
         raise errors.error(INVALID_DEFINITION, "cannot change data type of view column", hint="drop the view first")
-    reads = tuple([one for one in named if await schema.catalog.namespace(transaction, one) is not None])
-    if name in named or (record.view is not None and not (await _above(schema, name)).isdisjoint(reads)):
-        raise errors.error(_RECURSION, f'view "{name}" would read itself')
     await replace_reader(schema, record.view, name)
-    for table in reads:
+    view = await stored(schema, name, replaces=record.view is not None)
+    # a replaced view keeps the defaults and comments of its columns
+    kept = [
+        replace(old, type=new.type, arguments=new.arguments) for old, new in zip(record.fields, fields, strict=False)
+    ]
+    record = replace(record, fields=(*kept, *fields[len(kept) :]), view=view, tuning=options.tuning(command.tuning))
+    check_options(schema, record)
+    schema.put(name, record)
+    return schema.result()
+
+
+def check_options(schema: Schema, record: Namespace) -> None:
+    """Raise an error unless a view can have its options. Other relations must not have those of views."""
+    given = [one.partition("=") for one in record.tuning]
+    for option, _, _ in given:
+        if (option in _OPTIONS) != bool(record.view):
+            raise errors.error(errors.INVALID, f'unrecognized parameter "{option}"')
+    if not given or record.view is None:
+        return
+    from kvql_server.sql.definitions.updatable import obstacle
+
+    formats.require(schema.call.engine, formats.VIEWS)
+    for at, (option, _, value) in enumerate(given):
+        if value not in _OPTIONS[option]:
+            raise errors.error(errors.INVALID, f'invalid value for option "{option}": {value}')
+        if any(option == earlier for earlier, _, _ in given[:at]):
+            raise errors.error(errors.INVALID, f'parameter "{option}" specified more than once')
+    if record.check_option and (reason := obstacle(record.view)):
+        message = "WITH CHECK OPTION is supported only on automatically updatable views"
+        raise errors.error(errors.NOT_SUPPORTED, message, hint=reason)
+
+
+async def stored(schema: Schema, name: str, *, replaces: bool = False) -> View:
+    """Return the query of the CREATE as the catalog stores it, and enter the view in the records of its tables."""
+    request, named = query_of(schema.call)
+    reads = tuple([one for one in named if await schema.catalog.namespace(schema.transaction, one) is not None])
+    if name in named or (replaces and not (await _above(schema, name)).isdisjoint(reads)):
+        raise errors.error(_RECURSION, f'view "{name}" would read itself')
+    await add_reader(schema, reads, name)
+    widths = tuple([len((await schema.get(table)).fields) for table in reads])
+    text = await _pin_times(schema, request) if schema.has_zone else schema.call.request.create_view.text
+    return View(b64encode(request.SerializeToString(deterministic=True)).decode(), text, reads, widths)
+
+
+async def add_reader(schema: Schema, tables: Iterable[str], name: str) -> None:
+    for table in tables:
         if len(readers := (await schema.get(table)).readers) >= _READERS_MAX:
             raise errors.error(errors.LIMIT, f"at most {_READERS_MAX:,} views can read one table")
         await schema.change(table, readers=(*readers, name))
-    widths = tuple([len((await schema.get(table)).fields) for table in reads])
-    text = await _pin_times(schema, request) if schema.has_zone else command.text
-    view = View(b64encode(request.SerializeToString(deterministic=True)).decode(), text, reads, widths)
-    schema.put(name, replace(record, fields=tuple(fields), view=view))
-    return schema.result()
 
 
 async def _pin_times(schema: Schema, request: pb.Request) -> str:
@@ -110,7 +155,7 @@ async def _pin_times(schema: Schema, request: pb.Request) -> str:
     return pin_view(builder, request, call.request.create_view.text)
 
 
-def _query(call: Call) -> tuple[pb.Request, list[str]]:
+def query_of(call: Call) -> tuple[pb.Request, list[str]]:
     """Return the query of a CREATE VIEW as it is stored, and the namespaces that it names."""
     from kvql_server.sql.planning.opening import READ, queries_of, sources_of
 
@@ -144,60 +189,84 @@ async def replace_reader(schema: Schema, view: View | None, name: str, new: str 
         await schema.change(table, readers=tuple(filter(None, readers)))
 
 
-async def drop_all(schema: Schema, names: Iterable[str], what: str, *, cascade: bool) -> None:
+async def drop_all(schema: Schema, names: Iterable[str], what: str, *, cascade: bool, purge: bool = False) -> None:
     """Drop the views that depend on ``what``. Raise 2BP01 without ``cascade``."""
     for name in names:
-        if await schema.catalog.namespace(schema.transaction, name) is not None:
-            schema.cascade(what, f"view {name}", allowed=cascade)
-            await drop(schema, name, cascade=cascade)
+        if (record := await schema.catalog.namespace(schema.transaction, name)) is not None:
+            schema.cascade(what, f"{record.noun} {name}", allowed=cascade)
+            await drop(schema, name, cascade=cascade, purge=purge)
 
 
-async def drop(schema: Schema, name: str, *, cascade: bool) -> None:
+async def drop(schema: Schema, name: str, *, cascade: bool, purge: bool) -> None:
     record = await schema.get(name)
-    await drop_all(schema, record.readers, f"view {name}", cascade=cascade)
-    await replace_reader(schema, record.view, name)
-    schema.transaction.delete(SYSTEM_NAMESPACE, NAMESPACE + name)
+    await drop_all(schema, record.readers, f"{record.noun} {name}", cascade=cascade, purge=purge)
+    await replace_reader(schema, record.query, name)
+    if record.materialized:
+        schema.notices += await dropped.put_away(schema.transaction, schema.call, name, {}, purge=purge)
+    else:
+        schema.transaction.delete(SYSTEM_NAMESPACE, NAMESPACE + name)
+
+
+async def _readers(schema: Schema, table: str) -> list[tuple[str, Namespace, View]]:
+    found = []
+    for name in (await schema.get(table)).readers:
+        await schema.call.work.turn()
+        record = await schema.get(name)
+        assert record.query is not None
+        found.append((name, record, record.query))
+    return found
+
+
+async def follow_table(schema: Schema, old: str, new: str) -> None:
+    """Let the views of a table follow it to another name. Call this before its record moves."""
+    for name, record, view in await _readers(schema, old):
+        formats.require(schema.call.engine, formats.VIEWS)
+        reads = [new if one == old else one for one in view.reads]
+        schema.put(name, record.with_query(view_names.with_tables(view, reads)))
+
+
+async def follow_columns(schema: Schema, table: str, before: Sequence[Field]) -> None:
+    """Let the views of a table follow the renaming or removal of columns. The table had these ``before``."""
+    old = view_names.numbered(before)
+    new = view_names.numbered((await schema.get(table)).fields)
+    for name, record, view in await _readers(schema, table):
+        followed = view_names.with_columns(view, view.reads.index(table), old, new)
+        if followed.columns:
+            formats.require(schema.call.engine, formats.VIEWS)
+        schema.put(name, record.with_query(followed))
 
 
 async def remove_field(schema: Schema, table: str, column: str) -> None:
     """Remove a column from the record of its table, and from what the views see of it."""
     record = await schema.get(table)
-    position = [field.name for field in record.fields].index(column)
     schema.put(table, replace(record, fields=without(record.fields, column)))
-    for name in record.readers:
-        if (view := (await schema.get(name)).view) is not None:
-            widths = [n - (one == table and position < n) for one, n in zip(view.reads, view.widths, strict=True)]
-            await schema.change(name, view=replace(view, widths=tuple(widths)))
+    await follow_columns(schema, table, record.fields)
 
 
-async def reading(schema: Schema, table: str, column: str, *, by_meaning: bool = True) -> list[str]:
+async def reading(schema: Schema, table: str, column: str) -> list[str]:
     """Return the views that read a column: those that cannot be planned without it.
 
-    With ``by_meaning``, a view also counts if one of its names would mean something else, such as an outer column."""
+    A view also counts if one of its names would mean something else, such as an outer column."""
     record = await schema.get(table)
     if len(record.fields) == 1 or not record.readers:
         return list(record.readers)
-    earlier = await meanings(schema, table) if by_meaning else None
+    earlier = await meanings(schema, table)
     before = {name: await schema.get(name) for name in (table, *record.readers)}
     await remove_field(schema, table, column)
     await schema.change(table, indexes=tuple([one for one in record.indexes if not one.condition]), keyed=False)
     later = await meanings(schema, table)
     for name, one in before.items():
         schema.put(name, one)
-    return [name for name, own in later.items() if own is None or (earlier is not None and own != earlier[name])]
+    return [name for name, own in later.items() if own is None or own != earlier[name]]
 
 
 async def meanings(schema: Schema, table: str) -> Meanings:
     from kvql_server.statements.read.described import meanings_of
 
-    call = schema.call
-    star = pb.Projection(expression=encoding.star())
     found: Meanings = {}
     for name in (await schema.get(table)).readers:
-        request = request_for(call, pb.SelectCommand(namespace=name, projections=[star]))
-        user = replace(LOCAL, temporary=schema_of(name))
         try:
-            found[name] = await meanings_of(schema.transaction, call.other(request, call.lane, user, call.work))
+            found[name] = await meanings_of(schema.transaction, definition_call(schema, name))
         except Error as e:
             if not e.sqlstate.startswith("42"):
                 raise
@@ -205,13 +274,18 @@ async def meanings(schema: Schema, table: str) -> Meanings:
     return found
 
 
-async def check_renamed(schema: Schema, table: str, old: str, new: str, earlier: Meanings) -> None:
-    """Raise 2BP01 if a name in a view has got another meaning, because a column was renamed."""
-    renamed = {(table, old): (table, new)}
-    for name, own in (await meanings(schema, table)).items():
-        expected = [frozenset([renamed.get(one, one) for one in meaning]) for meaning in earlier[name] or ()]
-        if own is not None and own != expected:
-            check_none([name], f"rename column {old}")
+def definition_call(schema: Schema, name: str) -> Call:
+    """Return a call with all rights that selects from the query of a view of either kind. It is only for planning."""
+    call = schema.call
+    star = pb.Projection(expression=encoding.star())
+    request = request_for(call, pb.SelectCommand(namespace=name, projections=[star]))
+    return call.other(request, call.lane, replace(LOCAL, temporary=schema_of(name), expands=name), call.work)
+
+
+async def check_fit(schema: Schema, name: str) -> None:
+    """Raise an error unless the query of a view can be planned with the present columns of its tables."""
+    call = definition_call(schema, name)
+    await fields_of(schema, call.request, (), call.principal)
 
 
 def check_none(readers: Sequence[str], action: str, sqlstate: str = errors.STILL_NEEDED) -> None:

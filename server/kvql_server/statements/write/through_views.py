@@ -1,0 +1,151 @@
+"""Carry out INSERT, UPDATE and DELETE on a simple view, as the same statement on its table.
+
+The user needs the right to write on each view on the way and on the table, as a reader needs the right to read them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from copy import copy
+from typing import Final
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.full_names import is_temporary
+from kvql.result import Result
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server.catalog.auth import WRITE
+from kvql_server.catalog.records import Namespace
+from kvql_server.request.contents import may_change_sequences
+from kvql_server.request.context import Call, Statement
+from kvql_server.sql.definitions import updatable
+from kvql_server.sql.definitions.updatable import TARGET
+from kvql_server.sql.describing.writes import command_of
+from kvql_server.sql.expressions import encoding
+from kvql_server.statements.read import select
+from kvql_server.statements.write import sequences
+from kvql_server.statements.write.view_columns import Translation
+from kvql_server.transaction import Transaction
+
+_VERBS: Final = {"insert": "insert into", "update_rows": "update", "delete_rows": "delete from"}
+_CHECK_OPTION_VIOLATION: Final = "44000"
+_CHECKED_KEYS: Final = 500
+
+
+async def write(statement: Statement, transaction: Transaction, call: Call) -> Result:
+    """Rewrite a request for the table behind its view, and carry it out with ``statement``."""
+    kind = call.request.WhichOneof("command") or ""
+    try:
+        request, checks = await _rewritten(transaction, call, kind)
+        is_run = request.mode not in (pb.MODE_EXPLAIN, pb.MODE_DRY_RUN)
+        # a read-only transaction admits writes to a temporary view, whose table need not be temporary
+        if transaction.read_only and is_run and not is_temporary(command_of(request).namespace):
+            raise errors.error(errors.READ_ONLY, "cannot write in a read-only transaction")
+        own = call.other(request, call.lane, call.principal, call.work)
+        own.places = {}
+        own.written_keys = [] if checks.delete_rows.returning else None
+        if call.lane.numbers is None and may_change_sequences(request, kind):
+            result = await sequences.run(statement, transaction, own)
+        else:
+            result = await statement(transaction, own)
+        await _check(transaction, call, checks, own.written_keys or ())
+    except Error as e:
+        if e.part != pb.PART_NAMESPACE:  # the positions are those of the rewritten statement
+            e.item, e.part = 0, pb.PART_UNSPECIFIED
+        raise
+    return result
+
+
+async def _record(transaction: Transaction, call: Call, name: str) -> Namespace:
+    """Return a table or view on which the user has the right to write."""
+    try:
+        return await call.access.existing(transaction, call.principal, name, WRITE)
+    except Error as e:
+        if "written_view" not in e.facts:
+            raise
+    return await call.access.existing(transaction, call.principal, name)
+
+
+async def _source(
+    transaction: Transaction, call: Call, name: str, record: Namespace, verb: str
+) -> tuple[str, Namespace]:
+    """Return the table or view to which a write to a view goes on."""
+    assert record.view is not None
+    if not (reason := updatable.obstacle(record.view)):
+        source = updatable.source_of(record.view)
+        below = await call.access.existing(transaction, call.principal, source)
+        if below.fields and below.materialized is None:
+            return source, await _record(transaction, call, source)
+        reason = f"it selects from a {below.noun}"
+    raise _not_updatable(call, name, verb, reason)
+
+
+def _not_updatable(call: Call, name: str, verb: str, reason: str) -> Error:
+    sqlstate = "55000" if call.dialect.has_specific_codes else errors.NOT_SUPPORTED
+    hint = f"{reason}; write to its tables"
+    return errors.error(sqlstate, f'cannot {verb} view "{name}"', hint=hint, part=pb.PART_NAMESPACE)
+
+
+async def table_behind(transaction: Transaction, call: Call, name: str) -> tuple[str, Namespace]:
+    record = await _record(transaction, call, name)
+    while record.view is not None:
+        name, record = await _source(transaction, call, name, record, "write to")
+    return name, record
+
+
+async def _rewritten(transaction: Transaction, call: Call, kind: str) -> tuple[pb.Request, pb.Request]:
+    """Return the request for the table, and the conditions of CHECK OPTION. These have the form of a DELETE that
+    returns each under the name of its view, so that they pass through further views as the request does."""
+    request = copy(call.request)
+    checks = copy(request)
+    checks.ClearField("queries")
+    checks.delete_rows.CopyFrom(pb.DeleteRowsCommand())
+    name = call.namespace(command_of(request).namespace)
+    record = await _record(transaction, call, name)
+    is_cascaded = False
+    while record.view is not None:
+        await call.work.turn()
+        source, below = await _source(transaction, call, name, record, _VERBS[kind])
+        tables = {one: await call.access.existing(transaction, call.principal, one) for one in record.view.reads}
+        passage = updatable.passage(name, record, tables, call.dialect)
+        if passage.doubts:
+            raise _not_updatable(
+                call, name, _VERBS[kind], f"it was declared under other rules, and {passage.doubts[0]}"
+            )
+        if kind != "delete_rows" and not passage.columns:
+            raise _not_updatable(call, name, _VERBS[kind], "none of its columns is a column of its table")
+        translation = await Translation.of(transaction, call, name, record, passage, below)
+        await translation.rewrite(request)
+        await translation.rewrite(checks)
+        if kind != "insert":
+            translation.restrict(request)
+        is_cascaded |= record.check_option == "cascaded"
+        is_checked = kind != "delete_rows" and (is_cascaded or record.check_option)
+        if is_checked and (condition := translation.condition(checks)) is not None:
+            checks.delete_rows.returning.add(expression=condition, name=name)
+        name, record = source, below
+    return request, checks
+
+
+async def _check(transaction: Transaction, call: Call, checks: pb.Request, keys: Sequence[str]) -> None:
+    """Raise 44000 if one of the written rows fails a condition of ``checks``."""
+    command = checks.delete_rows
+    key = encoding.column([TARGET, "key", "key"])
+    async for some in call.work.pieces(list(keys), _CHECKED_KEYS):
+        request = copy(checks)
+        request.mode = pb.MODE_RUN
+        request.locks_rows = False
+        where = encoding.among(key, some)
+        conditions = command.returning[::-1]  # PostgreSQL checks the innermost view first
+        request.select.CopyFrom(
+            pb.SelectCommand(namespace=command.namespace, alias=TARGET, projections=conditions, where=where)
+        )
+        own = call.other(request, call.lane, call.principal, call.work)
+        own.places = {}
+        own.written = None  # the query must see the writes
+        result = await sequences.whole(await select.select(transaction, own), own)
+        for row in result.rows:
+            for condition, holds in zip(conditions, row, strict=False):
+                if holds is not True:
+                    message = f'new row violates check option for view "{condition.name}"'
+                    raise errors.error(_CHECK_OPTION_VIOLATION, message, hint="the view would not show this row")

@@ -1,0 +1,319 @@
+"""Rewrite a write for the source of its view: each column of the view is replaced by the expression behind it.
+
+The planner finds the names that mean such a column, also inside subqueries, and reports those that the view lacks. So
+the statement cannot reach the columns that the view leaves out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
+from copy import copy
+from typing import Any
+
+from kvql import ast, compiler, errors
+from kvql.codec import decode_values, encode_values
+from kvql.dialects import copy_rules
+from kvql.full_names import own_name
+from kvql.names import exact, part
+from kvql.node import changed
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import literal
+from kvql_server.catalog.records import Namespace
+from kvql_server.request.contents import messages_in
+from kvql_server.request.context import Call
+from kvql_server.sql.costing import expressions_of
+from kvql_server.sql.definitions.printing import Printer
+from kvql_server.sql.definitions.spelling import QUALIFIED
+from kvql_server.sql.definitions.updatable import TARGET, Passage, parsed
+from kvql_server.sql.describing.writes import command_of
+from kvql_server.sql.expressions import encoding
+from kvql_server.sql.expressions.decoding import lone, nodes_of, nodes_with
+from kvql_server.sql.expressions.trees import QUERIES, STARS, Node, Reference
+from kvql_server.sql.planning.binding import Bound
+from kvql_server.sql.planning.given import STRANGERS
+from kvql_server.sql.planning.names import Member, Names
+from kvql_server.sql.planning.opening import STATEMENT, sources_of
+from kvql_server.sql.planning.queries import Planner
+from kvql_server.sql.planning.sources import From
+from kvql_server.sql.resolving import Resolver, with_public
+from kvql_server.statements.admin.tables.schema import field_of
+from kvql_server.statements.constraints import defaults
+from kvql_server.statements.read.described import columns_of
+from kvql_server.statements.read.planned import planned
+from kvql_server.transaction import Transaction
+
+
+class Translation:
+    """The way through one view, for the requests of one statement. It changes them in place."""
+
+    def __init__(
+        self, transaction: Transaction, call: Call, name: str, view: Namespace, passage: Passage, below: Namespace
+    ) -> None:
+        self._transaction = transaction
+        self._call = call
+        self._name = name
+        self._view = view
+        self._passage = passage
+        self._below = {field.name.lower() for field in below.fields}
+        self._query = pb.Request()
+        self._expressions: dict[str, pb.Expression] = {}
+        self._defaults: dict[str, pb.Expression] = {}
+
+    @classmethod
+    async def of(
+        cls, transaction: Transaction, call: Call, name: str, view: Namespace, passage: Passage, below: Namespace
+    ) -> Translation:
+        made = cls(transaction, call, name, view, passage, below)
+        printer = Printer(name, view, call.dialect, spelling=QUALIFIED)
+        texts = {field.name: printer.expression(field) for field in view.fields if field.default}
+        texts |= {one.name: f"nextval({literal(QUALIFIED.name(one.sequence))})" for one in view.fields if one.sequence}
+        items = [parsed(f"SELECT {text}", call.dialect).items[0] for text in texts.values()]
+        made._query = await made._compiled(changed(passage.select, items=(*passage.select.items, *items), order_by=()))
+        compiled = [one.expression for one in command_of(made._query).projections]
+        made._expressions = {field.name: one for field, one in zip(view.fields, compiled, strict=False)}
+        made._defaults = dict(zip(texts, compiled[len(view.fields) :], strict=True))
+        return made
+
+    async def _compiled(self, select: ast.Select) -> pb.Request:
+        call = self._call
+        parameters = compiler.Parameters(())
+        parameters.dialect = call.dialect
+        # each name gets its schema, so that the search path of the session does not count
+        request: pb.Request = compiler.compile_statement(with_public(select), parameters)
+        copy_rules(call.request, request)
+        await (await Resolver.of(self._transaction, copy(call))).request(request)
+        return request
+
+    # ── the parts of the view ─────────────────────────────────────────────────────────────────────────────────────
+
+    def _adopted(self, expression: pb.Expression, request: pb.Request, qualifier: str = TARGET) -> pb.Expression:
+        """Return an expression of the view for use in a request, which gets its own copy of the subqueries."""
+
+        def qualified(node: Node) -> Sequence[str]:
+            if node.parts[0] != TARGET or len(node.parts) == 1:
+                return node.parts
+            return [qualifier, *node.parts[1:]] if qualifier else node.parts[1:]
+
+        expression = encoding.with_names(expression, (pb.OP_COLUMN,), qualified)
+        if subqueries := list(nodes_with(expression, QUERIES)):
+            offset = len(request.queries)
+            for node in subqueries:
+                node.step.argument += offset
+            for query in self._query.queries:
+                request.queries.append(query)
+                encoding.shift_queries(request.queries[-1], offset)
+        return expression
+
+    def condition(self, request: pb.Request) -> pb.Expression | None:
+        """Return the WHERE of the view, for use in a request."""
+        query = command_of(self._query)
+        return self._adopted(query.where, request) if query.HasField("where") else None
+
+    def restrict(self, request: pb.Request) -> None:
+        """Limit a rewritten UPDATE or DELETE to the rows of the view."""
+        command = command_of(request)
+        if (condition := self.condition(request)) is not None:
+            both = encoding.applied(pb.OP_AND, [condition, command.where]) if command.HasField("where") else condition
+            command.where.CopyFrom(both)
+
+    def _column(self, written: str) -> str:
+        return field_of(self._name, self._view, written).name
+
+    def _target(self, written: str, verb: str) -> str:
+        """Return the column of the source that a write to a column of the view sets."""
+        column = self._column(written)
+        if column not in self._passage.columns:
+            hint = "the view computes it"
+            raise errors.error(
+                errors.NOT_SUPPORTED, f'cannot {verb} column "{column}" of view "{self._name}"', hint=hint
+            )
+        return self._passage.columns[column]
+
+    # ── the parts of the write ────────────────────────────────────────────────────────────────────────────────────
+
+    async def rewrite(self, request: pb.Request) -> None:
+        command = command_of(request)
+        conflict = request.insert.on_conflict
+        assignments = [*request.update_rows.assignments, *conflict.assignments]
+        plain = [one for one in assignments if defaults.is_word(one.expression)]
+        expressions = [one.expression for one in assignments if not defaults.is_word(one.expression)]
+        expressions += [one.target for one in assignments if one.HasField("target")]
+        expressions += [one.expression for one in command.returning if not lone(one.expression, STARS)]
+        expressions += [
+            one.where for one in (request.update_rows, request.delete_rows, conflict) if one.HasField("where")
+        ]
+        # the other expressions of ON CONFLICT describe an index, and so have no alias before their columns
+        bare = [one for one in messages_in(conflict) if type(one) is pb.Expression]
+        known = {id(one) for one in (*expressions, *[one.expression for one in plain])}
+        bare = [one for one in bare if id(one) not in known]
+        columns = [self._assigned(one, command.alias) for one in assignments]
+        if expressions or bare or command.returning:
+            await self._replace_names(request, expressions, bare)
+        for assignment, column in zip(assignments, columns, strict=True):
+            if defaults.is_word(assignment.expression):  # as in PostgreSQL, only INSERT uses the table's default
+                assignment.expression.CopyFrom(self._defaults.get(column) or encoding.constant(None))
+        if request.HasField("insert"):
+            await self._insert(request)
+        command.namespace = self._passage.source
+        command.alias = TARGET
+
+    def _assigned(self, assignment: pb.Assignment, alias: str) -> str:
+        """Return the column of the view that an assignment sets, and give its ``path`` the column of the source."""
+        path = list(assignment.path or next(iter(nodes_with(assignment.target, (pb.OP_COLUMN,)))).parts)
+        is_column = any(field.name == path[0] for field in self._view.fields)
+        if len(path) > 1 and not is_column and path[0] == (alias or own_name(self._name)):
+            del path[0]
+        target = self._target(path[0], "update")
+        if assignment.path:
+            assignment.path[:] = [part(target), *path[1:]]
+        return self._column(path[0])
+
+    async def _insert(self, request: pb.Request) -> None:
+        command = request.insert
+        conflict = command.on_conflict
+        if conflict.target:
+            conflict.target[:] = [one and self._target(one, "insert into") for one in conflict.target]
+        columns = [self._column(one) for one in command.columns]
+        if not columns and not command.default_values:
+            width = await self._width(request)
+            if width > len(self._view.fields):
+                raise errors.error(errors.SYNTAX, "INSERT has more expressions than target columns")
+            columns = [field.name for field in self._view.fields[:width]]
+        added = [one for one in self._defaults if one not in columns]
+        if self._defaults and command.HasField("select"):
+            self._add_to_query(request, added)
+        elif self._defaults:
+            self._add_to_values(command, columns, added)
+        command.columns[:] = [part(self._target(one, "insert into")) for one in (*columns, *added)]
+
+    async def _width(self, request: pb.Request) -> int:
+        """Return the number of values in a row of an INSERT."""
+        if not request.insert.HasField("select"):
+            return request.insert.width
+        query = copy(request)
+        query.mode = pb.MODE_RUN
+        query.select.CopyFrom(request.insert.select)
+        call = self._call
+        return len(await columns_of(self._transaction, call.other(query, call.lane, call.principal, call.work)) or ())
+
+    def _add_to_query(self, request: pb.Request, added: Sequence[str]) -> None:
+        select = request.insert.select
+        if added and (select.distinct or select.group_all):  # a further column would change its rows
+            source = pb.Source(kind=pb.Source.QUERY, query=len(request.queries))
+            request.queries.append(select)
+            select.CopyFrom(pb.SelectCommand(sources=[source], projections=[pb.Projection(expression=encoding.star())]))
+        for column in added:
+            select.projections.add(expression=self._defaults[column])
+
+    def _add_to_values(self, command: pb.InsertCommand, columns: Sequence[str], added: Sequence[str]) -> None:
+        """Put the defaults of the view into the rows after VALUES."""
+        if command.width != len(columns):
+            return  # the INSERT reports this
+        given = decode_values(command.values, expressions=True, intervals=True)
+        rows = [given[at : at + len(columns)] for at in range(0, len(given), len(columns))] if columns else [[]]
+        values: list[Any] = []
+        for row in rows:
+            for column, value in zip(columns, row, strict=False):
+                is_default = type(value) is pb.Expression and defaults.is_word(value)
+                values.append(self._defaults.get(column, value) if is_default else value)
+            values += [self._defaults[column] for column in added]
+        command.ClearField("values")
+        encode_values(values, command.values)
+        command.width += len(added)
+        command.default_values = False
+
+    # ── names in expressions ──────────────────────────────────────────────────────────────────────────────────────
+
+    async def _replace_names(
+        self, request: pb.Request, expressions: Sequence[pb.Expression], bare: Sequence[pb.Expression]
+    ) -> None:
+        for query in [one for one in request.queries if one.joins]:  # the planner would bind copies of their conditions
+            query.sources.extend(sources_of(query))
+            for field in ("namespace", "from_session", "history", "alias", "joins"):
+                query.ClearField(field)
+        inner = [one for query in request.queries for one in expressions_of(query)]
+        names, bound = await self._bound(request, [*expressions, *bare])
+        found = {id(one.expression): one.names for one in bound}
+        for expression, qualifier in [*[(one, TARGET) for one in (*expressions, *inner)], *[(one, "") for one in bare]]:
+            if not (own := found.get(id(expression))):
+                continue
+            parts = [list(node.parts) for node in nodes_of(expression, with_values=False)]
+            operands = {
+                at: new
+                for at, node in own.items()
+                if (new := self._replacement(request, names, parts[at], node, qualifier)) is not None
+            }
+            if operands:
+                expression.CopyFrom(encoding.with_operands(expression, operands))
+        returning = command_of(request).returning
+        projections = [copy(one) for projection in returning for one in self._returned(request, names, projection)]
+        del returning[:]
+        returning.extend(projections)
+
+    async def _bound(self, request: pb.Request, expressions: Sequence[pb.Expression]) -> tuple[Names, list[Bound]]:
+        """Bind expressions to the sources of a write, the first of which is the view."""
+        command = command_of(request)
+        query = pb.SelectCommand(sources=[pb.Source(kind=pb.Source.NAMESPACE, name=self._name, alias=command.alias)])
+        if others := getattr(command, "sources", ()):
+            query.sources.extend([*others, pb.Source(kind=pb.Source.INNER)])
+
+        def plan(planner: Planner) -> Names:
+            _, names = From(planner, STATEMENT, planner.queries[STATEMENT], 0, planner.top, None).bound()
+            names.members[0].other_names = STRANGERS
+            for expression in expressions:
+                planner.binder.bind(expression, 0, names)
+            return names
+
+        call = self._call.other(request, self._call.lane, self._call.principal, self._call.work)
+        call.places = {}
+        with ExitStack() as closing:
+            planner, names = await planned(self._transaction, call, query, range(0), closing, plan)
+        return names, planner.binder.bound
+
+    def _replacement(
+        self, request: pb.Request, names: Names, parts: Sequence[str], node: Node, qualifier: str
+    ) -> pb.Expression | None:
+        """Return what replaces a name, which the planner has bound to ``node``, or None if it stays."""
+        view, *others = names.members
+        if (reference := _read_from(view, node)) is None:
+            # a column that the view leaves out would make this name of another source ambiguous
+            owners = [one for one in others if one.name and _read_from(one, node) and one.declares(parts[0])]
+            is_hidden = bool(owners) and exact(parts[0]).lower() in self._below and len(parts) == 1
+            return encoding.column([part(owners[0].name), *parts]) if is_hidden else None
+        path = reference.found.path
+        *before, written = parts[: len(parts) - len(path)] or ["value"]
+        if not view.declares(written):
+            return None  # a subquery has passed the column on under another name
+        if len(before) == 1 and before[0].lower() in STRANGERS and before[0] != view.name:
+            qualifier = before[0]
+        expression = self._adopted(self._expressions[self._column(written)], request, qualifier)
+        if path and (column := lone(expression, (pb.OP_COLUMN,))) is not None:
+            return encoding.column([*column.parts, *map(part, path)])
+        for field in path:
+            expression = encoding.applied(pb.OP_FIELD, [expression], field)
+        return expression
+
+    def _returned(self, request: pb.Request, names: Names, projection: pb.Projection) -> Iterator[pb.Projection]:
+        """Yield an item of RETURNING. A star becomes the columns of the view."""
+        star = lone(projection.expression, STARS)
+        view, *others = names.members
+        qualifier = ".".join(star.parts) if star else ""
+        if star is None or (qualifier and names.member(qualifier) is not view):
+            yield projection
+            return
+        state = qualifier if qualifier.lower() in STRANGERS and qualifier != view.name else TARGET
+        excluded = {self._column(one) for one in projection.excluded}
+        for column, expression in self._expressions.items():
+            if column not in excluded:
+                yield pb.Projection(expression=self._adopted(expression, request, state), name=column)
+        if not qualifier and self._call.dialect.returns_all_sources:
+            yield from [pb.Projection(expression=encoding.star(part(one.name))) for one in others]
+
+
+def _read_from(member: Member, node: Node) -> Reference | None:
+    """Return the column of a source that a name means, also in a subquery, or None if it means something else."""
+    reference = node.reference
+    while reference is not None and reference.slot not in member.slots:
+        reference = reference.slot.origin
+    return reference
