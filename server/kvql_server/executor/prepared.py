@@ -77,7 +77,7 @@ async def _run(kept: Kept, transaction: Transaction, call: Call) -> Result | Non
         result = await _call(kept, transaction, call, io, statement, values, prepares=True)
     if result is None and command == "select":
         result = await _by_kept_plan(transaction, call, statement.plans, values)
-        result = result or await _by_new_plan(kept, transaction, call, statement.plans, values)
+        result = result or await _by_new_plan(kept, transaction, call, statement, values)
     return result
 
 
@@ -115,10 +115,11 @@ async def _by_kept_plan(transaction: Transaction, call: Call, plans: Plans, valu
 
 
 async def _by_new_plan(
-    kept: Kept, transaction: Transaction, call: Call, plans: Plans, values: list[Any]
+    kept: Kept, transaction: Transaction, call: Call, statement: Statement, values: list[Any]
 ) -> Result | None:
     """Plan a query so that its plan can be kept, if it has come often enough."""
     user = call.principal.name
+    plans = statement.plans
     is_due = plans.missed(values)
     if len(values) > _MANY_HOLES:
         kept.trim(user)
@@ -131,7 +132,11 @@ async def _by_new_plan(
         kept.trim(user)
 
     plan = await KeptPlan.of(transaction, call, essence(call.request, call.lane.namespace), values, plans.changing)
-    return None if plan is None else await plan.run(transaction, call, add)
+    if plan is None:
+        return None
+    if plan.is_large(is_shared=not call.principal.local):
+        statement.postpone()
+    return await plan.run(transaction, call, add)
 
 
 async def _call(

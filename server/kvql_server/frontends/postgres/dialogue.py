@@ -123,10 +123,13 @@ class Dialogue:
         session.keep(name, None)
         if (known := session.recent.get((text, oids))) is not None:
             statement = await known.renewed(session)
+        elif (shared := await self._similar.find((text, oids))) is not None:
+            statement = shared
         elif len(nodes := await parsed(session, text)) > 1:
             raise errors.error(errors.SYNTAX, "cannot insert multiple commands into a prepared statement")
         else:
             statement = await Prepared(text, next(iter(nodes), None), await types_of(session, oids)).described(session)
+            self._similar.share(statement, oids)
         session.keep(name, statement)
         self._fresh = self._remembered(statement, oids)
         self._connection.out += wire.PARSED

@@ -127,6 +127,8 @@ class Prepared:
         self.is_planned = isinstance(node, ast.Select | ast.Insert | ast.Update | ast.Delete | ast.Merge)
         self.is_described_late = False
         """Whether the execution must tell the columns."""
+        self.is_promised = False
+        """Whether the types have outlived a change of the catalog, so that a new client might get others."""
         self._ends = node is None or isinstance(node, ast.Commit | ast.Rollback | ast.EndAndChain)
         self.tag = _tag(node)
         self._relied: Relied | None = {}
@@ -145,6 +147,10 @@ class Prepared:
         """The text without the other statements of its message."""
         span = None if self._written is None else self._written.span
         return "" if span is None else self.text[span.start : span.end]
+
+    @property
+    def is_query(self) -> bool:
+        return isinstance(self._written, ast.Select)
 
     def check_allowed(self, session: Session) -> None:
         if not self._ends:
@@ -201,7 +207,7 @@ class Prepared:
 
     async def renewed(self, session: Session) -> Prepared:
         """Return the statement as it would be described now."""
-        if await self.is_current(session):
+        if not self.is_promised and await self.is_current(session):
             return self
         made = await Prepared(self.text, self._written, self._given).described(session)
         made._runs = min(self._runs, _RUNS_MIN)
@@ -216,6 +222,7 @@ class Prepared:
                 raise wire.changed_type("the columns have changed")
             self._relied, self._place, self._epoch = now._relied, now._place, None
             self._seen = now._seen
+            self.is_promised = True
             session.recent.clear()  # the same text might now get other types of parameters
 
     def repeated(self, session: Session, arguments: Sequence[Any]) -> Repeated | None:

@@ -3,14 +3,15 @@
 Many drivers insert the parameters themselves. To parse, describe and compile each such text takes longer than to run
 it. A statement with parameters stands in only if it compiles to exactly the same request.
 
-The sessions of a user share these statements. Otherwise each of some hundred connections would have to find them again.
+The sessions of a user share these statements, and also the queries that have parameters of their own. Otherwise each of
+some hundred connections would have to parse and describe them again.
 """
 
 from __future__ import annotations
 
 import re
 from contextlib import suppress
-from typing import Any, Final, cast
+from typing import Any, Final
 
 from kvql.errors import Error
 from kvql.recent import Recent
@@ -27,8 +28,9 @@ _LITERAL: Final = re.compile(r"""("[^"]*"|'(?:[^']|'')*'|(?<![\w.)])-?[0-9]{1,9}
 _UNUSUAL: Final = re.compile(r"[$?{]|--|/\*")
 """Outside quotes, these may change how the parser reads quotes and digits. A backslash may do so anywhere."""
 
-Shape = tuple[str | int, ...]
-"""The text between the literals. In their place stands 1 or -1 for the sign of an integer, and 0 for a text."""
+Shape = tuple[Any, ...]
+"""The text between the literals. In their place stands 1 or -1 for the sign of an integer, and 0 for a text. A query
+that is shared as it is has its text and the OIDs of its parameters."""
 Known = Recent[tuple[Shape, str, tuple[str, ...]], Prepared | int]
 """For a shape, a current namespace and a search path: its statement, or the number of its sights."""
 
@@ -72,10 +74,20 @@ class Similar:
         known = table.get(key)
         if not isinstance(known, Prepared):
             return None
-        if await known.is_current(self._session):
+        if not known.is_promised and await known.is_current(self._session):
+            table[key] = known
             return known
         table[key] = 0
         return None
+
+    def share(self, statement: Prepared, oids: tuple[int, ...]) -> None:
+        """Let ``find`` return a query for its own text and the types of its parameters."""
+        # a repeated write has the origin of one session
+        if statement.is_query and not statement.is_described_late and len(statement.text) <= REPEATED_MAX:
+            table, key = self._place_of((statement.text, oids))
+            table[key] = statement
+            if len(statement.text) > INLINE_MAX:
+                self._trim(table)
 
     async def note(self, shape: Shape, literals: list[Any], statement: Prepared) -> None:
         """Count a statement that has succeeded."""
@@ -86,7 +98,7 @@ class Similar:
         if sights < _SIGHTS:
             table[key] = sights + 1
             if len(statement.text) > INLINE_MAX:
-                _trim(table, _SHAPES_MAX if table is self._own else _SHARED_MAX)
+                self._trim(table)
         elif (general := await self._general(shape, literals, statement)) is not None:
             table[key] = general
         else:
@@ -108,14 +120,12 @@ class Similar:
     def _stands_for(self, general: Prepared, literals: list[Any], statement: Prepared) -> bool:
         return general.compiled(self._session, literals).request == statement.compiled(self._session, ()).request
 
-
-def _trim(table: Known, most: int) -> None:
-    """Forget the oldest shapes if all are longer than ``most`` short texts. A statement takes about twenty times its
-    length in bytes."""
-    lengths = [len("".join(cast("Any", shape[::2]))) + _PART_LENGTH * len(shape) for shape, _, _ in table]
-    total = sum(lengths)
-    for length in lengths:
-        if total <= most * INLINE_MAX:
-            break
-        table.popitem(last=False)
-        total -= length
+    def _trim(self, table: Known) -> None:
+        """Forget the oldest shapes if the texts are too long. A statement takes about twenty times its length."""
+        lengths = [len("".join(shape[::2])) + _PART_LENGTH * len(shape) for shape, _, _ in table]
+        excess = sum(lengths) - INLINE_MAX * (_SHAPES_MAX if table is self._own else _SHARED_MAX)
+        for length in lengths:
+            if excess <= 0:
+                break
+            table.popitem(last=False)
+            excess -= length

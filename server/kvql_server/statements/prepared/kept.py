@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from hashlib import blake2b
@@ -29,6 +29,7 @@ from kvql_server.transaction.direct import Opened, Reader, Relied, TooMany, stat
 from kvql_server.transaction.reading import Reading
 
 if TYPE_CHECKING:
+    from kvql_server.sql.expressions import Builder
     from kvql_server.statements.prepared.plans import KeptPlan
 
 AFTER = 3
@@ -243,6 +244,12 @@ class _CatalogReading(Reading):
         return {key: state_of(step(self.get(SYSTEM_NAMESPACE, key))) for key in keys}
 
 
+def pairs_max(builders: Iterable[Builder], *, is_shared: bool) -> int:
+    """Return the number of pairs that a function with these expressions may read."""
+    cost = 20 + sum([builder.steps + builder.extra for builder in builders])
+    return _WORK_MAX // cost if is_shared else PAIRS_MAX
+
+
 def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool, is_lenient: bool) -> Prepared:
     from kvql_server.statements.prepared.by_keys import ByKeys
     from kvql_server.statements.prepared.code import Code, need, need_handled
@@ -274,7 +281,6 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
         statements = kind(code, transaction, _WORK_MAX // 20 if is_shared else PAIRS_MAX, is_lenient=is_lenient)
         function, source = code.function(*getattr(statements, command)(getattr(request, command)))
         builders = () if call.constants is None else call.constants.builders
-        cost = 20 + sum([builder.steps + builder.extra for builder in builders])
         relied, passes = reading.relied(), None
         if statements.table and statements.is_table:
             from kvql_server.statements.constraints.screen import Screen
@@ -288,7 +294,7 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
                 (name, transaction.storage(name), reach, transaction.conversion(name))
                 for name, reach in transaction.names.opened.items()
             ],
-            _WORK_MAX // cost if is_shared else PAIRS_MAX,
+            pairs_max(builders, is_shared=is_shared),
             frozenset[str]().union(*[builder.columns for builder in builders]),
             bool(builders) and any(column.type in (None, Type.INTERVAL) for column in code.columns or ()),
             statements.table,

@@ -29,6 +29,7 @@ from kvql_server.sql.operators.tables import Table
 from kvql_server.sql.planning import opening
 from kvql_server.sql.planning.queries import Planner
 from kvql_server.statements.prepared.code import LENGTH_MAX, allows_all, constant_steps, is_same, need
+from kvql_server.statements.prepared.kept import pairs_max
 from kvql_server.statements.prepared.searches import Searches
 from kvql_server.statements.prepared.state import State
 from kvql_server.statements.read import planned, select
@@ -138,6 +139,12 @@ class KeptPlan:
     @property
     def is_kept(self) -> bool:
         return self._state is not None
+
+    def is_large(self, *, is_shared: bool) -> bool:
+        """Return whether a new plan reads whole tables with more pairs than a function may."""
+        context = self._ready.context
+        sizes = [scan.table.size for scan in context.scans if scan.is_read and scan.is_whole and not scan.may_stop]
+        return sum(sizes) > pairs_max([context.builder], is_shared=is_shared)
 
     async def _keep(self, transaction: Transaction, planner: Planner) -> None:
         context, constants, call = planner.context, self._constants, self._call

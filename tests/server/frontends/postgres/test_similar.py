@@ -28,6 +28,8 @@ def answer(con, text: str) -> object:
         "SELECT id FROM t ORDER BY id LIMIT {n}",
         "SELECT {n}::text, {n} ^ 2, 1e-2, '{s}' AS \"a 1\", E'{s}', round(1.25, {n} % 3)",
         "SELECT id + {n} FROM t GROUP BY id + {n}",
+        "SELECT (ARRAY[1, {n}])[2], ARRAY['{s}'], '{{\"a\": {n}}}'::jsonb, '-- $1 ?' AS \"{{?\" FROM t",
+        "SELECT id FROM t WHERE id IN ({n}" + ", 1000" * 200 + ")",
         "UPDATE t SET name = '{s}', id = id + {n} * 10 WHERE id = 2",
         "INSERT INTO t VALUES ({n}, '{s}') RETURNING *",
         "INSERT INTO t VALUES ('{n}', {n})",
@@ -46,3 +48,43 @@ def test_a_shared_statement_follows_its_table(con, other):
     assert "$1" in shown
     other.execute("ALTER TABLE t ADD extra integer DEFAULT 7; UPDATE t SET id = 77 WHERE id = 1")
     assert con.execute("SELECT * FROM t WHERE id = 77").fetchall() == [(77, "a", 7)]
+
+
+def test_the_columns_from_a_run_are_those_of_a_description(con):
+    for text in (
+        "SELECT id, name, name::varchar(3), 1.5, NULL, 'a' FROM t",
+        "SELECT 't'::regclass, oid::regtype FROM pg_type LIMIT 1",
+        "SELECT * FROM t a FULL JOIN (SELECT id, count(*) FROM t GROUP BY id) b USING (id)",
+        "WITH gone AS (DELETE FROM t WHERE id = 9 RETURNING *) SELECT * FROM gone",
+    ):
+        results = con.pgconn.exec_(text.encode()), con.pgconn.exec_params(text.encode(), [])
+        run, described = [
+            [
+                (one.fname(at), one.ftype(at), one.fmod(at), one.ftable(at), one.ftablecol(at))
+                for at in range(one.nfields)
+            ]
+            for one in results
+        ]
+        assert run and run == described, text
+
+
+def test_a_kept_plan_follows_the_search_path(con):
+    con.execute("CREATE SCHEMA kept; CREATE TABLE kept.t AS SELECT 9 AS id")
+    text = "SELECT max(a.id) FROM t a FULL JOIN t b USING (id) WHERE b.id > {}"
+    try:
+        for path, highest in (("public", 3), ("kept, public", 9), ("public, kept", 3)):
+            con.execute(f"SET search_path = {path}")
+            assert [con.execute(text.format(n % 2)).fetchone() for n in range(6)] == [(highest,)] * 6
+    finally:
+        con.execute("RESET search_path; DROP SCHEMA kept CASCADE")
+
+
+def test_a_query_that_sessions_share_gets_the_new_types_of_its_parameters(con, other):
+    text = b"SELECT id FROM t WHERE name = $1"
+    con.pgconn.prepare(b"first", text)
+    con.execute("ALTER TABLE t ALTER name TYPE integer USING id")
+    con.pgconn.exec_prepared(b"first", [b"1"])
+    other.pgconn.prepare(b"second", text)
+    assert other.pgconn.describe_prepared(b"second").param_type(0) == 23
+    con.execute("DEALLOCATE first")
+    other.execute("DEALLOCATE second")
