@@ -27,7 +27,7 @@ html_show_copyright = False
 html_copy_source = False
 
 INDEXES = {
-    "index": r"\w[\w/-]*",
+    "index": r"(?!operations/)\w[\w/-]*",
     "operations": r"operations/[\w-]+",
     "upgrading": r"upgrading/[\d.]+",
     "reference/index": r"[\w-]+",

@@ -116,6 +116,7 @@ def test_the_preview_counts_cascades(admin, console):
         console.run("DELETE FROM firms WHERE id = 1")
         expect(console["dialog"]).to_contain_text("This changes 6 rows in 4 tables")
         expect(console["dialog"]).to_contain_text(CASCADE)
+        expect(console["dialog .key"]).to_have_text("(id)=(1)")
         console.answer()
         expect(console["#messages"]).to_contain_text(CASCADE)
         expect(console["#summary"]).to_contain_text("6 rows changed")

@@ -1,7 +1,7 @@
 // Shows the change of a pair: the old and the new value, or the fields that differ.
 
 import { el } from "../base/dom.js";
-import { isObject, jsonOf, kindOf, members, shown } from "../base/values.js";
+import { isObject, jsonOf, kindOf, members, shown, textOf } from "../base/values.js";
 import { cut } from "../base/words.js";
 
 const LINES_MAX = 12;
@@ -44,7 +44,7 @@ export function titleOf(shape, key, ...values) {
   for (const value of naming.length ? values.filter(isObject) : []) {
     const cells = new Map(members(value));
     if (naming.every((name) => cells.has(name)))
-      return `(${naming.join(", ")})=(${naming.map((name) => shown(cells.get(name), 60)).join(", ")})`;
+      return `(${naming.join(", ")})=(${naming.map((name) => cut(textOf(cells.get(name)), 60)).join(", ")})`;
   }
   return key;
 }

@@ -45,6 +45,8 @@ export async function confirmChanges(statements, options, { showsText, ifNone } 
   const tables = changesOf(previews);
   const count = pairsIn(previews);
   if (ifNone && !failure && !count) throw new Failure(ifNone);
+  // another client may have created a table since the page listed them
+  if (!tables.every(({ table }) => store.has(table))) await store.read().catch(() => {});
   const shown = await titled(previews);
   const noun = tables.length ? store.nounOf(previews) : store.noun(store.namespace);
   const others = statements.filter(({ writes, dry_run }) => writes && !(dry_run && text && !failure));
