@@ -519,7 +519,7 @@ def _rights_changed(name: str) -> Error:
 def lacking(name: str, record: Namespace, user: str, right: int) -> Error:
     """Return the error 42501 for a user who has rights on the namespace, but not the one that is needed."""
     grant = f"GRANT {NAMES[right]} ON NAMESPACE {name} TO {quoted(user)}"
-    return refused(name, f"ask {record.owner} for the right: {grant}")
+    return refused(name, f"ask {record.owner} for the right: {grant}", record.noun)
 
 
 def is_of_catalog(name: str) -> bool:
@@ -553,6 +553,6 @@ def restoring(name: str, new: str = "") -> str:
     return f"RESTORE NAMESPACE {name}" + (f" AS {new}" if new else "")
 
 
-def refused(name: str, hint: str) -> Error:
-    message = f"permission denied for namespace {name}"
+def refused(name: str, hint: str, noun: str = "namespace") -> Error:
+    message = f"permission denied for {noun} {name}"
     return errors.error(errors.PERMISSION_DENIED, message, hint=hint, part=pb.PART_NAMESPACE)
