@@ -41,7 +41,7 @@ def waits(watcher, running):
 
 def play(server, watcher, users, table):
     with ExitStack() as stack:
-        threads = stack.enter_context(ThreadPoolExecutor(2))
+        threads = [stack.enter_context(ThreadPoolExecutor(1)) for _ in users]
         levels = ["read committed" if "READ COMMITTED" in user else "serializable" for user in users]
         connections = [stack.enter_context(server.connect(isolation=level)) for level in levels]
         running = {}
@@ -51,19 +51,18 @@ def play(server, watcher, users, table):
                     continue
                 statement, shown = CELL.fullmatch(cell.strip()).groups()
                 if statement:
-                    running[side] = threads.submit(outcome, connections[side], statement)
+                    running[side] = threads[side].submit(outcome, connections[side], statement)
                 if shown == "waits":
-                    assert waits(watcher, running[side]), line
+                    assert waits(watcher, running[side]), f"{line} {running[side].result()}"
                 else:
                     assert running[side].result(timeout=30) == shown, line
 
 
 @pytest.mark.long
-def test_the_transactions_end_as_shown(tmp_path):
+def test_the_transactions_end_as_shown(tmp_path, monkeypatch):
     assert len(STORIES) == PAGE.count("\n| Ann") > 0
-    settings = tmp_path / "kvql.toml"
-    settings.write_text("lock_idle_s = 600")  # on a busy machine, a step can take more than the usual second
-    server = Server(tmp_path / "server", arguments=("--config", str(settings))).start()
+    monkeypatch.setenv("KVQL_SERVER_LOCK_IDLE_S", "600")  # on a busy machine, a step can take more than a second
+    server = Server(tmp_path).start()
     try:
         with server.connect() as watcher:
             for *users, table in STORIES:
