@@ -180,7 +180,7 @@ class Port(Remote):
         self._notices = []
         result = self._result(sent)
         if result.status == ExecStatus.FATAL_ERROR:
-            fields = DiagnosticField.SQLSTATE, DiagnosticField.MESSAGE_PRIMARY
+            fields = DiagnosticField.SQLSTATE, DiagnosticField.MESSAGE_PRIMARY, DiagnosticField.CONTEXT
             return {"error": tuple((result.error_field(one) or b"").decode() for one in fields)}
         width = range(result.nfields)
         return {
@@ -191,8 +191,20 @@ class Port(Remote):
             "notices": self._notices,
         }
 
+    def _copied(self, sent: Sent):
+        connection = self._port.pgconn
+        result = connection.exec_(sent.text.encode())
+        if result.status != ExecStatus.COPY_IN:
+            return result
+        connection.put_copy_data(sent.parameters[0].encode())
+        connection.put_copy_end()
+        [result] = self._port.wait(psycopg.generators.execute(connection))  # libpq's own wait would hold Python's lock
+        return result
+
     def _result(self, sent: Sent):
         connection = self._port.pgconn
+        if sent.verb == "COPY":
+            return self._copied(sent)
         if not sent.parameters:
             return connection.exec_(sent.text.encode())
         if sent.text not in self._names:

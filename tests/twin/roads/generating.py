@@ -16,7 +16,7 @@ from kvql.values import Json, from_python, literal
 from tests.soak.column_statements import Statements
 from tests.twin import model, scenes, tree, values, vocabulary
 from tests.twin.expressions import can_be_bare
-from tests.twin.roads import constraints, documents
+from tests.twin.roads import constraints, copies, documents
 from tests.twin.roads.cases import PAUSE, Case, Sent
 
 TIMES = 6
@@ -105,6 +105,8 @@ def of_tables(random: Random, forms: tuple[bool, ...], *, is_postgres: bool = Fa
         for width in [random.choice((1, 1, 2))]
     ]
     setup = [Sent(text) for case in scene.setup for text in case.texts()]
+    if is_postgres:
+        statements += _wrapped(random, copies.into(random, scene.tables))
     return Case(tuple(setup), tuple(statements), tuple(indexes), is_postgres)
 
 
@@ -182,6 +184,7 @@ def of_constraints(random: Random, forms: tuple[bool, ...], *, is_postgres: bool
     statements[:0] = [_in_form("UPDATE p SET n = ? WHERE id = ?", [at, 100 + at], forms[-1]) for at in range(TIMES)]
     if is_postgres:
         statements = [one._replace(text=_numbered(one.text)) if one.parameters else one for one in statements]
+        statements += _wrapped(random, copies.into(random, copies.OF_CONSTRAINTS))
     indexes = [f"CREATE INDEX ON {one}" for one in ("p (n)", "p (up)", "c (p)", "c (n, id)", "t (d)", "u (name)")]
     return Case(tuple(setup), tuple(statements), tuple(indexes), is_postgres, namespace=random.choice("pu"))
 

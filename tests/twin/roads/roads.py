@@ -9,7 +9,7 @@ from typing import Any
 from kvql_server.engines.hashtable.frame_cache import Frames
 from kvql_server.executor import direct, groups, prepared, repeated
 from kvql_server.frontends.local.session import LocalSession
-from kvql_server.frontends.postgres import repeating
+from kvql_server.frontends.postgres import copy_formats, repeating
 from kvql_server.request import memory
 from kvql_server.sql.operators import spilling, spools
 from kvql_server.sql.operators.columnar import evaluation
@@ -17,7 +17,7 @@ from kvql_server.sql.planning import access
 from kvql_server.sql.reading import index_choice, indexed
 from kvql_server.sql.vectors import stored
 from kvql_server.statements.prepared import kept
-from kvql_server.statements.write import run_parts
+from kvql_server.statements.write import copied_rows, run_parts
 from kvql_server.transaction import bulk_writes, write_set
 
 from kvql.compiler import bulk, inserts, templates
@@ -40,6 +40,8 @@ NO_FAST_PATH: Changes = {
     templates: {"template_of": _nothing},
     repeating.Repeated: {"of": _nothing},
     Frames: {"of": _nothing},
+    copied_rows.Speller: {"of": _nothing},
+    copy_formats.Rows: {"take_many": lambda _: []},
 }
 """Every road begins with these changes, and turns on only what it is about."""
 
@@ -52,6 +54,10 @@ _MANY: Changes = _PREPARED | {inserts: {"ROWS_MIN": 3}}
 _COLUMNS: Changes = columns.SMALL | {Frames: {"of": Frames.of, "pairs_min": 0}}
 _KEPT_PLANS: Changes = _PREPARED | {kept: {"AFTER": kept.AFTER + 1}, kept.Statement: {"prepare": _nothing}}
 """No function takes the place of a plan, and plans are made at the execution that has the special constants."""
+_COPY: Changes = {
+    copied_rows.Speller: {"of": vars(copied_rows.Speller)["of"]},
+    copy_formats.Rows: {"take_many": copy_formats.Rows.take_many},
+}
 _NO_INDEXES: Changes = {
     index_choice: {"for_condition": _nothing, "for_order": _nothing},
     access: {"index_for": _nothing},
@@ -158,5 +164,8 @@ ROADS = (
     *SENDING,
     *_STORING,
     _IN_LAYERS,
+    Road(
+        "COPY, port", ((copied_rows.Copied, "__init__"), (copy_formats.Format, "_separated")), doors.Port, changes=_COPY
+    ),
     *[replace(road, name=f"{road.name}, port", door=doors.Port) for road in _STORING],
 )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import repeat
 from typing import Any, Final
 
@@ -17,6 +17,7 @@ BINARY_HEAD, BINARY_END = b"PGCOPY\n\xff\r\n\0" + bytes(8), b"\xff\xff"
 _LETTERS: Final = {b"b": b"\b", b"f": b"\f", b"n": b"\n", b"r": b"\r", b"t": b"\t", b"v": b"\v"}
 _ESCAPES: Final = {byte: letter for letter, byte in _LETTERS.items()}
 _ESCAPED: Final = re.compile(rb"\\(?:([0-7]{1,3})|x([0-9a-fA-F]{1,2})|(.))", re.DOTALL)
+_END_MARKER: Final = re.compile(rb"\\\.[\r\n]")
 _OF_TEXT: Final = {"format", "freeze", "encoding", "delimiter", "null", "header"}
 _OPTIONS: Final = {
     "binary": {"format", "freeze"},
@@ -68,18 +69,61 @@ class Format:
             return [None if field == self._null else field for field in line.split(self._delimiter)]
         return [self._read(at, field) for at, field in enumerate(self._field.findall(line + self._delimiter))]
 
-    def split_plain(self, lines: bytes) -> list[bytes | None]:
+    def whole_lines(self, data: bytes) -> bytes:
+        """Return the data up to its last line feed that is not inside quotes."""
+        end = data.rfind(b"\n") + 1
+        is_inside = self.is_csv and data.count(self._quote, 0, end) % 2
+        while is_inside:
+            start = data.rfind(b"\n", 0, end - 1) + 1
+            is_inside = not data.count(self._quote, start, end) % 2
+            end = start
+        return data[:end]
+
+    def split_many(self, lines: bytes, line_end: bytes) -> list[bytes | None]:
         """Return the cells of whole lines, row after row. Return none if a line needs ``split``, or is wrong."""
-        delimiter, null = self._delimiter, self._null
-        if self._not_null or b"\r" in lines:
+        quote, null = self._quote, self._null
+        if self._not_null or b"\0" in lines:
             return []
-        if set(map(bytes.count, lines[:-1].split(b"\n"), repeat(delimiter))) != {len(self.names) - 1}:
+        if self.is_csv and quote in lines:
+            return self._split_quoted(lines, line_end)
+        separated = self._separated(lines, line_end)
+        if separated is None:
             return []
-        fields: list[Any] = lines[:-1].replace(b"\n", delimiter).split(delimiter)
+        fields: list[Any] = separated[:-1].split(b"\0")
         nulls = fields.count(null)
-        if lines.count(self._quote) != (0 if self.is_csv else nulls * null.count(self._quote)) or null.endswith(b"\\"):
+        if quote in lines and quote + b"\0" in separated:  # the backslash may escape a delimiter or a line end
             return []
+        if lines.count(quote) != nulls * null.count(quote):
+            return [self._read(0, field) if quote in field or field == null else field for field in fields]
         return [None if field == null else field for field in fields] if nulls else fields
+
+    def _split_quoted(self, lines: bytes, line_end: bytes) -> list[bytes | None]:
+        quote, null = self._quote, self._null
+        if self._escape != quote or self._nullable or quote in null:
+            return []
+        # every second part is inside quotes; in ``bare``, one quote stands for it
+        parts = lines.split(quote)
+        bare = self._separated(quote.join(parts[::2]), line_end)
+        if bare is None:
+            return []
+        first, *between, last = bare.split(quote)
+        parts[::2] = [first, *[part or quote for part in between], last]  # an empty part comes from a doubled quote
+        fields: list[Any] = b"".join(parts)[:-1].split(b"\0")
+        if null not in fields:
+            return fields
+        pairs = zip(bare[:-1].split(b"\0"), fields, strict=True)
+        return [None if unquoted == null else field for unquoted, field in pairs]
+
+    def _separated(self, lines: bytes, line_end: bytes) -> bytes | None:
+        """Return the lines with a zero after each field. Return None if one has another end or number of fields."""
+        if line_end != b"\n":
+            if lines.count(line_end) != lines.count(b"\n"):
+                return None
+            lines = lines.replace(line_end, b"\n")
+        counts = set(map(bytes.count, lines[:-1].split(b"\n"), repeat(self._delimiter)))
+        if b"\r" in lines or counts != {len(self.names) - 1}:
+            return None
+        return lines.translate(bytes.maketrans(b"\n" + self._delimiter, bytes(2)))
 
     def _read(self, at: int, field: bytes) -> bytes | None:
         if field == self._null and at not in self._not_null:
@@ -133,23 +177,18 @@ class Rows:
         self._line_end = b""
         """How the first line has ended. All others must end in the same way."""
 
-    def take_plain(self, convert: Callable[[list[bytes | None]], list[Any]]) -> list[Any]:
-        """Remove whole rows without quotes or escapes, and convert their cells together. If that fails, remove none, so
-        that ``take`` finds the wrong line."""
-        if self._format.is_binary or self._needs_head or self._has_ended or self._line_end not in (b"", b"\n"):
+    def take_many(self) -> list[bytes | None]:
+        """Remove whole rows, and return their cells. If one is unusual or wrong, leave all of them to ``take``."""
+        if self._format.is_binary or self._needs_head or self._has_ended or self._line_end == b"\r":
             return []
-        before_end = bytes(self.data).partition(b"\\.")[0]
-        lines = before_end[: before_end.rfind(b"\n") + 1]
-        if not (lines and (cells := self._format.split_plain(lines))):
-            return []
-        try:
-            converted = convert(cells)
-        except Error:
+        lines = self._format.whole_lines(_END_MARKER.split(bytes(self.data), 1)[0])
+        line_end = self._line_end or (b"\r\n" if lines.endswith(b"\r\n") else b"\n")
+        if not (lines and (cells := self._format.split_many(lines, line_end))):
             return []
         del self.data[: len(lines)]
         self.line += len(cells) // len(self._format.names)
-        self._line_end = b"\n"
-        return converted
+        self._line_end = line_end
+        return cells
 
     def take(self, *, is_last: bool) -> Iterator[Cells]:
         """Remove and yield the rows that are whole."""

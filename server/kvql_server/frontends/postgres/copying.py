@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from contextlib import closing
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import closing, suppress
+from itertools import cycle
 from typing import Any, Final
 
 from kvql import ast, errors
@@ -23,6 +24,8 @@ from kvql_server.frontends.postgres.rows import Row
 from kvql_server.frontends.postgres.session import Session
 from kvql_server.frontends.shared.text import TextStatement
 from kvql_server.request.context import Call
+from kvql_server.statements.write.copied_rows import Piece, Speller
+from kvql_server.statements.write.insert_rows import source_of
 from kvql_server.system.accounts import Held
 from kvql_server.transaction import Transaction
 
@@ -45,6 +48,8 @@ async def copy(portal: Portal, node: ast.CopyStream) -> str:
     statement = await Prepared("", insert, [None] * len(names)).described(session)
     with closing(_Load(session, statement, Format(dict(node.options), names))) as load:
         wanted = None if node.where is None else await RowFilter.of(portal, node, names, statement.parameters)
+        if wanted is None:
+            await load.prepare(node.table)
         await load.receive()
         if wanted is not None:
             await load.keep_only(wanted)
@@ -81,7 +86,8 @@ async def _send(source: Portal, options: dict[str, Any]) -> int:
 
 
 class _Load:
-    """The rows of one COPY FROM, as the values of INSERT commands."""
+    """The rows of one COPY FROM, in pieces. Each is converted for its table already, or has the encoded values of an
+    INSERT."""
 
     def __init__(self, session: Session, statement: Prepared, form: Format) -> None:
         self._session, self._format, self._rows = session, form, Rows(form)
@@ -90,8 +96,17 @@ class _Load:
         self._request = statement.compiled(session, [None] * len(form.names)).request
         self._request.insert.ClearField("values")
         self._request.insert.overriding = "SYSTEM"
-        self._pieces: list[bytes] = []
+        self._speller: Speller | None = None
+        self._pieces: list[Piece | bytes] = []
+        self._bytes = 0
+        self._lines_done = int(form.has_header)
         self._held = Held(session.account)
+
+    async def prepare(self, name: str) -> None:
+        """Let the cells be converted for the columns of a table as they arrive, if that is possible."""
+        with suppress(Error):  # the INSERT reports it
+            record = await table(self._session, name)
+            self._speller = Speller.of(self._request, record, self._types, self._decoders, self._format.is_binary)
 
     async def receive(self) -> None:
         session, connection, rows = self._session, self._session.connection, self._rows
@@ -111,22 +126,54 @@ class _Load:
                 raise wire.violation(f"unexpected message type {kind} during COPY from stdin")
             rows.data += body
             if len(rows.data) >= due or kind == "c":
-                self._pieces.append(await computed(work, len(rows.data), self._converted, kind == "c"))
-                self._held.take(len(self._pieces[-1]))
+                is_large = self._bytes > self._held.left // 4
+                self._keep(await computed(work, len(rows.data), self._converted, kind == "c", is_large))
                 due = _PIECE_BYTES + 2 * len(rows.data)
                 if len(rows.data) > limits.message_bytes_max:
                     raise errors.error(wire.TOO_LARGE, f"a row of COPY has at most {limits.message_bytes_max:,} bytes")
 
-    def _converted(self, is_last: bool) -> bytes:
-        found = self._rows.take_plain(self._by_columns)
+    def _keep(self, piece: Piece | bytes) -> None:
+        size = len(piece.text if isinstance(piece, Piece) else piece)
+        self._pieces.append(piece)
+        self._bytes += size
+        self._held.take(size)
+
+    def _converted(self, is_last: bool, compresses: bool) -> Piece | bytes:
+        cells = self._rows.take_many()
         try:
-            for cells in self._rows.take(is_last=is_last):
-                pairs = zip(self._decoders, cells, strict=True)
-                found += [None if cell is None else decode(cell) for decode, cell in pairs]
+            for row in self._rows.take(is_last=is_last):
+                cells += row
         except Error as e:
-            e.add_note(f"COPY {self._request.insert.namespace}, line {self._rows.line}")
+            self._values(cells)  # an error in an earlier line comes first
+            self._note_line(e, self._rows.line)
             raise
-        return bytes(encode_values(found).SerializeToString()) if found else b""
+        if not cells:
+            return b""
+        piece: Piece | bytes | None = self._speller.piece(cells) if self._speller else None
+        if not isinstance(piece, Piece):
+            piece = bytes(encode_values(self._values(cells)).SerializeToString())
+        elif compresses:
+            piece = piece.compressed()
+        self._lines_done = self._rows.line
+        return piece
+
+    def _values(self, cells: list[bytes | None]) -> list[Any]:
+        """Decode the cells of the rows after the last piece. An error names the first wrong line."""
+        width = len(self._types)
+        with suppress(Error):
+            if not self._format.is_binary:
+                return self._by_columns(cells)
+        found: list[Any] = []
+        try:
+            for decode, cell in zip(cycle(self._decoders), cells):
+                found.append(None if cell is None else decode(cell))
+        except Error as e:
+            self._note_line(e, self._lines_done + len(found) // width + 1)
+            raise
+        return found
+
+    def _note_line(self, error: Error, line: int) -> None:
+        error.add_note(f"COPY {self._request.insert.namespace}, line {line}")
 
     def _by_columns(self, cells: list[bytes | None]) -> list[Any]:
         found: list[Any] = [None] * len(cells)
@@ -137,6 +184,7 @@ class _Load:
 
     async def keep_only(self, wanted: RowFilter) -> None:
         for at, piece in enumerate(self._pieces):
+            assert isinstance(piece, bytes)
             kept = await wanted.passing(decode_values(pb.Values.FromString(piece), intervals=True))
             self._pieces[at] = encode_values(kept).SerializeToString() if kept else b""
 
@@ -146,15 +194,21 @@ class _Load:
 
     async def _insert(self, transaction: Transaction, call: Call) -> Result:
         count = 0
+        insert: Callable[..., Awaitable[Result]] = function_of("insert")
         for piece in filter(None, self._pieces):
             request = pb.Request()
             request.CopyFrom(call.request)
-            request.insert.values.ParseFromString(piece)
+            if isinstance(piece, Piece):
+                # the history shows whether there was more than one row, but no values
+                encode_values([None] * len(piece.fields) * min(piece.rows, 2), request.insert.values)
+            else:
+                request.insert.values.ParseFromString(piece)
             if not self._session.has_own_limit:
                 call.work.renew(self._session.limit_s)
             await call.work.turn()
             own = call.other(request, call.lane, call.principal, call.work)
-            count += (await function_of("insert")(transaction, own)).row_count
+            source = piece.source if isinstance(piece, Piece) else source_of
+            count += (await insert(transaction, own, source=source)).row_count
         return Result(row_count=count)
 
     def close(self) -> None:

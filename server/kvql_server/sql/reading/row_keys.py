@@ -27,10 +27,13 @@ def key_of(pieces: Iterable[Any]) -> str:
 
 def keys_of(columns: Sequence[Sequence[Any]]) -> list[str]:
     """Return the keys of many rows, whose primary keys are given column by column."""
-    first = columns[0]
-    if len(columns) == 1 and set(map(type, first)) == {int} and min(first) >= 0 and max(first) < _PADDED_END:
-        return [str(number).zfill(12) for number in first]
+    if all(map(_are_padded, columns)) and len(columns) * 13 <= KEY_BYTES_MAX:
+        return list(map(":".join(["%012d"] * len(columns)).__mod__, zip(*columns, strict=True)))
     return list(map(key_of, zip(*columns, strict=True)))
+
+
+def _are_padded(column: Sequence[Any]) -> bool:
+    return set(map(type, column)) == {int} and min(column) >= 0 and max(column) < _PADDED_END
 
 
 def _part(piece: Any) -> str:

@@ -22,6 +22,14 @@ from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.statements.constraints import defaults
 
 
+class Members(list[str]):
+    """The JSON texts of a column's members, which have passed ``assigned`` already."""
+
+    def decoded(self) -> list[Any]:
+        members: list[Any] = json_python(Json(f"[{','.join(self)}]"))
+        return members
+
+
 def conform(
     fields: Sequence[Field],
     value: Any,
@@ -130,27 +138,34 @@ def build_all(
     fields: Sequence[Field], given: Mapping[str, Sequence[Any]], now: int, rules: Rules
 ) -> tuple[list[Json], dict[str, Any]]:
     """Do the same as ``build`` for many rows, which are given column by column. Also return the converted columns.
-    Errors have no position."""
+    ``Members`` stay as they are. Errors have no position."""
     pieces: dict[str, Any] = {}
     count, names, columns = len(next(iter(given.values()))), list[str](), list[Iterable[str]]()
     for field in fields:
         if field.generated or not (field.name in given or field.not_null or field.default):
             continue
         column = given.get(field.name)
+        names.append(member_text(field.name).replace("%", "%%") + ": %s")
+        if type(column) is Members:
+            pieces[field.name] = column
+            columns.append(column)
+            continue
         if column is None:
             column = [default_of(field, now, rules.zone) for _ in range(count)]
         else:
             column = assigned_all(field, column, rules)
-        names.append(_text(field.name).replace("%", "%%") + ": %s")
         pieces[field.name], kinds = column, set(map(type, column))
         is_ascii = kinds == {str} and all(map(str.isascii, column))
-        columns.append(column if kinds == {int} else map(encode_basestring if is_ascii else _text, column))
+        columns.append(column if kinds == {int} else map(encode_basestring if is_ascii else member_text, column))
     return list(map(Json, map(f"{{{', '.join(names)}}}".__mod__, zip(*columns, strict=True)))), pieces
 
 
-def _text(piece: Any) -> str:
+def member_text(piece: Any) -> str:
+    """Return the JSON text for a result of ``assigned``."""
     if piece is None:
         return "null"
+    if type(piece) is str and piece.isascii():
+        return encode_basestring(piece)
     if type(piece) in (int, bool, Decimal) and "E" not in (text := str(piece)):
         return text.lower()
     return Json.dump([piece]).text[1:-1]

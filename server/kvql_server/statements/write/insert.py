@@ -30,7 +30,7 @@ from kvql_server.sql.reading.explain import Stage, explained, with_totals
 from kvql_server.statements.keys import exists
 from kvql_server.statements.write.admission import Admission
 from kvql_server.statements.write.assignments import Assignments, time_of
-from kvql_server.statements.write.insert_rows import Proposed, Source, source_of
+from kvql_server.statements.write.insert_rows import Proposed, Source, SourceOf, source_of
 from kvql_server.statements.write.returning import Change, Returning
 from kvql_server.statements.write.runs import DEFAULT_TTL
 from kvql_server.statements.write.wrong_names import WrongNames
@@ -143,15 +143,16 @@ class Conflicts:
         return [*expressions.notices(self.builder), *self.updates.new_fields.notices()]
 
 
-async def insert(transaction: Transaction, call: Call) -> Result:
-    """Carry out ``INSERT INTO ns …``: insert all rows in one commit. Create the namespace if it does not exist."""
+async def insert(transaction: Transaction, call: Call, source: SourceOf = source_of) -> Result:
+    """Carry out ``INSERT INTO ns …``: insert all rows in one commit. Create the namespace if it does not exist.
+    COPY passes a ``source`` for rows that are not in the request."""
     if call.work.yields or len(call.request.insert.values.types) < _MANY_VALUES:
-        return await _insert(transaction, call)
+        return await _insert(transaction, call, source)
     with garbage.without_collector():  # it would take a fifth of a program's load
-        return await _insert(transaction, call)
+        return await _insert(transaction, call, source)
 
 
-async def _insert(transaction: Transaction, call: Call) -> Result:
+async def _insert(transaction: Transaction, call: Call, source: SourceOf) -> Result:
     started = time.perf_counter()
     command = call.request.insert
     if command.ttl_ms:
@@ -165,7 +166,7 @@ async def _insert(transaction: Transaction, call: Call) -> Result:
     if command.separate_rows and command.resolution == "REPLACE" and _replaces_related_rows(record):
         raise _not_together()
     transaction.will_read(("value", "key.ttl"))
-    with closing(await source_of(transaction, call, namespace, record)) as rows:
+    with closing(await source(transaction, call, namespace, record)) as rows:
         stage = Stage("insert", f"{rows.shown} into namespace {namespace}{_shown(command)}".strip())
         if call.request.mode == pb.MODE_EXPLAIN:
             return explained([*rows.stages, stage])

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from copy import copy
 from datetime import timedelta
 from decimal import Decimal
@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
 
 from kvql import errors
 from kvql.codec import decode_values
-from kvql.dialects import KVQL, Dialect
+from kvql.dialects import KVQL, Dialect, dialect_of
 from kvql.errors import Error
 from kvql.names import counted, exact, is_slip, listed, short
 from kvql.result import Notice, Result
@@ -31,6 +31,7 @@ from kvql_server.sql.expressions import Builder, Item, Scope
 from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.execution import placed
 from kvql_server.sql.expressions.fields import plain
+from kvql_server.sql.expressions.library.assigning import of_member
 from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.scope import nearest_column, retired, retired_names
@@ -38,6 +39,7 @@ from kvql_server.sql.expressions.trees import QUERIES, Slot, of_slot
 from kvql_server.sql.reading.explain import Stage
 from kvql_server.sql.reading.row_keys import key_of, keys_of
 from kvql_server.statements.constraints import declared, defaults
+from kvql_server.statements.constraints.declared import Members
 from kvql_server.statements.keys import many
 from kvql_server.statements.read import select
 from kvql_server.statements.write.admission import Admission
@@ -87,6 +89,9 @@ class Source(Protocol):
     def close(self) -> None: ...
 
 
+SourceOf: TypeAlias = Callable[[Transaction, Call, str, Namespace], Awaitable[Source]]
+
+
 async def source_of(transaction: Transaction, call: Call, namespace: str, record: Namespace) -> Source:
     """Return the rows of an INSERT. Raise an error if they do not fit the columns of the statement."""
     if call.request.insert.HasField("select"):
@@ -106,6 +111,16 @@ def constant_keys(command: pb.InsertCommand, record: Namespace) -> list[str] | N
     if record.fields and any(type(key) is pb.Expression and defaults.is_word(key) for key in keys):
         return None
     return [key for key in keys if isinstance(key, str)]
+
+
+def named_fields(request: pb.Request, record: Namespace) -> list[Field] | None:
+    """Return the columns for which an INSERT has values. Return None unless a row stores each of them as it is."""
+    command = request.insert
+    stored = {field.name: field for field in record.fields if not field.generated}
+    names = _columns(command, record, command.width, dialect_of(request))
+    if record.view is not None or not stored.keys() >= set(names):
+        return None
+    return [stored[name] for name in names]
 
 
 class Converter:
@@ -147,6 +162,34 @@ class Converter:
             for row in some[len(done) :]:
                 await call.work.turn()
                 out.append(self.row(1 + step * len(out), row, *self.times))
+        return out
+
+    async def members(self, transaction: Transaction, call: Call, columns: Sequence[Members]) -> list[Proposed]:
+        """Do the same as ``rows`` for the ``named`` columns of a COPY, whose values are converted already."""
+        count = len(columns[0])
+        numbers: dict[str, list[Any]] = {}
+        for field in self.counted:
+            if field.name not in self.named:
+                from kvql_server.statements.write.sequences import fill
+
+                numbers[field.name] = [None] * count
+                await fill(transaction, call, field.sequence, numbers[field.name], None)
+        out: list[Proposed] = []
+        for start in range(0, count, PIECE_ROWS):
+            await call.work.turn()
+            within = slice(start, start + PIECE_ROWS)
+            own = [Members(column[within]) for column in columns]
+            filled = [column[within] for column in numbers.values()]
+            if done := self._built_rows(dict(zip(self.columns, [*own, *filled], strict=True))):
+                out += done
+                continue
+            values = [
+                [of_member(field, member) for member in column.decoded()]
+                for field, column in zip(filter(None, self.fields), own, strict=True)
+            ]
+            for row in zip(*values, *filled, strict=True):
+                await call.work.turn()
+                out.append(self.row(1 + len(out), row, *self.times))
         return out
 
     async def _numbered(self, transaction: Transaction, call: Call, rows: Sequence[Any]) -> list[Any]:
@@ -209,10 +252,8 @@ class Converter:
             raise
         return key, value, expires_at, timed
 
-    def _built_rows(self, rows: Sequence[Sequence[Any]]) -> list[Proposed]:
-        admission, given = self.admission, {name: [row[at] for row in rows] for at, name in enumerate(self.columns)}
-        if not given or any(object in set(map(type, column)) for column in given.values()):
-            return []
+    def _built_rows(self, given: Mapping[str, Sequence[Any]]) -> list[Proposed]:
+        admission = self.admission
         try:
             values, pieces = declared.build_all(admission.fields, given, self.times[0], self._rules)
             values = values if admission.complete is None else list(map(admission.complete, values))
@@ -223,7 +264,7 @@ class Converter:
             parts = [pieces.get(name, []) for name in self.primary_key.columns]
             if not all(parts):  # a generated column
                 return []
-            keys = keys_of(parts)
+            keys = keys_of([part.decoded() if type(part) is Members else part for part in parts])
         return list(zip(keys, values, repeat(None), repeat(False))) if values_are_valid(values, False) else []
 
     def _plain_rows(self, rows: Sequence[Sequence[Any]]) -> list[Proposed]:
@@ -231,7 +272,9 @@ class Converter:
         if len(rows) < _MANY:
             return []
         if self.admission.fields and set(self.columns).isdisjoint(_SYSTEM_COLUMNS.values()):
-            return self._built_rows(rows)
+            given = {name: [row[at] for row in rows] for at, name in enumerate(self.columns)}
+            has_default = any(object in set(map(type, column)) for column in given.values())
+            return self._built_rows(given) if given and not has_default else []
         if self.columns != [KEY, VALUE]:
             return []
         keys, values = zip(*rows, strict=True)

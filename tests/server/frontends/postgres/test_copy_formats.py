@@ -1,4 +1,4 @@
-"""Plain rows of COPY are split together, with the same results as one by one."""
+"""Many rows of COPY are split together, with the same results as one by one."""
 
 import random
 
@@ -7,7 +7,7 @@ from kvql_server.frontends.postgres.copy_formats import Format, Rows
 
 from kvql.errors import Error
 
-USUAL = [b"", b"1", b"ab", b"\\N", b"-"]
+USUAL = [b"", b"1", b"ab", b"\\N", b"-", b'""', b'"-"', b'a"b""c"d', b"a\\tb"]
 UNUSUAL = [b"\\", b"\\.", b"\\\\N", b'"', b'""', b'"a,\n"', b"\r", b"\n", b"\t", b",", b"\n\\.\n"]
 
 
@@ -19,7 +19,7 @@ def read(form: Format, pieces: list[bytes], *, together: bool) -> tuple[object, 
     try:
         for number, piece in enumerate(pieces, 1):
             rows.data += piece
-            taken = rows.take_plain(list) if together else []
+            taken = rows.take_many() if together else []
             plain += len(taken)
             cells += taken + [cell for row in rows.take(is_last=number == len(pieces)) for cell in row]
     except Error as e:
@@ -29,7 +29,16 @@ def read(form: Format, pieces: list[bytes], *, together: bool) -> tuple[object, 
 
 @pytest.mark.parametrize(
     "options",
-    [{}, {"null": "-"}, {"null": "\\"}, {"header": True}, {"format": "csv"}, {"format": "csv", "null": "\\N"}],
+    [
+        {},
+        {"null": "-"},
+        {"null": "\\"},
+        {"header": True},
+        {"format": "csv"},
+        {"format": "csv", "null": "\\N"},
+        {"format": "csv", "null": "-", "force_null": "a"},
+        {"format": "csv", "escape": "\\"},
+    ],
 )
 def test_rows_are_the_same_together_and_one_by_one(options):
     rng = random.Random(1)
@@ -38,7 +47,8 @@ def test_rows_are_the_same_together_and_one_by_one(options):
     for _ in range(500):
         form = Format(options, "abc"[: rng.randint(1, 3)])
         lines = [[rng.choice(USUAL if rng.random() < 0.9 else UNUSUAL) for _ in form.names] for _ in range(4)]
-        data = b"\n".join(map(delimiter.join, lines)) + rng.choice([b"", b"\n"])
+        end = rng.choice([b"\n", b"\n", b"\r\n"])
+        data = end.join(map(delimiter.join, lines)) + rng.choice([b"", end])
         cut = rng.randrange(len(data))
         *expected, _ = read(form, [data[:cut], data[cut:]], together=False)
         *found, count = read(form, [data[:cut], data[cut:]], together=True)

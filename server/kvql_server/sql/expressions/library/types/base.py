@@ -7,6 +7,7 @@ NULL.
 
 from __future__ import annotations
 
+import re
 import struct
 from collections.abc import Callable, Sequence
 from functools import cached_property, lru_cache
@@ -216,6 +217,11 @@ class DataType:
         parsed = {cell: self.parse_parameter(cell) for cell in set(cells)}
         return list(map(parsed.__getitem__, cells))
 
+    def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
+        """Return the JSON texts that a column of this type stores for some text forms of COPY, under PostgreSQL's
+        rules. Return None if there is no faster way for these, or if one is wrong."""
+        return None
+
     # ── the catalog ───────────────────────────────────────────────────────────────────────────────────────────────
 
     def described(self) -> dict[str, int | None]:
@@ -336,6 +342,17 @@ def decoded(data: bytes) -> str:
     except UnicodeDecodeError as e:
         wrong = data[e.start]
     raise errors.error("22021", f'invalid byte sequence for encoding "UTF8": 0x{wrong:02x}')
+
+
+def all_match(pattern: bytes, cells: Sequence[bytes]) -> bool:
+    """Return whether each cell matches a regular expression as a whole. This must not match a line break."""
+    lines = b"\n".join(cells) + b"\n"
+    return lines.count(b"\n") == len(cells) and re.fullmatch(b"(?:%b\n|(?!))*+" % pattern, lines) is not None
+
+
+def in_quotes(cells: Sequence[bytes], ending: bytes = b"") -> list[bytes]:
+    """Return the JSON strings for texts that need no escapes, each with an ending."""
+    return (b'"' + (ending + b'"\n"').join(cells) + ending + b'"').split(b"\n")
 
 
 def sized(data: bytes) -> bytes:

@@ -12,12 +12,14 @@ from typing import Any, ClassVar, Final
 
 from kvql import errors
 from kvql.values import DECIMAL_DIGITS_MAX, EXACT, INTEGER_MAX, INTEGER_MIN, Type, check_decimal
-from kvql_server.sql.expressions.library.types.base import Conversion, DataType, define, invalid, refused
+from kvql_server.sql.expressions.library.types.base import Conversion, DataType, all_match, define, invalid, refused
 
 _LONG: Final = 1_100
 """The maximum length, in characters, of a text that can be cast to DECIMAL: 1,000 digits, a sign, a point and an
 exponent."""
 _LONG_NUMBER: Final = re.compile(rf"(?=.{{{_LONG + 1}}})[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]+)?")
+_PLAIN_SCALE_MAX: Final = 6
+"""With more digits after the point, a row stores a small number with an exponent."""
 _NUMERIC_HEAD: Final = struct.Struct("!HhHH")
 _INFINITE_SIGNS: Final[dict[Any, int]] = {math.inf: 0xD000, -math.inf: 0xF000}
 """No DECIMAL is infinite. Where ``extract`` must give such a ``numeric``, it gives the FLOAT."""
@@ -125,6 +127,9 @@ class Signed(Integer):
             return list(map(int, cells))
         return super().parse_parameters(cells)
 
+    def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
+        return cells if all_match(b"(?:-?[1-9][0-9]{0,%d}+|0)" % (self.safe_digits - 1), cells) else None
+
     def described(self) -> dict[str, int | None]:
         return {"numeric_precision": 8 * self.sql.size, "numeric_precision_radix": 2, "numeric_scale": 0}
 
@@ -205,6 +210,18 @@ class Numeric(Number):
 
     def adapter(self, source: DataType) -> Conversion | None:
         return f"{{:.{source.digits}g}}".format if isinstance(source, Float) else None
+
+    def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
+        if self.sql.arguments:
+            precision, scale = (*self.sql.arguments, 0)[:2]
+            fraction = rb"\.[0-9]{%d}" % scale if scale else b""
+        else:
+            precision, scale = 100, _PLAIN_SCALE_MAX
+            fraction = rb"(?:\.[0-9]{1,%d})?" % scale
+        if not 0 <= scale <= _PLAIN_SCALE_MAX or precision <= scale:
+            return None
+        whole = b"(?:-?[1-9][0-9]{0,%d}+|0|-0(?=\\.0*[1-9]))" % (precision - scale - 1)  # a zero loses its minus
+        return cells if all_match(whole + fraction, cells) else None
 
     def format_all(self, values: Sequence[Decimal]) -> str:
         text = "\0".join(map(str, values))
@@ -347,6 +364,11 @@ class Float8(Float):
 
     def adapter(self, source: DataType) -> Conversion | None:
         return _single if isinstance(source, Float4) else None
+
+    def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
+        if not all_match(rb"-?[0-9]{1,40}+(?:\.[0-9]{1,40}+)?(?:[eE][+-]?[0-9]{1,2})?", cells):
+            return None
+        return "\n".join(map(repr, map(float, cells))).encode().split(b"\n")
 
     def format_all(self, values: Sequence[float]) -> str:
         return "\0".join([repr(one).removesuffix(".0") if -1e15 < one < 1e15 else self.format(one) for one in values])

@@ -4,13 +4,25 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from json.encoder import encode_basestring
 from typing import Any, ClassVar, Final
 
+from kvql.errors import Error
 from kvql.values import Type, display
-from kvql_server.sql.expressions.library.types.base import Conversion, DataType, decoded, define, invalid, refused
+from kvql_server.sql.expressions.library.types.base import (
+    Conversion,
+    DataType,
+    decoded,
+    define,
+    in_quotes,
+    invalid,
+    refused,
+)
 
 _DISPLAYED: Final = (Type.NULL, Type.BOOLEAN, Type.INTEGER, Type.DECIMAL, Type.TEXT)
 """The types whose values become the same text under all rules."""
+_ESCAPED: Final = bytes(range(32)) + b'"\\'
+"""The characters that have an escape in a JSON string."""
 
 
 @define("text", oid=25, array_oid=1009, spellings="text,string,clob,ntext,tinytext,mediumtext,longtext")
@@ -42,6 +54,18 @@ class Text(DataType):
 
     def parse_parameter(self, data: bytes) -> str:
         return decoded(data)
+
+    def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
+        if self.sql.arguments and max(map(len, cells)) > self.sql.arguments[0]:
+            return None
+        joined = b" ".join(cells)
+        try:
+            decoded(joined)
+        except Error:
+            return None
+        if len(joined.translate(None, _ESCAPED)) == len(joined):
+            return in_quotes(cells)
+        return [encode_basestring(cell.decode()).encode() for cell in cells]
 
     def described(self) -> dict[str, int | None]:
         length = self.sql.arguments[0] if self.sql.modifier >= 0 else None
@@ -105,6 +129,9 @@ class Padded(Varchar):
 
     def format_all(self, values: Sequence[str]) -> None:
         return None
+
+    def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
+        return super().member_texts([cell.rstrip(b" ") for cell in cells])
 
     def _padded(self, text: str) -> str:
         return text.ljust(self.sql.arguments[0] if self.sql.arguments else 0)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 import struct
 from collections.abc import Sequence
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 from functools import partial
 from operator import attrgetter
 from typing import Any, ClassVar, Final
@@ -20,7 +20,17 @@ from kvql.values import Type, from_micros, quote, to_micros, utc
 from kvql.values.literals import spelt_timestamp
 from kvql.values.sql_types import Modifier
 from kvql.values.times import INFINITIES, INFINITY, MINUS_INFINITY, clock_text, infinity_text, is_infinite
-from kvql_server.sql.expressions.library.types.base import INT32, Conversion, DataType, Spelt, define, invalid, refused
+from kvql_server.sql.expressions.library.types.base import (
+    INT32,
+    Conversion,
+    DataType,
+    Spelt,
+    all_match,
+    define,
+    in_quotes,
+    invalid,
+    refused,
+)
 
 _EPOCH: Final = datetime(2000, 1, 1, tzinfo=UTC)
 """The binary forms count from this time."""
@@ -121,6 +131,21 @@ class Dated(Temporal):
         # a datetime would count as a moment, and be moved into the zone
         return self.format(value) if self.rules.zone and not self.is_moment else value
 
+    def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
+        if self.sql.arguments not in ((), (6,)) or not all_match(_ISO.pattern.encode(), cells):
+            return None
+        try:
+            times = list(map(datetime.fromisoformat, map(bytes.decode, cells)))
+            zones = set(map(attrgetter("tzinfo"), times))
+            if self.is_moment and None in zones and self.rules.zone:
+                return None
+            if not zones <= {None, UTC}:
+                times = [utc(time if self.is_moment else time.replace(tzinfo=None)) for time in times]
+        except (ValueError, Error):
+            return None
+        texts = "\n".join(map(datetime.isoformat, times)).replace("+00:00", "")
+        return in_quotes(texts.encode().split(b"\n"), b"Z")
+
 
 @define("date", oid=1082, array_oid=1182, size=4)
 class Date(Dated):
@@ -136,6 +161,16 @@ class Date(Dated):
     @property
     def narrows(self) -> bool:
         return True
+
+    def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
+        distinct = list(set(cells))
+        if not all_match(rb"\d{4}-\d\d-\d\d", distinct):
+            return None
+        try:
+            list(map(date.fromisoformat, map(bytes.decode, distinct)))
+        except ValueError:
+            return None
+        return in_quotes(cells, b"T00:00:00Z")
 
     def format_finite(self, value: datetime) -> str:
         return value.date().isoformat()

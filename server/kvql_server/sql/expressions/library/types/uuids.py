@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 
-from kvql_server.sql.expressions.library.types.base import Spelt, define
+from kvql_server.sql.expressions.library.types.base import Spelt, all_match, define, in_quotes
 
 
 @define("uuid", oid=2950, array_oid=2951, size=16)
@@ -17,6 +18,9 @@ class Uuid(Spelt):
             raise ValueError
         digits = digits.replace("-", "").lower()
         return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
+
+    def member_texts(self, cells: Sequence[bytes]) -> Sequence[bytes] | None:
+        return in_quotes(cells) if all_match(b"[0-9a-f]{8}-(?:[0-9a-f]{4}-){3}[0-9a-f]{12}", cells) else None
 
     def pack(self, value: str) -> bytes:
         return bytes.fromhex(self.spell(value).replace("-", ""))

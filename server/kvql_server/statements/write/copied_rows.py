@@ -1,0 +1,144 @@
+"""Convert the cells of COPY to the JSON texts that rows store, a column at a time, and give these rows to INSERT.
+
+Cells are converted while they arrive, before the statement has a transaction. ``Speller`` accepts only pieces whose
+cells all fit their columns. Other pieces become the values of an ordinary INSERT, which reports the error.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import AsyncIterator, Callable, Sequence
+from typing import Any, Final, NamedTuple
+
+from kvql.errors import Error
+from kvql.result import Notice
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values.sql_types import SqlType, named
+from kvql_server.catalog.records import Field, Namespace
+from kvql_server.request.context import Call
+from kvql_server.sql.expressions.library import types
+from kvql_server.sql.expressions.library.assigning import assigned_all, of_member
+from kvql_server.sql.expressions.library.environment import rules_of
+from kvql_server.sql.expressions.postgres.assignments import for_any_constant
+from kvql_server.sql.reading.explain import Stage
+from kvql_server.statements.constraints.declared import Members, member_text
+from kvql_server.statements.write.insert_rows import Converter, Proposed, Source, Values, named_fields
+from kvql_server.transaction import Transaction
+
+_AFTER_CELL: Final = b"\n"
+_AFTER_COLUMN: Final = b"\t"
+"""The JSON text of a member contains neither of these."""
+
+
+class Piece(NamedTuple):
+    """Some rows, as the members of the columns ``fields``."""
+
+    fields: Sequence[Field]
+    rows: int
+    text: bytes
+    is_compressed: bool = False
+
+    def compressed(self) -> Piece:
+        return self._replace(text=zlib.compress(self.text, 1), is_compressed=True)
+
+    async def source(self, transaction: Transaction, call: Call, namespace: str, record: Namespace) -> Source:
+        """Take the place of ``insert_rows.source_of``."""
+        text = await call.work.aside(zlib.decompress, self.text) if self.is_compressed else self.text
+        columns = []
+        for column in text.split(_AFTER_COLUMN):
+            await call.work.turn()
+            columns.append(Members(column.decode().split(_AFTER_CELL.decode())))
+        if named_fields(call.request, record) == self.fields:
+            return Copied(transaction, call, Converter(transaction, call, namespace, record, len(columns)), columns)
+        # the table was altered while the rows arrived
+        values: list[Any] = [None] * (self.rows * len(columns))
+        for at, (field, members) in enumerate(zip(self.fields, columns, strict=True)):
+            await call.work.turn()
+            values[at :: len(columns)] = [of_member(field, member) for member in members.decoded()]
+        return Values(transaction, call, namespace, record, values)
+
+
+class Speller:
+    """Converts cells for the columns of one COPY. Any thread may use it."""
+
+    def __init__(
+        self, request: pb.Request, fields: Sequence[Field], decoders: Sequence[Callable[[bytes], Any]], is_binary: bool
+    ) -> None:
+        self._rules = rules_of(request)
+        self._fields = fields
+        self._decoders = decoders
+        self._is_binary = is_binary
+
+    @classmethod
+    def of(
+        cls,
+        request: pb.Request,
+        record: Namespace,
+        given: Sequence[SqlType],
+        decoders: Sequence[Callable[[bytes], Any]],
+        is_binary: bool,
+    ) -> Speller | None:
+        """Return None unless the INSERT names only plain columns, and its ``decoders`` read values of their types."""
+        fields = named_fields(request, record)
+        if fields is None or [named(field.type).oid for field in fields] != [sql.oid for sql in given]:
+            return None
+        return cls(request, fields, decoders, is_binary)
+
+    def piece(self, cells: Sequence[bytes | None]) -> Piece | None:
+        """Convert the cells of whole rows. Return None if one is wrong."""
+        width = len(self._fields)
+        try:
+            columns = [_AFTER_CELL.join(self._column(at, cells[at::width])) for at in range(width)]
+        except Error:
+            return None
+        return Piece(self._fields, len(cells) // width, _AFTER_COLUMN.join(columns))
+
+    def _column(self, at: int, cells: Sequence[Any]) -> Sequence[bytes]:
+        field = self._fields[at]
+        present = [cell for cell in cells if cell is not None] if None in cells else cells
+        if self._is_binary or not present or (field.not_null and present is not cells):
+            return self._one_by_one(at, cells)
+        texts = types.of(named(field.type, field.arguments), self._rules).member_texts(present)
+        if texts is None:
+            return self._one_by_one(at, cells)
+        if present is cells:
+            return texts
+        rest = iter(texts)
+        return [b"null" if cell is None else next(rest) for cell in cells]
+
+    def _one_by_one(self, at: int, cells: Sequence[bytes | None]) -> list[bytes]:
+        """Take the steps of an INSERT, once for each different cell."""
+        field = self._fields[at]
+        decode = self._decoders[at]
+        distinct = dict.fromkeys(cells)
+        # no decoder returns a word such as 'now', so the time of the statement does not matter
+        values = [
+            None if cell is None else for_any_constant(field.type, self._rules, decode(cell), 0) for cell in distinct
+        ]
+        members = assigned_all(field, values, self._rules)
+        texts = dict(zip(distinct, map(str.encode, map(member_text, members)), strict=True))
+        return list(map(texts.__getitem__, cells))
+
+
+class Copied:
+    """The rows of a piece. Implements ``insert_rows.Source``."""
+
+    def __init__(self, transaction: Transaction, call: Call, convert: Converter, columns: list[Members]) -> None:
+        self.base = 0
+        self.shown = ""
+        self.stages: list[Stage] = []
+        self.notices: list[Notice] = []
+        self._transaction = transaction
+        self._call = call
+        self._convert = convert
+        self._columns = columns
+        self._rows: list[Proposed] = []
+
+    async def read(self) -> None:
+        self._rows = await self._convert.members(self._transaction, self._call, self._columns)
+
+    async def pages(self) -> AsyncIterator[list[Proposed]]:
+        yield self._rows
+
+    def close(self) -> None:
+        """Do nothing, because ``read`` leaves nothing open."""
