@@ -124,6 +124,10 @@ def formula_in(path: tuple[str, ...]) -> str:
     return path[1] if len(path) == 2 and path[0] == FORMULA else ""
 
 
+BY_MEMBERS: Final = "m"
+"""The id of an index ``USING gin`` begins with this letter, unless a release has built it with one entry for a pair."""
+
+
 class Index(msgspec.Struct, frozen=True, cache_hash=True, omit_defaults=True):
     """An index that CREATE INDEX has declared. ``paths`` are the paths of the indexed fields in the JSON values:
     ``address.city`` is ``("address", "city")``, and the whole value is ``()``."""
@@ -147,7 +151,7 @@ class Index(msgspec.Struct, frozen=True, cache_hash=True, omit_defaults=True):
     included: tuple[str, ...] = ()
     """The columns after INCLUDE. They are only shown, and so are all the attributes below."""
     method: str = ""
-    """The word after USING, or empty for btree."""
+    """The word after USING, or empty for btree. Only ``gin`` has an effect: see ``expressions.member_terms``."""
     collations: tuple[str, ...] = ()
     """One for each path, or none. So are the ``operators``, which name operator classes."""
     operators: tuple[str, ...] = ()

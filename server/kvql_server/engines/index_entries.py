@@ -56,6 +56,17 @@ class Definition(NamedTuple):
     """The members of a JSON object on which alone its term depends, if this is known."""
     many_terms: Callable[[Sequence[Any]], list[Any] | None] | None = None
     """Return the terms of many values faster than ``term``, or None if they are unusual."""
+    has_several: bool = False
+    """Whether a pair can have several entries. ``term`` then joins their terms with ``END``. It is never unique."""
+    former: Definition | None = None
+    """The index as an earlier release has made it, for an engine that does not build indexes again by itself."""
+
+    def entries(self, terms: Sequence[str | None], keys: Sequence[str]) -> list[str]:
+        """Return the entries of pairs with these terms."""
+        pairs = zip(terms, keys, strict=True)
+        if self.has_several:
+            return [entry for term, key in pairs for entry in entries_of_pair(term, key)]
+        return [f"{term}\0{key}" for term, key in pairs if term is not None]
 
     def terms(self, keys: Sequence[str], values: Sequence[Any]) -> list[str | None]:
         found = self.many_terms(values) if self.many_terms is not None and len(values) >= _MANY else None
@@ -65,6 +76,11 @@ class Definition(NamedTuple):
 def entries_of(term: str) -> tuple[str, str]:
     """Return the range of the entries that have this term."""
     return term + END, term + AFTER
+
+
+def entries_of_pair(term: str | None, key: str) -> list[str]:
+    """Return the entries of a pair, for a result of ``Definition.term``."""
+    return [] if term is None else [one + END + key for one in term.split(END)]
 
 
 def term_of(entry: str) -> str:
@@ -182,6 +198,9 @@ class Index:
         before = None if old is None else self.term_at(key, old)
         after = None if new is None else self.term_at(key, new)
         size = self.bytes
+        if self.definition.has_several:
+            self._change_several(key, before, after, revision)
+            return self.bytes - size
         if before is not None:
             if before != after:
                 self._remove(before, key)
@@ -191,8 +210,21 @@ class Index:
             self._note(after + END + key, revision)
         return self.bytes - size
 
+    def _change_several(self, key: str, before: str | None, after: str | None, revision: int) -> None:
+        old, new = set(entries_of_pair(before, key)), set(entries_of_pair(after, key))
+        for entry in old - new:
+            self._remove(term_of(entry), key)
+        for entry in new if self.is_stored else new - old:
+            self.add(term_of(entry), key)
+        for entry in old | new:
+            self._note(entry, revision)
+
     def add(self, term: str, key: str) -> None:
         """Add a pair, unless it is in the index already."""
+        if END in term:
+            for one in term.split(END):
+                self.add(one, key)
+            return
         entry = term + END + key
         is_second = self.unique and not (self.is_stored or self.enforced) and not is_null(term) and self.has(term)
         if self.entries.add(entry):
@@ -205,7 +237,7 @@ class Index:
         """Add the new pairs of the newest commit, or of a run that ends at ``revision``: no transaction begins inside a
         run. Return by how many bytes the index has grown."""
         size, recent = self.bytes, self._recent
-        entries = [f"{term}\0{key}" for term, key in zip(terms, keys, strict=True) if term is not None]
+        entries = self.definition.entries(terms, keys)
         if self.unique and not self.enforced:
             for entry in entries:
                 self.add(term_of(entry), key_of(entry))
@@ -333,7 +365,10 @@ class Index:
         earlier = [entry for entry in changed if any(within(entry, *one) for one in search.ranges)] if changed else []
         if len(entries) > limit or len(earlier) > search.changed_max:
             return None
-        return Found([one.partition(END)[2] for one in entries], earlier and list(map(key_of, earlier)), rest)
+        keys = [one.partition(END)[2] for one in entries]
+        if self.definition.has_several:
+            keys = list(dict.fromkeys(keys))
+        return Found(keys, earlier and list(map(key_of, earlier)), rest)
 
     def distinct(self, known: Callable[[Index], SortedTexts]) -> tuple[float, ...]:
         """Return the figures of ``index_figures`` for the ``known`` entries. They are kept while few entries change."""

@@ -2,7 +2,8 @@
 
 An index is a sorted set of *entries*. Each pair has one entry: the *term* of the pair, the character ``END``, and the
 key. The term is a text that the caller computes from the indexed fields. Pairs with equal fields have equal terms, and
-the terms are sorted as the fields are. So the pairs with certain fields are a range of entries.
+the terms are sorted as the fields are. So the pairs with certain fields are a range of entries. In an index of the
+members of documents, a pair has several entries.
 
 An index shows the newest state only. ``find`` also returns the pairs that have changed since the snapshot of the
 caller, who must read all of them from the snapshot and check the condition again. A store in a folder also keeps
@@ -17,7 +18,7 @@ from typing import Any, Final, Protocol, TypeAlias
 
 from kvql_server.engines import base
 from kvql_server.engines.base import Clear, Duplicate, IndexUnchanged, NoDuplicates, Write
-from kvql_server.engines.index_entries import AFTER, END, Definition, Found, Index, Search, is_null
+from kvql_server.engines.index_entries import AFTER, Definition, Found, Index, Search, entries_of_pair, is_null
 from kvql_server.engines.sorted_texts import SortedTexts
 from kvql_server.engines.unique import Check
 
@@ -173,8 +174,7 @@ class Indexes:
         for key in (key for key in self.pairs.live_keys(namespace) if isinstance(key, str)):
             entry = self.pairs.live(namespace, key)
             term = None if entry is None else index.term_at(key, entry)
-            if term is not None:
-                entries.append(term + END + key)
+            entries += entries_of_pair(term, key)
         entries.sort()
         self.pairs.add_bytes(namespace, index.load(entries))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from kvql_server.engines.base import Put
-from kvql_server.engines.index_entries import END, Definition, Found, Search, entries_of, key_of
+from kvql_server.engines.index_entries import Definition, Found, Search, entries_of, entries_of_pair, key_of
 from kvql_server.engines.sorted_texts import SortedTexts
 from kvql_server.transaction.write_set import PAGE_WRITES, WriteSet, in_memory
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 class OwnIndex:
     """The entries of one index for the pairs that a transaction has written. Call ``advance`` before each use."""
 
-    __slots__ = ("_at", "_entry_of", "_index", "_keys", "_spilled", "_storage", "_writes", "entries")
+    __slots__ = ("_at", "_index", "_keys", "_spilled", "_storage", "_term_of", "_writes", "entries")
 
     def __init__(self, writes: WriteSet, storage: str, index: Definition) -> None:
         self._writes, self._storage, self._index = writes, storage, index
@@ -26,7 +26,7 @@ class OwnIndex:
     def _begin(self) -> None:
         self._keys = self._writes.follow(self._storage)
         self._at = 0
-        self._entry_of: dict[str, str] = {}
+        self._term_of: dict[str, str] = {}
         self.entries = SortedTexts()
         if self._writes.is_spilled:
             from kvql_server.transaction.spilled_index import SpilledEntries
@@ -39,14 +39,15 @@ class OwnIndex:
             self._begin()
         if self._spilled is not None and self._spilled.advance():
             return True
-        own, entry_of, entries = in_memory(self._writes.of(self._storage)), self._entry_of, self.entries
+        own, term_of, entries = in_memory(self._writes.of(self._storage)), self._term_of, self.entries
         keys = self._keys[self._at : self._at + PAGE_WRITES]
         for key in keys:
-            if key in entry_of:
-                entries.remove(entry_of[key])
+            for entry in entries_of_pair(term_of[key], key) if key in term_of else ():
+                entries.remove(entry)
             if isinstance(write := own.get(key), Put) and (term := self._index.term(key, write.value)) is not None:
-                entry_of[key] = entry = term + END + key
-                entries.add(entry)
+                term_of[key] = term
+                for entry in entries_of_pair(term, key):
+                    entries.add(entry)
         self._at += len(keys)
         return self._at < len(self._keys)
 

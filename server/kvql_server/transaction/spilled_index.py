@@ -8,7 +8,7 @@ from itertools import islice
 from typing import Any
 
 from kvql_server.engines.base import Put
-from kvql_server.engines.index_entries import AFTER, END, PART, Definition, key_of, term_of
+from kvql_server.engines.index_entries import AFTER, PART, Definition, key_of, term_of
 from kvql_server.engines.sorted_texts import SortedTexts
 from kvql_server.transaction.batches import Batch, Batches
 from kvql_server.transaction.spilled import SpilledDict
@@ -57,8 +57,7 @@ class SpilledEntries(SortedTexts):
                 for _, writes in own.stored.pages([batch]):
                     puts = [one for one in writes if isinstance(one, Put)]
                     keys = [put.key for put in puts]
-                    terms = zip(self._index.terms(keys, [put.value for put in puts]), keys, strict=True)
-                    entries += [term + END + key for term, key in terms if term is not None]
+                    entries += self._index.entries(self._index.terms(keys, [put.value for put in puts]), keys)
                     yield True
                 entries.sort()
                 self._made[batch.offsets[0]] = self._stored.add(entries, [None] * len(entries)) if entries else None

@@ -7,14 +7,16 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from kvql_server.engines.hashtable.frame_cache import Frames
+from kvql_server.engines.hashtable.layers import bulk_indexes, outlines
 from kvql_server.executor import direct, groups, prepared, repeated
 from kvql_server.frontends.local.session import LocalSession
 from kvql_server.frontends.postgres import copy_formats, repeating
 from kvql_server.request import memory
-from kvql_server.sql.operators import spilling, spools
+from kvql_server.sql.expressions import member_terms, restrictions
+from kvql_server.sql.operators import sources, spilling, spools
 from kvql_server.sql.operators.columnar import evaluation
 from kvql_server.sql.planning import access
-from kvql_server.sql.reading import index_choice, indexed
+from kvql_server.sql.reading import index_choice, indexed, members
 from kvql_server.sql.vectors import stored
 from kvql_server.statements.prepared import kept
 from kvql_server.statements.write import copied_rows, run_parts
@@ -24,6 +26,7 @@ from kvql.compiler import bulk, inserts, templates
 from kvql.transport import single_keys
 from tests.soak import columns
 from tests.twin.roads import doors, sending
+from tests.twin.roads.members import of_members
 
 Changes = dict[Any, dict[str, Any]]
 """New values for attributes of modules and classes."""
@@ -91,6 +94,8 @@ class Road:
     adds_indexes: bool = False
     reads_others: bool = False
     """Whether it reads other pairs than the general path. Then it may get other errors and notices from them."""
+    generate: Callable[..., Any] | None = None
+    """Makes its cases, if the usual ones would seldom take it."""
 
     @property
     def forms(self) -> tuple[bool, ...]:
@@ -160,6 +165,35 @@ _IN_LAYERS = Road(
     restarts=True,
 )
 
+_OVERFLOWING: Changes = _COLUMNS | {index_choice: {"FOUND_MAX": 1, "expected": lambda *_: 0}}
+_BY_MEMBERS = Road(
+    "members",
+    ((members, "_complete"), (restrictions, "_of_json"), _INDEX),
+    adds_indexes=True,
+    reads_others=True,
+    generate=of_members,
+)
+_WITH_INDEXES = (
+    Road(
+        "indexes, then columns",
+        ((sources.Scan, "_instead_of_index"),),
+        changes=_OVERFLOWING,
+        adds_indexes=True,
+        reads_others=True,
+    ),
+    replace(_BY_MEMBERS, name="members, prepared", proofs=((members, "_complete"), _IN_TRANSACTION), changes=_PREPARED),
+    replace(
+        _BY_MEMBERS,
+        name="members, in layers",
+        proofs=((members, "_complete"), (bulk_indexes, "_without"), (outlines, "_outline_of")),
+        changes=_SPILLED_WRITES | {member_terms: {"LEAVES_MAX": 5}},
+        in_folder=True,
+        restarts=True,
+    ),
+    replace(_BY_MEMBERS, name="members, MongoDB", proofs=((members, "_complete"), _INDEX), door=doors.OnMongo),
+    replace(_BY_MEMBERS, name="members, port", door=doors.Port, changes=_PREPARED),
+)
+
 ROADS = (
     *SENDING,
     *_STORING,
@@ -167,5 +201,6 @@ ROADS = (
     Road(
         "COPY, port", ((copied_rows.Copied, "__init__"), (copy_formats.Format, "_separated")), doors.Port, changes=_COPY
     ),
+    *_WITH_INDEXES,
     *[replace(road, name=f"{road.name}, port", door=doors.Port) for road in _STORING],
 )

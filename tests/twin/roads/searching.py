@@ -30,13 +30,15 @@ class Finding(NamedTuple):
 def search(seed: int, roads: Sequence[Road], taken: Counter) -> Iterator[Finding]:
     """Send a case down each of the roads. The generators take turns from seed to seed. ``taken`` counts the proofs of
     the roads, and their statements."""
-    for is_postgres, forms in dict.fromkeys([(one.is_postgres, one.forms) for one in roads]):
+    for kind in dict.fromkeys(map(_kind_of_cases, roads)):
+        is_postgres, forms, own = kind
         generators = generating.GENERATORS[is_postgres]
-        generate = generators[seed % len(generators)]
+        generate = generators[seed % len(generators)] if own is None else own
         if generate is generating.of_documents and len(forms) == 1:
             continue  # these roads are for writes, and it makes mostly queries
-        case = generate(Random(f"{seed} {is_postgres} {forms}"), forms)
-        fitting = [one for one in roads if (one.is_postgres, one.forms) == (is_postgres, forms)]
+        random = Random(f"{seed} {is_postgres} {forms}")
+        case = generate(random, forms) if own is None else own(random, forms, is_postgres=is_postgres)
+        fitting = [one for one in roads if _kind_of_cases(one) == kind]
         seen = {general: comparing.carry_out(case, general, taken) for general in {one.general for one in fitting}}
         for road in fitting:
             expected = seen[road.general]
@@ -45,6 +47,10 @@ def search(seed: int, roads: Sequence[Road], taken: Counter) -> Iterator[Finding
             found = comparing.compare(case, road, expected, taken)
             if found is not None:
                 yield Finding(f"seed {seed}, {generate.__name__}, road {road.name!r}", case, found)
+
+
+def _kind_of_cases(road: Road):
+    return road.is_postgres, road.forms, road.generate
 
 
 def shrunk(finding: Finding) -> Finding:

@@ -279,7 +279,7 @@ class Draft:
     async def _fetch_entries(self, index: Stored, moves: Sequence[Move]) -> None:
         places = []
         for number, (key, *pairs) in enumerate(moves, 1):
-            places += [index.place(key, pair.value) for pair in pairs if pair is not None]
+            places += [place for pair in pairs for place in index.places(key, pair)]
             await breathe(number)
         await self._fetch(places)
 
@@ -330,19 +330,18 @@ class Draft:
         """Add to ``puts`` the changes of entries. An entry is written even if its term stays, so that its revision
         shows each change of the pair."""
         for key, old, _ in moves:
-            place = None if old is None else index.place(key, old.value)
-            # the entry of an expired pair may belong to another one by now
-            if place is not None and (entry := self.present(place)) is not None and entry.value == key:
-                puts[place] = None
+            for place in index.places(key, old):
+                # the entry of an expired pair may belong to another one by now
+                if (entry := self.present(place)) is not None and entry.value == key:
+                    puts[place] = None
         # Unless the index is new, stored pairs may share a term (see ``engines.unique``). One of them has the entry.
         is_old = not is_cleared and not index.filled
         kept: set[str] = set()
-        for key, old, new in moves:
-            place = None if new is None else index.place(key, new.value)
-            if place is None or (new.expires_at is not None and new.expires_at <= self.now):
+        for (key, old, new), place in [(move, place) for move in moves for place in index.places(move[0], move[2])]:
+            if new.expires_at is not None and new.expires_at <= self.now:
                 continue
             other = puts[place] if place in puts else None if is_cleared else self._live(place)
-            if is_old and old is not None and index.place(key, old.value) == place:
+            if is_old and index.unique and old is not None and index.place(key, old.value) == place:
                 kept.add(key)
             if other is not None and other.value != key:
                 if key in kept and (puts.get(place) is None or other.value in kept):

@@ -15,7 +15,7 @@ from typing import Any, Final, TypeAlias
 
 from kvql_server.engines import base
 from kvql_server.engines.base import Duplicate, WholeEntry
-from kvql_server.engines.index_entries import END, Definition, Index, Search, escaped, is_null
+from kvql_server.engines.index_entries import END, Definition, Index, Search, entries_of_pair, escaped, is_null
 from kvql_server.engines.indexes import Indexes
 from kvql_server.engines.mongodb.database import Choice
 from kvql_server.engines.mongodb.reading import Reader
@@ -34,7 +34,7 @@ class Stored(Index):
     __slots__ = ("filled", "storage")
 
     def __init__(self, namespace: str, definition: Definition, revision: int = 0) -> None:
-        super().__init__(namespace, definition, revision)
+        super().__init__(namespace, definition.former or definition, revision)
         self.storage = (
             namespace + HIDDEN + blake2b(f"{definition.title} {definition.id}".encode(), digest_size=6).hexdigest()
         )
@@ -43,11 +43,20 @@ class Stored(Index):
         """While it is being created: the revision whose pairs it shows."""
 
     def place(self, key: str, value: Any) -> str | None:
-        """Return the place of a pair's entry, or None if the index does not contain the pair."""
+        """Return the place of a pair's only entry, or None if the index does not contain the pair."""
         term = self.term(key, value)
         if term is None:
             return None
         return f"{self.storage}\0{escaped(term + END + (key if not self.unique or is_null(term) else ''))}"
+
+    def places(self, key: str, pair: Any) -> list[str]:
+        """Return the places of all entries of a pair, which may be None."""
+        if pair is None:
+            return []
+        if not self.definition.has_several:
+            place = self.place(key, pair.value)
+            return [] if place is None else [place]
+        return [f"{self.storage}\0{escaped(entry)}" for entry in entries_of_pair(self.term(key, pair.value), key)]
 
     def keys(self, term: str) -> list[str]:
         """Return the key of a duplicate, which ``twice`` contains in place of its term."""

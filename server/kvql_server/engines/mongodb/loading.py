@@ -31,7 +31,7 @@ async def fill(
             states[f"{storage}\0{key}"] = WholeEntry(one.value, *details, one.expires_at)
         for index in [Stored(storage, definition) for definition in definitions]:
             for key, one in page:
-                if (place := index.place(key, one.value)) is not None:
+                for place in index.places(key, one):
                     states[place] = WholeEntry(key, one.revision, 1, time, time, "", "", one.expires_at)
         pairs = [pair_of(place, state, is_new=True) for place, state in states.items()]
         for pair, state in zip(pairs, states.values(), strict=True):

@@ -25,10 +25,11 @@ from kvql.names import VALUE, exact, short
 from kvql.values import EPOCH, Json, Type, display, to_interval_micros
 from kvql.values.sql_types import named
 from kvql.values.texts import shorten
-from kvql_server.catalog.records import Field, Index, formula_in
+from kvql_server.catalog.records import BY_MEMBERS, Field, Index, formula_in
 from kvql_server.engines.index_entries import NULL, PART, Definition
 from kvql_server.engines.row_layouts import Conversion, Step
 from kvql_server.model.key_ranges import prefix_end
+from kvql_server.sql.expressions import member_terms
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.fields import MISSING, kvql, reach, shown
 from kvql_server.sql.expressions.library import casts, json_scalars, types
@@ -98,10 +99,19 @@ def definition(index: Index, fields: tuple[Field, ...], conversion: Conversion |
     form = _hash(json.dumps([version, index.paths, index.condition, used, *rules, *steps]))
     show = partial(_shown, index.paths, functions)
     made = Definition(index, index.unique, term, index.name, show, index.id, form, conversion if steps else None)
-    if index.condition or index.nulls_equal or {*map(len, paths)} != {1}:
+    if not (index.condition or index.nulls_equal) and {*map(len, paths)} == {1}:
+        members = tuple([path[0] for path in paths])
+        made = made._replace(members=members, many_terms=partial(_many_terms, members, conversions))
+    if not (positions := member_terms.listed(index, fields)):
         return made
-    members = tuple([path[0] for path in paths])
-    return made._replace(members=members, many_terms=partial(_many_terms, members, conversions))
+    term = _term_function(paths, list(functions.items()), partial(member_terms.term, part, positions))
+    return made._replace(
+        term=_partial(term, test(index.condition, fields, dialect)) if index.condition else term,
+        form=_hash(f"{form} members {member_terms.VERSION} {positions}"),
+        many_terms=None,
+        has_several=True,
+        former=None if index.id.startswith(BY_MEMBERS) else made,
+    )
 
 
 def _many_terms(
@@ -203,12 +213,17 @@ def _conversion(name: str) -> Callable[[Any], Any]:
     return converted
 
 
-def _term_function(paths: Paths, conversions: Sequence[tuple[int, Callable[[Any], Any]]]) -> TermOf:
+def _term_function(
+    paths: Paths,
+    conversions: Sequence[tuple[int, Callable[[Any], Any]]],
+    of_fields: Callable[[list[Any]], str] | None = None,
+) -> TermOf:
     """Return the function that computes the term of a pair. ``conversions`` has the places of fields that have another
-    type than the JSON that contains them, each with the function that converts the field."""
+    type than the JSON that contains them, each with the function that converts the field. ``of_fields`` makes the
+    term of the fields, unless it has a part for each."""
     names = {path[0] for path in paths if path}
     decode = narrow_decoder(names)
-    members = [path[0] for path in paths] if {*map(len, paths)} == {1} and not conversions else []
+    members = [path[0] for path in paths] if {*map(len, paths)} == {1} and not (conversions or of_fields) else []
 
     def content(value: Any) -> Any:
         if type(value) is not Json or not names:
@@ -225,7 +240,7 @@ def _term_function(paths: Paths, conversions: Sequence[tuple[int, Callable[[Any]
         found = [reduce(reach, path, inside) if path else value for path in paths]
         for at, convert in conversions:
             found[at] = convert(found[at])
-        return PART.join(map(part, found))
+        return PART.join(map(part, found)) if of_fields is None else of_fields(found)
 
     def single(key: str, value: Any) -> str:
         inside = content(value)

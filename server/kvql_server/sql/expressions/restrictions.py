@@ -7,17 +7,18 @@ constants, such as ``email = 'ann@example.com'``.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from copy import copy
 from datetime import datetime
 from decimal import Decimal
 from typing import Any, Final, NamedTuple
 
+from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, type_of
-from kvql.values.json_text import JSON_NULL
+from kvql.values.json_text import JSON_NULL, is_json_null
 from kvql.values.sql_types import SqlType, named
-from kvql_server.catalog.records import formula_in
+from kvql_server.catalog.records import Index, formula_in
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.items import EVERY, HAS_ESCAPE, INSENSITIVE, NEGATED, Item
@@ -46,6 +47,7 @@ _NOT_SHORT_SCALAR: Final = re.compile(r"[\[{]|[-.\d]{30,}$|[-.\d]+[eE][-+]?\d+$"
 """Matches the texts of JSON values that ``twins`` may not find."""
 _CONVERTING: Final = ("float4", "float8", "bpchar")
 """The types of columns beside which a constant of another type can change."""
+_JSONB: Final = named("jsonb")
 _EXACT: Final = frozenset({Type.INTEGER, Type.DECIMAL})
 
 
@@ -83,6 +85,19 @@ class _Field(NamedTuple):
     type: OperandType = FIELD_TYPE
     as_text: bool = False
     """Whether ``->>`` turns the value into a text."""
+    as_json: bool = False
+    """Whether it is compared as ``jsonb``, and a quoted constant is read as such."""
+
+
+Ranges = list[tuple[str, str]]
+
+
+class Members(NamedTuple):
+    """A part of a condition that an index ``USING gin`` answers (see ``reading.members``)."""
+
+    declared: Index
+    searches: Callable[[Sequence[Any]], list[Ranges]]
+    """Takes the constants of the condition, and returns some searches. Each finds all pairs that satisfy it."""
 
 
 class Condition(NamedTuple):
@@ -100,6 +115,7 @@ class Condition(NamedTuple):
     rules: Rules
     implied: Sequence[Written] = ()
     """Comparisons that follow from a term, but do not replace it."""
+    members: Sequence[Members] = ()
 
     @classmethod
     def of(
@@ -174,12 +190,28 @@ class _Reader:
             return None
         if op == pb.OP_IS_NULL:  # in documents, the pairs without a value would make the field seem misspelt
             return Written(op, field, ()) if (found := children[0].field) and found.declared else None
+        if field.type.sql == _JSONB and (formula_in(field.path) or self._rules.dialect.has_json_scalars):
+            return self._of_jsonb(op, field, children[1:])
         operands = [self._operand(one, None if op == pb.OP_ANY else field) for one in children[1:]]
         if any(node not in self.places for node, _ in operands):
             return None
         return _typed(
             step, op, field, [self.places[one] for one, _ in operands], [sql for _, sql in operands], self._rules
         )
+
+    def _of_jsonb(self, op: int, field: _Field, operands: Sequence[Node]) -> Written | None:
+        """Read an equality of ``jsonb``. An index does not have its order."""
+        items = [self._items.get(one) for one in operands]
+        known = [item.known for item in items if item and item.known and (item.is_given or item.type.sql == _JSONB)]
+        if op not in (pb.OP_EQ, pb.OP_IN) or len(known) < len(operands) or not field.path:
+            return None
+        places = []
+        for node, one in zip(map(copy, operands), known, strict=True):
+            self.computed[node] = one
+            self.place(node, one.peek())
+            places.append(self.places[node])
+        given = [_JSONB if item and item.type.sql == _JSONB else None for item in items]
+        return Written(op, field._replace(as_json=True), places, given, self._rules)
 
     def _field(self, node: Node) -> _Field | None:
         if node in self._indexed:
@@ -349,6 +381,8 @@ def restricted(written: Written, constants: Sequence[Any]) -> list[Restriction]:
     if op == pb.OP_IS_NULL:
         # under KVQL's rules, JSON's null is NULL too
         return [Restriction(field.path, pb.OP_EQ, (None, JSON_NULL) if field.type.is_json else (None,), written)]
+    if field.as_json:
+        return [] if written.is_of_branches else _of_json(written, constants)
     values = values_of(written, constants)
     if written.is_of_branches:
         are_equal = all(type(one) is type(values[0]) and one == values[0] for one in values)
@@ -396,6 +430,19 @@ def restricted(written: Written, constants: Sequence[Any]) -> list[Restriction]:
     if op in _RANGES or (op == pb.OP_STARTS_WITH and values[0] and type(values[0]) is str):
         return [Restriction(field.path, op, tuple(values), written)]
     return []
+
+
+def _of_json(written: Written, constants: Sequence[Any]) -> list[Restriction]:
+    """Return the restriction to some values of ``jsonb``. A quoted constant may also be meant as a text."""
+    values = [constants[at] for at in written.places]
+    quoted = [value for value, cast in zip(values, written.casts, strict=True) if type(value) is str and not cast]
+    try:
+        values += [*map(casts.json_value, quoted), *filter(None, map(arrays.array_in, quoted))]
+    except Error:
+        return []
+    if any(type(one) not in (str, int, Decimal, bool, Json) or is_json_null(one) for one in values):
+        return []  # the dialects differ on JSON's null
+    return [Restriction(written.field.path, pb.OP_EQ, tuple(values), written)]
 
 
 def _of_texts(written: Written, texts: Sequence[Any]) -> list[Restriction]:

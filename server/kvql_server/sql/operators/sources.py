@@ -81,6 +81,8 @@ class Scan(Operator):
         self.chosen_by: Index | None = None
         self.branches: Sequence[Scan] = ()
         """The scans for the branches of an OR. Without ``lookup``, only the pairs that they find are read."""
+        self.advice = ""
+        """Ends the text that EXPLAIN shows."""
         self._frame: Frame | None = None
         self._view: View | None = None
         context.scans.append(self)
@@ -140,6 +142,7 @@ class Scan(Operator):
             names = ", ".join(sorted([shown(path[1:]) for path in self.context.fields_of(self.entries, "value")]))
             where = f"of namespace {table.shown}" if self.is_whole and self.order == "key" else f"in {self.detail}"
             self.detail = " ".join(filter(None, ["columns", names, where]))
+        self.detail += self.advice
 
     def batches(self) -> Batches:
         return self._counted(super().batches()) if self.table.size > _EARLY_PAIRS else super().batches()

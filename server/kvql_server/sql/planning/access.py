@@ -14,8 +14,8 @@ from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import named
-from kvql_server.catalog.records import Index, formula_in
-from kvql_server.sql.expressions import Builder, Item
+from kvql_server.catalog.records import BY_MEMBERS, Index, formula_in
+from kvql_server.sql.expressions import Builder, Item, member_terms
 from kvql_server.sql.expressions.access_path import EMPTY, FULL, Path, compared, intersect
 from kvql_server.sql.expressions.constants import EVERYWHERE, Known
 from kvql_server.sql.expressions.index_terms import sortable_terms
@@ -175,6 +175,23 @@ def has_formulas(scan: Scan) -> bool:
 
 
 def condition_of(scan: Scan, conditions: Sequence[Node], items: Mapping[Node, Item]) -> Condition:
+    record, where = scan.table.record, _of_fields(scan, conditions, items)
+    of_members = [one for one in record.indexes if one.method and member_terms.listed(one, record.fields)]
+    if not (of_members and conditions):
+        return where
+    from kvql_server.sql.reading.members import with_members
+
+    where = with_members(record, where, items, of_members)
+    if scan.context.transaction.abilities.has_local_indexes:
+        return where
+    # an engine that stores the entries still has those that an earlier release has made
+    outdated = [one for one in where.members if not one.declared.id.startswith(BY_MEMBERS)]
+    if outdated:
+        scan.advice = f"; to use the index {outdated[0].declared.name}, drop it and create it again"
+    return where._replace(members=[one for one in where.members if one not in outdated])
+
+
+def _of_fields(scan: Scan, conditions: Sequence[Node], items: Mapping[Node, Item]) -> Condition:
     record, rules = scan.table.record, scan.context.builder.rules
     if not (has_formulas(scan) or any(node.name == "->>" for node in items)):
         return Condition.of(conditions, rules, items)
@@ -300,6 +317,7 @@ def index_for(scan: Scan, node: Node) -> Index | None:
     if field.declared is not None and sortable_terms(field.declared):
         return None  # a join looks up the values as they are
     usable = [index for index in scan.table.record.indexes if index.paths[0] == field.path and not index.condition]
+    usable = [index for index in usable if not member_terms.listed(index, scan.table.record.fields)]
     return min(usable, key=lambda index: len(index.paths), default=None)
 
 

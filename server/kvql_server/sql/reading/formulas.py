@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Mapping
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 
 from kvql.dialects import dialect_of
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
-from kvql.values.sql_types import named, spelling
-from kvql_server.catalog.records import Namespace, formula_in
-from kvql_server.sql.expressions import Item, Scope
+from kvql.values.sql_types import SqlType, named, spelling
+from kvql_server.catalog.records import Index, Namespace, formula_in
+from kvql_server.sql.expressions import Item, Scope, member_terms
 from kvql_server.sql.expressions.decoding import nodes_of
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.environment import Rules
@@ -22,9 +22,27 @@ from kvql_server.sql.expressions.trees import Node, walk
 
 
 def indexed(record: Namespace, items: Mapping[Node, Item], rules: Rules) -> dict[Node, tuple[str, ...]]:
-    """Return the nodes among ``items`` whose texts or integers an index has, each with its path in the index."""
-    scope, found = Scope("", record.fields), _members(record, items)
-    for index, path in [(one, own) for one in record.indexes for own in one.paths if formula_in(own)]:
+    """Return the nodes among ``items`` whose texts, integers or JSON an index has, each with its path in the index."""
+    members = _members(record, items)
+    _pin(members, items)
+    ordinary = [one for one in record.indexes if not member_terms.listed(one, record.fields)]
+    return members | of_indexes(record, ordinary, items, rules, _has_one_term)
+
+
+def _has_one_term(sql: SqlType) -> bool:
+    return class_of(sql).plain is not None or sql.name == "jsonb"
+
+
+def of_indexes(
+    record: Namespace,
+    indexes: Sequence[Index],
+    items: Mapping[Node, Item],
+    rules: Rules,
+    accepts: Callable[[SqlType], bool],
+) -> dict[Node, tuple[str, ...]]:
+    """Return the nodes that are expressions of these indexes, if the caller ``accepts`` their types."""
+    scope, found = Scope("", record.fields), dict[Node, tuple[str, ...]]()
+    for index, path in [(one, own) for one in indexes for own in one.paths if formula_in(own)]:
         stored = _steps(nodes_of(decoded(formula_in(path)))[-1], scope)
         if rules.dialect is not dialect_of(index) and not all(map(_ignores_rules, stored)):
             continue
@@ -35,11 +53,15 @@ def indexed(record: Namespace, items: Mapping[Node, Item], rules: Rules) -> dict
             is_same = all(_is_same(a, b, scope, items) for a, b in zip(stored, asked, strict=True))
             if is_same and rules != Rules(rules.dialect) and not all(map(_ignores_rules, stored)):
                 is_same = all(one in items and _ignores_settings(items[one]) for one in asked)
-            if is_same and (sql := item.type.sql) is not None and class_of(sql).plain is not None:
+            if is_same and (sql := item.type.sql) is not None and accepts(sql):
                 found[node] = path
-    for known in filter(None, [items[one].known for one in walk(found, bool)]):
-        known.is_read = True  # with another constant, a prepared statement has another expression
+    _pin(found, items)
     return found
+
+
+def _pin(expressions: Iterable[Node], items: Mapping[Node, Item]) -> None:
+    for known in filter(None, [items[one].known for one in walk(expressions, bool)]):
+        known.is_read = True  # with another constant, a prepared statement has another expression
 
 
 def _steps(root: Node, scope: Scope) -> list[Node]:
@@ -70,14 +92,14 @@ def _members(record: Namespace, items: Mapping[Node, Item]) -> dict[Node, tuple[
     found: dict[Node, tuple[str, ...]] = {}
     for call in [one for one in items if one.op == pb.OP_CALL and one.name == "->>"]:
         node, names = call, list[str]()
-        while (node is call or _is_subscript(node)) and type(node.children[1].value) is str:
+        while (node is call or is_subscript(node)) and type(node.children[1].value) is str:
             node, names = node.children[0], [node.children[1].value, *names]
         if node.field and Type.JSON in node.field.type.stored and (path := (*node.field.path, *names)) in paths:
             found[call] = path
     return {node: path for node, path in found.items() if not formula_in(path)}
 
 
-def _is_subscript(node: Node) -> bool:
+def is_subscript(node: Node) -> bool:
     return (node.op == pb.OP_INDEX and not node.step.flags) or (node.op == pb.OP_CALL and node.name == "->")
 
 

@@ -19,6 +19,7 @@ from kvql_server.sql.expressions import Scope, index_terms, partial
 from kvql_server.sql.expressions.fields import shown
 from kvql_server.sql.expressions.library import twins
 from kvql_server.sql.expressions.library.types import class_of
+from kvql_server.sql.expressions.member_terms import listed
 from kvql_server.sql.expressions.restrictions import Condition, Restriction, Written, restricted
 from kvql_server.sql.expressions.scope import type_of_field
 from kvql_server.transaction import Transaction
@@ -32,6 +33,8 @@ TERMS_MAX: Final = 1024
 """The maximum number of combinations of values that a query looks up in an index."""
 _ROWS_FOR_PAIR: Final = 400
 """So many rows are read as columns in the time of one pair that an index has found."""
+_MEMBERS_SCORE: Final = 3
+"""A search for members promises less than an equality, and more than a range."""
 _SURELY_FEW: Final = 32
 """If an index finds no more pairs, it takes longer to ask the other indexes than to read these."""
 _RANGES: Final = frozenset({pb.OP_LT, pb.OP_LE, pb.OP_GT, pb.OP_GE, pb.OP_BETWEEN})
@@ -62,12 +65,14 @@ class Lookup(NamedTuple):
     """The number of fields that must equal constants."""
     tied: int = 0
     """For a search in order: the number of first fields after which ORDER BY has another order than the index, or 0."""
+    choice: tuple[int, int] | None = None
+    """For a search for members: its positions in ``Condition.members``, and among the searches of that part."""
 
     def described(self, namespace: str) -> str:
         """Return the text that EXPLAIN shows, such as ``index orders (email)``."""
         fields = ", ".join(["…" if formula_in(path) else shown(path) or "value" for path in self.declared.paths])
         order = {"all": "", "first": ", in order", "last": ", in reverse order"}[self.search.order]
-        return f"index {namespace} ({fields}){order}"
+        return f"index {namespace} ({fields}){order}{'' if self.choice is None else ', by members'}"
 
 
 Count = Callable[[Lookup], float]
@@ -94,7 +99,7 @@ def _for_fields(record: Namespace, where: Condition) -> Iterator[Lookup]:
     """Yield a look-up for each index whose first fields a condition restricts, the most promising one first."""
     found = where.restrictions()
     fitting = []
-    for index in _usable(record, where, found):
+    for index in _ordinary(record, where, found):
         equal = _equal(index, found)
         rest = [r for r in found if r.path in index.paths[len(equal) : len(equal) + 1] and r.operator != pb.OP_EQ]
         score = (
@@ -105,10 +110,22 @@ def _for_fields(record: Namespace, where: Condition) -> Iterator[Lookup]:
         )
         if score > 0 and prod(map(len, equal)) <= TERMS_MAX:
             fitting.append((score, index, equal, rest))
-    for _, index, equal, rest in sorted(fitting, key=itemgetter(0), reverse=True):
+    of_members = _of_members(record, where, found)
+    for score, index, equal, rest in sorted(fitting, key=itemgetter(0), reverse=True):
+        if score < _MEMBERS_SCORE:
+            yield from of_members
         doubted = _equal(index, found, with_doubted=True)
         if lookup := _lookup(index, doubted if prod(map(len, doubted)) <= 4 * TERMS_MAX else equal, rest):
             yield lookup
+    yield from of_members
+
+
+def _of_members(record: Namespace, where: Condition, found: Sequence[Restriction]) -> Iterator[Lookup]:
+    usable = _usable(record, where, found) if where.members else ()
+    for at, (index, searches) in enumerate(where.members):
+        for number, ranges in enumerate(searches(where.constants) if index in usable else ()):
+            if len(ranges) <= TERMS_MAX:
+                yield Lookup(index, Search(index, tuple(ranges), FOUND_MAX), None, 1, choice=(at, number))
 
 
 def expected(transaction: Transaction, namespace: str, lookup: Lookup) -> float:
@@ -159,6 +176,15 @@ def repeated(record: Namespace, where: Condition, lookup: Lookup, ordering: Orde
             raise Unusual
         return made
 
+    def same_members(*constants: Any) -> Lookup:
+        other = where._replace(constants=constants)
+        for made in _of_members(record, other, other.restrictions() if index.condition else ()):
+            if made.choice == lookup.choice:
+                return made
+        raise Unusual
+
+    if lookup.choice is not None:
+        return same_members
     if index.condition:
         return anew  # whether a partial index has all pairs depends on the constants
     used = [r.written for r in where.restrictions() if r.path in index.paths[: count + 1]]
@@ -234,7 +260,7 @@ def for_order(record: Namespace, where: Condition, chosen: Lookup | None, orderi
     if any((one.name,) in ordering.fields and partial.has_other_order(one) for one in record.fields):
         return None
     found, fields, fitting = where.restrictions(), ordering.fields, list[Lookup]()
-    for index in [index for index in _usable(record, where, found) if fields[0] in index.paths]:
+    for index in [index for index in _ordinary(record, where, found) if fields[0] in index.paths]:
         first = index.paths.index(fields[0])
         own, equal = index.paths[first:], _equal(index, found)[:first]
         shared = len([*takewhile(bool, map(eq, own, fields))])
@@ -247,6 +273,11 @@ def for_order(record: Namespace, where: Condition, chosen: Lookup | None, orderi
                 search = lookup.search._replace(order="last" if ordering.descending else "first")
                 fitting.append(lookup._replace(search=search, tied=0 if is_exact else first + shared))
     return max(fitting, key=lambda one: one.tied or inf, default=None)
+
+
+def _ordinary(record: Namespace, where: Condition, found: Sequence[Restriction]) -> list[Index]:
+    """Return those of the usable indexes that have one entry for each pair."""
+    return [one for one in _usable(record, where, found) if not (one.method and listed(one, record.fields))]
 
 
 def _usable(record: Namespace, where: Condition, found: Sequence[Restriction]) -> Sequence[Index]:

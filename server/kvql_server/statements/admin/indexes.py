@@ -3,7 +3,6 @@ content."""
 
 from __future__ import annotations
 
-import secrets
 from contextlib import closing
 from typing import Final
 
@@ -22,12 +21,20 @@ from kvql_server.engines.index_entries import Index as BuiltIndex
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.errors import about
-from kvql_server.sql.expressions import Scope, partial
+from kvql_server.sql.expressions import Scope, member_terms, partial
 from kvql_server.sql.expressions.index_terms import definition
 from kvql_server.statements import formats
 from kvql_server.statements.admin import options
 from kvql_server.statements.admin.tables import fields, formulas
-from kvql_server.statements.admin.tables.schema import NAME_LENGTH_MAX, Schema, beside, check_name, named, taken
+from kvql_server.statements.admin.tables.schema import (
+    NAME_LENGTH_MAX,
+    Schema,
+    beside,
+    check_name,
+    index_id,
+    named,
+    taken,
+)
 from kvql_server.transaction import Transaction
 
 INDEXES_MAX: Final = 32
@@ -75,11 +82,11 @@ async def create(transaction: Transaction, call: Call) -> Result:
         return schema.result()
     if sum([not index.constraint for index in record.indexes]) >= INDEXES_MAX:
         raise errors.error(errors.LIMIT, f"a namespace has at most {INDEXES_MAX} indexes")
-    unused = "" if transaction.abilities.has_local_indexes and not record.fields else secrets.token_hex(4)
+    needs_id = record.fields or index.method or not transaction.abilities.has_local_indexes
     index = msgspec.structs.replace(
         index,
         name=command.name or new_name(schema, namespace, record, index),
-        id=unused,
+        id=index_id(index) if needs_id else "",
         postgres=bool(condition or has_formula) and schema.dialect.postgres,
     )
     await build(transaction, call, namespace, index, record.fields)
@@ -90,10 +97,11 @@ async def create(transaction: Transaction, call: Call) -> Result:
 
         await checking.validate(transaction, call, namespace, index.name)
     notices = []
-    if command.method not in ("", "hash"):
+    lists_members = bool(member_terms.listed(index, record.fields))
+    if command.method not in ("", "hash") and not lists_members:
         notices.append(f"an ordinary index was created in place of USING {short(command.method)}")
-    if has_formula and not index.unique:
-        notices.append("queries use only the texts and integers among the expressions of an index")
+    if has_formula and not (index.unique or lists_members):
+        notices.append("queries use only the texts, integers and jsonb among the expressions of an index")
     return Result(notices=list(map(Notice, notices)))
 
 

@@ -16,7 +16,7 @@ from kvql_server.model.key_ranges import prefix_end
 from kvql_server.model.sameness import is_same_value
 from kvql_server.statements.admin import dropped, grants
 from kvql_server.statements.admin.tables import column_changes, columns
-from kvql_server.statements.admin.tables.schema import Schema, named, token
+from kvql_server.statements.admin.tables.schema import Schema, index_id, named
 from kvql_server.statements.undoing import cells, differences, labels, sequences, values
 from kvql_server.statements.undoing.catalogs import Id, Relation, open_table
 from kvql_server.statements.undoing.commits import Commits
@@ -211,5 +211,5 @@ def _with_ids(name: str, target: Namespace, now: Namespace) -> tuple[Index, ...]
     for index in target.indexes:
         old = named(now.indexes, index.name)
         is_built = old is not None and replace(old, id="") == index and index not in stale
-        indexes.append(old if old and is_built else replace(index, id=token()))
+        indexes.append(old if old and is_built else replace(index, id=index_id(index)))
     return tuple(indexes)

@@ -62,6 +62,8 @@ class IndexChanges:
             before = self._terms(keys, olds, is_stored=True)
             differ = list(map(ne, before, terms))
             keys, entries, terms, before = (list(compress(one, differ)) for one in (keys, entries, terms, before))
+            if self.index.definition.has_several:
+                before, terms = list(map(_without, before, terms)), list(map(_without, terms, before))
             self._sorter.add([text + _REMOVED for text in self._counted(keys, before, -1)])
         self._add_entries(keys, entries, terms)
 
@@ -90,7 +92,7 @@ class IndexChanges:
 
     def _counted(self, keys: Sequence[str], terms: list[str | None], sign: int) -> list[str]:
         """Return entries as layers store them, and add them to the totals or subtract them."""
-        texts = [f"{term}{END}{key}" for term, key in zip(terms, keys, strict=True) if term is not None]
+        texts = self.index.definition.entries(terms, keys)
         totals = self.section.totals
         size = sum(map(len, texts)) + ENTRY_BYTES * len(texts)
         self.section.totals = Totals(totals.pairs + sign * len(texts), totals.bytes + sign * size, 0, (), 0)
@@ -153,6 +155,13 @@ class IndexChanges:
                 for term in terms[passed:]:
                     yield from (text for found, _ in stored_pages(parts, 2, *entries_of(term)) for text in found)
                 return
+
+
+def _without(terms: str | None, others: str | None) -> str | None:
+    """Return those of the joined terms of a pair that ``others`` lacks."""
+    if terms is None or others is None:
+        return terms
+    return END.join(set(terms.split(END)).difference(others.split(END))) or None
 
 
 def _are_plain(texts: list[str]) -> bool:

@@ -22,7 +22,16 @@ from kvql_server.engines.hashtable.layers.stack import (
     stored_pages,
     without_removed,
 )
-from kvql_server.engines.index_entries import END, ENTRY_BYTES, Index, Search, escaped, key_of, unescaped
+from kvql_server.engines.index_entries import (
+    END,
+    ENTRY_BYTES,
+    Index,
+    Search,
+    entries_of_pair,
+    escaped,
+    key_of,
+    unescaped,
+)
 from kvql_server.engines.sorted_texts import SortedTexts
 
 if TYPE_CHECKING:
@@ -133,7 +142,11 @@ class StoredEntries(SortedTexts):
 def entries_for(index: Index, pairs: Iterable[tuple[str, Entry | None]]) -> Iterator[str]:
     """Yield the entries of an index for those of these pairs that exist and belong to it."""
     for key, entry in pairs:
-        if entry is not None and type(entry) is not Tombstone and (term := index.term_at(key, entry)) is not None:
+        if entry is None or type(entry) is Tombstone or (term := index.term_at(key, entry)) is None:
+            continue
+        if END in term:
+            yield from entries_of_pair(term, key)
+        else:
             yield term + END + key
 
 

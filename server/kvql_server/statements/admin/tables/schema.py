@@ -19,7 +19,7 @@ from kvql.names import exact, listed, nearest, quoted, short
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import ADMIN, READ, Subject, is_of_catalog, rights_on
-from kvql_server.catalog.records import NAMESPACE, Constraint, Field, Index, Namespace, encode
+from kvql_server.catalog.records import BY_MEMBERS, NAMESPACE, Constraint, Field, Index, Namespace, encode
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions.library.environment import rules_of
@@ -154,7 +154,7 @@ class Schema:
         """Let the engine build an index, and return its record. Raise 23505 for duplicates in a unique one."""
         from kvql_server.statements.admin import indexes
 
-        index = replace(index, id=token())  # the engine may still have an earlier index with the same record
+        index = replace(index, id=index_id(index))  # the engine may still have an earlier index with the same record
         await indexes.build(self.transaction, self.call, table, index, fields)
         return index
 
@@ -191,6 +191,11 @@ def new_name(name: str, action: pb.Alteration) -> str:
     if is_temporary(name) or action.new_name.startswith("pg_temp"):
         raise errors.error(errors.NOT_SUPPORTED, "cannot move objects into or out of temporary schemas")
     return full_name(action.new_name, own_name(name))
+
+
+def index_id(index: Index) -> str:
+    """Return a new id for an index that the engine builds."""
+    return (BY_MEMBERS if index.method == "gin" else "") + token()
 
 
 def token() -> str:

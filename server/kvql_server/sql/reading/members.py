@@ -1,0 +1,259 @@
+"""Find the conditions that an index ``USING gin`` answers, and the entries to read for them.
+
+A search may find too many pairs, because the statement checks its condition again. So if a constant can be read in
+several ways, such as ``'{1}'`` with a number or a text, the search covers all of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from copy import copy
+from functools import partial
+from itertools import islice
+from typing import Any, Final, NamedTuple, TypeAlias
+
+from kvql.errors import Error
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Json, Type
+from kvql.values.sql_types import SqlType, named
+from kvql_server.catalog.records import Index, Namespace, formula_in
+from kvql_server.engines.index_entries import entries_of
+from kvql_server.sql.expressions import Item, member_terms
+from kvql_server.sql.expressions.fields import MISSING
+from kvql_server.sql.expressions.index_terms import UNTIL, part
+from kvql_server.sql.expressions.library import arrays, casts
+from kvql_server.sql.expressions.library.ordering import json_python
+from kvql_server.sql.expressions.member_terms import SCALARS, has_members
+from kvql_server.sql.expressions.restrictions import Condition, Members, Ranges, Written, restricted
+from kvql_server.sql.expressions.trees import Node
+from kvql_server.sql.reading import formulas
+
+_CHOICES_MAX: Final = 8
+"""The number of members of a constant among which the rarest one is sought."""
+_Path: TypeAlias = tuple[str, ...]
+
+
+class _Place(NamedTuple):
+    """Where an index has an operand: the letter of the indexed field, and the names inside it."""
+
+    letter: str
+    names: _Path
+
+    def leaves(self, content: Any) -> Iterator[tuple[str, Any]]:
+        for name in reversed(self.names):
+            content = {name: content}
+        return member_terms.leaves(part, self.letter, content)
+
+    def ranges(self, *contents: Any) -> Ranges:
+        """Return the entries of the pairs that have any leaf of these values."""
+        return [_range(*leaf) for content in contents for leaf in self.leaves(content)]
+
+
+_Choices: TypeAlias = Callable[[_Place, Any], list[Ranges]]
+"""Takes one reading of a constant, and returns some searches. Each finds all pairs that satisfy the condition."""
+
+
+def with_members(record: Namespace, where: Condition, items: Mapping[Node, Item], usable: Sequence[Index]) -> Condition:
+    """Add the searches that the indexes ``usable`` have for a condition. ``items`` has the code of its nodes."""
+    places, constants, computed = {**where.places}, [*where.constants], {**where.computed}
+    members: list[Members] = []
+    calls = [one for one in where.terms if one.op == pb.OP_CALL and one.name in _OPERATORS and one in items]
+    indexed = formulas.of_indexes(record, usable, items, where.rules, has_members) if calls else {}
+    for call in calls:
+        operands = _operands(call, items)
+        if operands is None:
+            continue
+        subject, constant = operands
+        known, array = items[constant].known, _array_type(items[subject])
+        if known is None or not _are_compared_as_stored(call, items[subject], items[constant], items[call]):
+            continue
+        paths = [path for path in (indexed.get(subject), _path_of(record, subject, items)) if path is not None]
+        found = [(index, place) for path in paths for index, place in _places(record, usable, path)]
+        if found:
+            own = copy(constant)
+            computed[own] = known
+            places[own] = len(constants)
+            constants.append(known.peek())
+            read = _itself if call.name in _OF_NAME else partial(_readings, array and casts.caster(array.key))
+            for index, place in found:
+                members.append(Members(index, partial(_searches, _OPERATORS[call.name], read, place, places[own])))
+    for written in where.written:
+        if written is not None and written.operator in (pb.OP_EQ, pb.OP_IN) and _is_json(record, written.field.path):
+            found = _places(record, usable, written.field.path)
+            members += [Members(index, partial(_equal, written, place)) for index, place in found]
+    return where._replace(places=places, constants=constants, computed=computed, members=members)
+
+
+# ── the operands ──────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def _operands(call: Node, items: Mapping[Node, Item]) -> tuple[Node, Node] | None:
+    """Return the operand whose members are sought, and the one that names them."""
+    if len(call.children) != 2 or not all(one in items for one in call.children):
+        return None
+    first, second = call.children
+    is_reversed = call.name == "<@" or (call.name == "&&" and not first.slots)
+    return (second, first) if is_reversed else (first, second)
+
+
+def _array_type(item: Item) -> SqlType | None:
+    sql = item.type.sql
+    return sql.sized(()) if sql is not None and sql.element is not None else None
+
+
+def _are_compared_as_stored(call: Node, subject: Item, constant: Item, result: Item) -> bool:
+    """Return whether an operator leaves the items of its subject as they are."""
+    own, given = _array_type(subject), _array_type(constant)
+    if Type.JSON not in subject.types or (own is not None and not has_members(own)):
+        return False
+    if given is None or given.element is None or call.name not in _OF_ARRAYS:
+        return True
+    if own is None or own.element is None:
+        return not result.is_special  # otherwise the subject may be cast to the type of the constant
+    is_integer = own.element.stored is given.element.stored is Type.INTEGER
+    return is_integer or given.element.name in (own.element.name, "text", "varchar")
+
+
+def _path_of(record: Namespace, node: Node, items: Mapping[Node, Item]) -> _Path | None:
+    """Return the field that an operand is, such as ``meta.tags`` for ``meta -> 'tags'``."""
+    names: list[str] = []
+    while (name := _last_name(node, items)) is not None:
+        names.insert(0, name)
+        node = node.children[0]
+    if (found := node.field) is None or not _is_json(record, path := (*found.path, *names)):
+        return None
+    return path
+
+
+def _last_name(node: Node, items: Mapping[Node, Item]) -> str | None:
+    if node.op == pb.OP_FIELD:
+        return node.name
+    if not formulas.is_subscript(node) or (step := items.get(node.children[1])) is None or step.kind is not str:
+        return None
+    name: str = step.value
+    return None if arrays.POSITION.fullmatch(name) else name
+
+
+def _is_json(record: Namespace, path: _Path) -> bool:
+    """Return whether a query reads a field as JSON has it. A declared time, for example, is converted."""
+    declared = next((one for one in record.fields if (one.name,) == path[:1]), None)
+    return not formula_in(path) and (declared is None or has_members(named(declared.type)))
+
+
+def _places(record: Namespace, usable: Sequence[Index], path: _Path) -> list[tuple[Index, _Place]]:
+    return [
+        (index, _Place(member_terms.letter(at), path[len(own) :]))
+        for index in usable
+        for at in member_terms.listed(index, record.fields)
+        if path[: len(own := index.paths[at])] == own and (own or not formula_in(path))
+    ]
+
+
+# ── the constants ─────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def _itself(value: Any) -> list[Any]:
+    return [value]
+
+
+def _readings(cast: Callable[[Any], Any] | None, value: Any) -> list[Any]:
+    """Return the values that a constant may stand for. ``cast`` converts it to the type of an array."""
+    readings = [value]
+    if type(value) is str:
+        readings += filter(None, (arrays.array_in(value), arrays.texts_in(value)))
+        with suppress(Error):
+            readings.append(casts.json_value(value))
+    if cast is not None and value is not None:
+        with suppress(Error):
+            readings.append(cast(value))
+    return readings
+
+
+def _searches(
+    choices: _Choices, read: Callable[[Any], list[Any]], place: _Place, at: int, constants: Sequence[Any]
+) -> list[Ranges]:
+    try:
+        each = [choices(place, reading) for reading in read(constants[at])]
+    except Error:  # the statement reports it
+        return []
+    return [
+        _complete(place, [span for own in each for span in own[min(number, len(own) - 1)]])
+        for number in range(max(map(len, each)) if all(each) else 0)
+    ]
+
+
+def _equal(written: Written, place: _Place, constants: Sequence[Any]) -> list[Ranges]:
+    """Return the search for a field that must equal one of some values. Then it also contains this value."""
+    found = [one for one in restricted(written, constants) if one.operator == pb.OP_EQ]
+    each = [_containing(place, value) for one in found for value in (*one.constants, *one.doubted)]
+    return [_complete(place, [span for own in each for span in own[0]])] if each and all(each) else []
+
+
+def _complete(place: _Place, ranges: Ranges) -> Ranges:
+    return sorted({*ranges, entries_of(place.letter + member_terms.UNLISTED)})
+
+
+def _range(names: str, leaf: Any) -> tuple[str, str]:
+    """Return the entries of a member. An empty object or array is contained in all others at its place."""
+    return (names, names[:-1] + UNTIL) if leaf is MISSING else entries_of(names + part(leaf))
+
+
+# ── the operators ─────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def _containing(place: _Place, value: Any) -> list[Ranges]:
+    content = json_python(value) if type(value) is Json else value
+    if type(content) not in (*SCALARS, list, dict):  # a column has JSON's null in another form
+        return []
+    leaves = sorted(islice(place.leaves(content), member_terms.LEAVES_MAX), key=lambda one: _commonness(one[1]))
+    return [[_range(*leaf)] for leaf in leaves[:_CHOICES_MAX]]
+
+
+def _commonness(leaf: Any) -> int:
+    """Return a guess at how frequent a value is, for engines without estimates."""
+    if type(leaf) is str:
+        return -min(len(leaf), 12)
+    return -10 if type(leaf) is int else 0
+
+
+def _overlapping(place: _Place, value: Any) -> list[Ranges]:
+    items = [item for item in _items(value) if item is not None]
+    if not SCALARS.issuperset(map(type, items)):
+        return []
+    [(names, leaf)] = place.leaves(None)
+    spelt = _range(names, leaf) if leaf is MISSING else entries_of(names + member_terms.SPELT)
+    return [[*place.ranges(*items), spelt]]
+
+
+def _with_name(place: _Place, name: Any) -> list[Ranges]:
+    return [place.ranges(name, {name: {}})] if type(name) is str else []
+
+
+def _with_any_name(place: _Place, value: Any) -> list[Ranges]:
+    return [[span for name in _names(value) for span in place.ranges(name, {name: {}})]]
+
+
+def _with_all_names(place: _Place, value: Any) -> list[Ranges]:
+    if arrays.array_in(value) is None:
+        return [[]]
+    return [place.ranges(name, {name: {}}) for name in _names(value)[:_CHOICES_MAX]]
+
+
+def _items(value: Any) -> list[Any]:
+    array = arrays.array_in(value)
+    return [] if array is None else arrays.leaves(array)
+
+
+def _names(value: Any) -> list[str]:
+    return [name for name in map(arrays.text_of, _items(value)) if name is not None]
+
+
+_OF_ARRAYS: Final[dict[str, _Choices]] = {"@>": _containing, "<@": _containing, "&&": _overlapping}
+_OF_NAME: Final = ("?", "jsonb_exists")
+_OPERATORS: Final[dict[str, _Choices]] = {
+    **_OF_ARRAYS,
+    **dict.fromkeys(_OF_NAME, _with_name),
+    **dict.fromkeys(("?|", "jsonb_exists_any"), _with_any_name),
+    **dict.fromkeys(("?&", "jsonb_exists_all"), _with_all_names),
+}
