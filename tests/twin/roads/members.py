@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 from random import Random
 
+from kvql_server.sql.expressions import member_terms
+
 from kvql.values import literal
 from tests.twin.roads.cases import PAUSE, Case, Sent
 
@@ -12,6 +14,7 @@ _UUID = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a1"
 _NAMES = ("a", "a", "a", "b", "1", "", "ü\x01")
 _LISTS = (["a", "b"], ["1", "true"], [1, True], [["c"], [2.0]], [], None, "{a,1}", ' ["b"]', [{"a": 1}, "c", None])
 """Each is read as an array, so that ``&&`` does not fail."""
+_LONG = {"a": [1] * member_terms.LEAVES_MAX, "tags": ["c"]}
 _SCALARS = (1, 1, 2, 1.0, 2.5, 0, "1", "a", "a", "b", "{a,b}", ' ["a"]', "null", "x" * 210, True, False, None)
 _ITEMS = {
     "text": ("a", "b", "c", "1", "01", "true", "a "),
@@ -72,7 +75,7 @@ class _Maker:
     def __init__(self, random: Random, is_postgres: bool) -> None:
         self._random = random
         self._is_postgres = is_postgres
-        self._known = [_document(random) for _ in range(12)] + ["a"] * is_postgres
+        self._known = [_document(random) for _ in range(12)] + ["a"] * is_postgres + [_LONG] * (random.random() < 0.3)
 
     def _json(self) -> str:
         return literal(json.dumps(self._random.choice(self._known))) + "::jsonb"

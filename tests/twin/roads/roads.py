@@ -12,7 +12,7 @@ from kvql_server.executor import direct, groups, prepared, repeated
 from kvql_server.frontends.local.session import LocalSession
 from kvql_server.frontends.postgres import copy_formats, repeating
 from kvql_server.request import memory
-from kvql_server.sql.expressions import member_terms, restrictions
+from kvql_server.sql.expressions import restrictions
 from kvql_server.sql.operators import sources, spilling, spools
 from kvql_server.sql.operators.columnar import evaluation
 from kvql_server.sql.planning import access
@@ -165,7 +165,7 @@ _IN_LAYERS = Road(
     restarts=True,
 )
 
-_OVERFLOWING: Changes = _COLUMNS | {index_choice: {"FOUND_MAX": 1, "expected": lambda *_: 0}}
+_OVERFLOWING: Changes = _COLUMNS | {index_choice: {"FOUND_MAX": 0, "expected": lambda *_: 0}}
 _BY_MEMBERS = Road(
     "members",
     ((members, "_complete"), (restrictions, "_of_json"), _INDEX),
@@ -174,21 +174,18 @@ _BY_MEMBERS = Road(
     generate=of_members,
 )
 _WITH_INDEXES = (
-    Road(
-        "indexes, then columns",
-        ((sources.Scan, "_instead_of_index"),),
-        changes=_OVERFLOWING,
-        adds_indexes=True,
-        reads_others=True,
-    ),
+    Road("indexes, then columns", (_INDEX, _VECTORS), changes=_OVERFLOWING, adds_indexes=True, reads_others=True),
     replace(_BY_MEMBERS, name="members, prepared", proofs=((members, "_complete"), _IN_TRANSACTION), changes=_PREPARED),
     replace(
         _BY_MEMBERS,
         name="members, in layers",
         proofs=((members, "_complete"), (bulk_indexes, "_without"), (outlines, "_outline_of")),
-        changes=_SPILLED_WRITES | {member_terms: {"LEAVES_MAX": 5}},
+        changes=_SPILLED_WRITES,
         in_folder=True,
         restarts=True,
+    ),
+    replace(
+        _BY_MEMBERS, name="members, then columns", proofs=((sources.Scan, "_instead_of_index"),), changes=_OVERFLOWING
     ),
     replace(_BY_MEMBERS, name="members, MongoDB", proofs=((members, "_complete"), _INDEX), door=doors.OnMongo),
     replace(_BY_MEMBERS, name="members, port", door=doors.Port, changes=_PREPARED),

@@ -29,7 +29,7 @@ Part: TypeAlias = Callable[[Any], str]
 
 VERSION: Final = 1
 """Increase this if a stored value gets other terms."""
-LEAVES_MAX = 1024
+LEAVES_MAX: Final = 1024
 """A field with more members and items has only the term ``UNLISTED``, so that no commit takes long."""
 _DEPTH_MAX: Final = 8
 """The number of names in a term. An object below them counts as empty."""
