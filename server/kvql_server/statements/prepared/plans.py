@@ -71,6 +71,12 @@ def _access(transaction: Transaction, name: str) -> object:
     return transaction.reach(name), transaction.guards.is_tracked, transaction.reading.can_push(name)
 
 
+def _limits(call: Call) -> object:
+    """Return the settings of the server that a plan has read. A reload can change them."""
+    settings = call.settings
+    return settings.query_bytes_max, settings.spill_bytes, settings.expression_steps_max
+
+
 def _is_near(size: int, other: int) -> bool:
     return max(size, other) <= 2 * min(size, other) + _SIZE_SLACK
 
@@ -95,6 +101,7 @@ class KeptPlan:
         self._sources: list[_Source] = []
         self._documents: list[Any] = []
         """The ``seen.Relied`` for the types of fields."""
+        self._limits = _limits(call)
         self._reads_catalog = call.schema is not None
         self._makers: list[Callable[[], Any]] = []
         self._tests: list[Callable[[Any], bool]] = []
@@ -102,7 +109,7 @@ class KeptPlan:
         self._searches: list[Searches] = []
         self._state: State | None = None
         self.is_outdated = False
-        """Whether a source had changed at the last ``begin``."""
+        """Whether a source or a setting had changed at the last ``begin``."""
         self.size = 0
         """The estimated memory in bytes."""
 
@@ -217,9 +224,13 @@ class KeptPlan:
         """Get ready to ``run`` for a request whose values the plan ``takes``. Return False if it needs another plan."""
         assert self._state is not None
         own, context = self._call, self._ready.context
-        own.lane, own.principal, own.work = call.lane, call.principal, call.work
+        own.lane = call.lane
+        own.principal = call.principal
+        own.work = call.work
+        own.settings = call.settings
         try:
             self.is_outdated = True
+            need(_limits(call) == self._limits)
             self._state.lend(_lent(transaction, call) | await self._open(transaction))
             self.is_outdated = False
             weight = len(self._tests) // _KNOWNS_PER_STEP

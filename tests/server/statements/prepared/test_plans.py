@@ -15,6 +15,7 @@ from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.planning import implied, queries
 from kvql_server.statements.prepared import kept
 from kvql_server.transaction import Transaction
+from msgspec.structs import replace
 
 import kvql
 from kvql.compiler import compile_statement
@@ -150,6 +151,9 @@ def test_a_plan_follows_the_rights(con, plannings):
     ann = Principal("ann", generation=record.generation, id=record.id)
     text = warmed(con, "SELECT count(*) FROM owners WHERE id >= $1", user=ann)
     con.execute("REVOKE READ ON NAMESPACE owners FROM ann")
+    con.execute("GRANT READ ON NAMESPACE owners WHERE KEY LIKE 'none%' TO ann")
+    assert [ask(con, text, number, user=ann) for number in range(4)] == [[(0,)]] * 4
+    con.execute("REVOKE READ ON NAMESPACE owners WHERE KEY LIKE 'none%' FROM ann")
     with pytest.raises(kvql.Error, match="does not exist"):
         ask(con, text, 1, user=ann)
 
@@ -157,6 +161,13 @@ def test_a_plan_follows_the_rights(con, plannings):
 def test_a_plan_follows_the_time_zone(con, plannings):
     text = warmed(con, "SELECT born::date::text FROM pets WHERE id = $1")
     assert ask(con, text, 1, zone="Asia/Tokyo") == [("2024-01-02",)]
+
+
+def test_a_plan_follows_a_reloaded_limit(con, plannings, monkeypatch):
+    text = warmed(con, "SELECT array_agg(name) FROM pets WHERE id > $1")
+    monkeypatch.setattr(executor_of(con), "settings", replace(executor_of(con).settings, query_bytes_max=100))
+    with pytest.raises(kvql.Error, match="needs more than"):
+        ask(con, text, 1)
 
 
 def test_a_plan_follows_the_size(con, plannings):
