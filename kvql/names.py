@@ -31,6 +31,8 @@ SESSION_NAMES: Final = {
     "current_user": "", "current_role": "", "session_user": "", "current_schema": "public", "current_catalog": "kvql",
 }  # fmt: skip
 """The names for facts about the session, each with its value. An empty one stands for the name of the user."""
+USER: Final = "user"
+"""Without quotes, this name means ``current_user`` where no source has such a column."""
 CLOCKS: Final = frozenset(
     {"current_timestamp", "localtimestamp", "current_date", "current_time", "localtime", *SESSION_NAMES}
 )

@@ -126,6 +126,16 @@ class Derived(Node):
 
 
 @node
+class Sampled(Node):
+    """``table TABLESAMPLE method (percent) REPEATABLE (seed)``. ``method`` is ``SYSTEM`` or ``BERNOULLI``."""
+
+    table: FromItem
+    method: str
+    percent: Expression
+    seed: Expression | None = None
+
+
+@node
 class TableFunction(Node):
     """A function after FROM that returns rows, such as ``unnest(items) WITH ORDINALITY AS t (item, n)``."""
 
@@ -211,7 +221,7 @@ class Summary(Node):
     select: Select
 
 
-FromItem: TypeAlias = Source | Derived | TableFunction | File | Joined
+FromItem: TypeAlias = Source | Sampled | Derived | TableFunction | File | Joined
 
 
 @node

@@ -181,6 +181,19 @@ class Declare(Node):
 
 
 @node
+class ExplainAs(Node):
+    """EXPLAIN with the format ``json``, ``xml`` or ``yaml``."""
+
+    statement: Data
+    format: str
+    analyze: bool = False
+    verbose: bool = False
+    costs: bool = True
+    timing: bool = True
+    summary: bool = False
+
+
+@node
 class Fetch(Node):
     """FETCH or MOVE. ``direction`` is FORWARD, BACKWARD, ABSOLUTE or RELATIVE."""
 
@@ -253,6 +266,7 @@ PostgresSession: TypeAlias = (
     | Execute
     | Deallocate
     | Declare
+    | ExplainAs
     | Fetch
     | Close
     | CopyStream

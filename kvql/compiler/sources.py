@@ -42,6 +42,10 @@ def parts_of(source: From | None) -> Iterator[Part]:
             for join in source.joins:
                 yield Part(pb.Source.NAMESPACE, join.namespace, alias=join.alias)
                 yield Part(pb.Source.LEFT if join.left else pb.Source.INNER, expressions=(join.condition,))
+        case ast.Sampled():
+            yield from parts_of(source.table)
+            arguments = [_as_number(one) for one in (source.percent, source.seed) if one is not None]
+            yield Part(pb.Source.SAMPLE, expressions=arguments, option=source.method == "SYSTEM")
         case ast.Derived(alias=alias, columns=columns):
             kind = pb.Source.LATERAL if source.lateral else pb.Source.QUERY
             yield Part(kind, select=source.select, alias=alias, columns=columns)
@@ -77,6 +81,12 @@ def parts_of(source: From | None) -> Iterator[Part]:
                 yield Part(_KINDS[operand.operator], option=operand.all)
         case _:
             assert_never(source)
+
+
+def _as_number(argument: ast.Expression) -> ast.Expression:
+    """Give a type to a parameter, for which PostgreSQL's clients ask."""
+    is_parameter = isinstance(argument, ast.Param)
+    return ast.Cast(argument, ast.TypeName("float8"), span=argument.span) if is_parameter else argument
 
 
 def unquoted(file: ast.File) -> str | None:
@@ -126,6 +136,10 @@ def compile_sources(source: From, bound: Parameters, into: Any) -> None:
         for one in part.definitions:
             note_type(one.type.name, bound)
             out.definitions.add(name=one.name.text, type=one.type.name, type_arguments=one.type.arguments)
-        nested.is_newest |= bool(part.definitions) or part.kind in (pb.Source.INPUT, pb.Source.SUMMARY)
+        nested.is_newest |= bool(part.definitions) or part.kind in (
+            pb.Source.INPUT,
+            pb.Source.SUMMARY,
+            pb.Source.SAMPLE,
+        )
         for expression in part.expressions:
             compile_expression(expression, bound, out.expressions.add())

@@ -151,7 +151,7 @@ _SPELLINGS: Final = {
     "_PRIMARY": "PRIMARY KEY",
     "_FOREIGN": "FOREIGN KEY",
     "_GROUPING": "GROUPING SETS",
-    **dict.fromkeys(("_QUALIFY", "_LIKE_TABLE", "_SYMMETRIC", "_WITH_DATA", "_CONCURRENTLY"), ""),
+    **dict.fromkeys(("_QUALIFY", "_TABLESAMPLE", "_LIKE_TABLE", "_SYMMETRIC", "_WITH_DATA", "_CONCURRENTLY"), ""),
     **dict.fromkeys(("_COMPRESSION", "_DROP_ABSENT", "_GRANT_IN", "_REVOKE_IN", "_GLOBAL", "_LOCAL", "_TEMP"), ""),
     **dict.fromkeys(("_NFC", "_NFD", "_NFKC", "_NFKD", "_NORMALIZED"), ""),
     **dict.fromkeys(("_CLUSTER", "_REPLICA", "_RESET", "_TABLESPACE"), ""),

@@ -104,6 +104,9 @@ def source(node: ast.FromItem) -> str:
         case ast.Joined(first=first, steps=steps):
             listed = bool(steps) and steps[0].kind == ","
             text = (source(first) if listed else _table(first)) + "".join(map(_step, steps))
+        case ast.Sampled(seed=seed):
+            text = f"{source(node.table)} TABLESAMPLE {node.method} ({expression(node.percent)})"
+            return text if seed is None else f"{text} REPEATABLE ({expression(seed)})"
         case ast.Derived():
             return (
                 f"{'LATERAL ' if node.lateral else ''}({select(node.select)}){alias(node.alias)}{_names(node.columns)}"

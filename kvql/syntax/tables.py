@@ -95,6 +95,8 @@ class _Replacer:
             return self._table(node, scope, as_of)
         if isinstance(node, ast.Joined):
             return self._joined(node, scope, as_of)
+        if isinstance(node, ast.Sampled):
+            return self._fields(node, scope, table=self._source(node.table, scope, as_of))
         sees_row = isinstance(node, ast.TableFunction) or (isinstance(node, ast.Derived) and node.lateral)
         return self._fields(node, scope._replace(has_row=scope.has_row or sees_row))
 
@@ -143,6 +145,8 @@ def _has_table(node: ast.FromItem, scope: _Scope) -> bool:
     """Return whether a part of a join is a namespace, without which the join may not have AS OF."""
     if isinstance(node, ast.Joined):
         return any(_has_table(one, scope) for one in (node.first, *[step.source for step in node.steps]))
+    if isinstance(node, ast.Sampled):
+        return _has_table(node.table, scope)
     return isinstance(node, ast.Source) and node.namespace.text.lower() not in scope.named
 
 

@@ -1243,7 +1243,8 @@ class Step(_message.Message):
     (x[:name]), so it is not an error if no value has such a member. Bit 8: ALL instead of ANY. Bit 9: DESC. Bit 10: NULLS
     FIRST. Bit 11: NULLS LAST. Bit 12: the OP_SORT operands of a call stand after WITHIN GROUP. Bit 13: a constant or an
     OP_JSON_ARRAY is written ARRAY[…]; the time in a call of timezone is written TIMESTAMP '…'. Bit 14: an OP_JSON_ARRAY
-    with one item is a subscript in pairs that have the field whose name is at `argument`.
+    with one item is a subscript in pairs that have the field whose name is at `argument`. Bit 16: the column `user` is
+    written in quotes, so it never means the current user.
     """
     clauses: _builtins.int
     """Language 2. For OP_CALL: the number of further operands after the arguments and the FILTER. They are an OP_SORT for
@@ -1959,6 +1960,8 @@ class Source(_message.Message):
         """language 3: `query` is an index into Request.inputs"""
         SUMMARY: Source._Kind.ValueType  # 16
         """language 3: a row for each column of `query`, as SUMMARIZE returns it"""
+        SAMPLE: Source._Kind.ValueType  # 17
+        """language 3: TABLESAMPLE of the NAMESPACE before it. `expressions` has the percentage, and the seed"""
 
     class Kind(_Kind, metaclass=_KindEnumTypeWrapper): ...
     UNSPECIFIED: Source.Kind.ValueType  # 0
@@ -1989,6 +1992,8 @@ class Source(_message.Message):
     """language 3: `query` is an index into Request.inputs"""
     SUMMARY: Source.Kind.ValueType  # 16
     """language 3: a row for each column of `query`, as SUMMARIZE returns it"""
+    SAMPLE: Source.Kind.ValueType  # 17
+    """language 3: TABLESAMPLE of the NAMESPACE before it. `expressions` has the percentage, and the seed"""
 
     KIND_FIELD_NUMBER: _builtins.int
     NAME_FIELD_NUMBER: _builtins.int
@@ -2008,7 +2013,7 @@ class Source(_message.Message):
     width: _builtins.int
     """For VALUES: the number of values in a row."""
     option: _builtins.bool
-    """For a function: WITH ORDINALITY. For a join: NATURAL. For a set operation: ALL."""
+    """For a function: WITH ORDINALITY. For a join: NATURAL. For a set operation: ALL. For a sample: SYSTEM."""
     @_builtins.property
     def expressions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Expression]: ...
     @_builtins.property

@@ -46,6 +46,8 @@ class SqlType(NamedTuple):
     takes: Modifier = ""
     fields: tuple[SqlType, ...] = ()
     """The types of the fields of a record, or of the records in an array, if they are known."""
+    field_names: tuple[str, ...] = ()
+    """Their names, unless these are ``f1``, ``f2`` and so on."""
 
     @property
     def has_labels(self) -> bool:
@@ -71,7 +73,7 @@ class SqlType(NamedTuple):
         if self.has_labels:
             return named(self.name.removesuffix("[]") if self.element_oid else f"{self.name}[]")
         related = BY_OID[oid].sized(self.arguments)
-        return related._replace(fields=self.fields) if self.fields else related
+        return related._replace(fields=self.fields, field_names=self.field_names) if self.fields else related
 
     @property
     def modifier(self) -> int:

@@ -243,6 +243,8 @@ def source(tables: FromItem, as_of: ast.AsOf | None, *, span: Span) -> FromItem:
         message = "AS OF cannot follow a table with other names for its columns"
         hint = "write (SELECT * FROM t AS OF …) AS x (a, b)"
         raise errors.error(errors.NOT_SUPPORTED, message, hint=hint, span=as_of.span)
+    if type(tables) is ast.Sampled:
+        return Joined(tables, (), as_of, span=span)
     if type(tables) is Joined or (type(tables) is Source and not tables.history):
         with_time: FromItem = changed(tables, as_of=as_of, span=span)
         return with_time
@@ -277,6 +279,15 @@ def table(namespace: Name, alias: Name | None, *, history: bool = False, span: S
 def table_or_file(namespace: Name, alias: Name | None, *, span: Span) -> Source | ast.File:
     source = _file_or_name(namespace)
     return table(source, alias, span=span) if isinstance(source, Name) else changed(source, alias=alias, span=span)
+
+
+def sampled(
+    namespace: Name, alias: Name | None, method: str, percent: Expression, seed: Expression | None, *, span: Span
+) -> ast.Sampled:
+    if method.upper() not in ("SYSTEM", "BERNOULLI"):
+        message = f"tablesample method {method[:40].lower()} does not exist"
+        raise errors.error(errors.NO_SUCH_OBJECT, message, hint="write SYSTEM or BERNOULLI", span=span)
+    return ast.Sampled(table_or_file(namespace, alias, span=span), method.upper(), percent, seed, span=span)
 
 
 def renamed_table(namespace: Name, alias: Name, columns: tuple[Name, ...], *, span: Span) -> ast.Derived:

@@ -273,17 +273,30 @@ def analyze(names: tuple[Name, ...] = (), *, span: Span) -> ast.Analyze:
     return ast.Analyze(tuple(map(_text, names)), span=span)
 
 
-def explain_with(options: tuple[ast.Option, ...], statement: ast.Data, *, span: Span) -> ast.Explain:
-    """Read ``EXPLAIN (ANALYZE, COSTS off)``. The options that choose PostgreSQL's details change nothing."""
+_EXPLAIN_FLAGS: Final = ("analyze", "analyse", "verbose", "costs", "settings", "buffers", "wal", "timing", "summary")
+
+
+def explain_with(options: tuple[ast.Option, ...], statement: ast.Data, *, span: Span) -> ast.Explain | ast.ExplainAs:
+    """Read ``EXPLAIN (ANALYZE, COSTS off)``. In the format ``text``, only ANALYZE changes the result."""
     given = {
         one.name.text: "?" if isinstance(one.value, ast.Param) else _text(cast(_Atom, one.value)).lower()
         for one in options
     }
+    form = given.pop("format", "text")
+    if form not in ("text", "json", "xml", "yaml"):
+        raise errors.error(errors.INVALID, f'unrecognized value for EXPLAIN option "format": "{form[:40]}"', span=span)
     for name, value in given.items():
-        is_flag = name in ("analyze", "verbose", "costs", "buffers", "timing", "summary")
-        if value not in (("true", "on", "1", "false", "off", "0") if is_flag else ("text",) * (name == "format")):
-            raise errors.error(errors.NOT_SUPPORTED, f"EXPLAIN ({name[:40]} {value[:40]}) is not supported", span=span)
-    return ast.Explain(statement, given.get("analyze") in ("true", "on", "1"), span=span)
+        if name not in _EXPLAIN_FLAGS:
+            raise errors.error(errors.SYNTAX, f'unrecognized EXPLAIN option "{name[:40]}"', span=span)
+        if value not in ("true", "on", "1", "false", "off", "0"):
+            raise errors.error(errors.SYNTAX, f"{name} requires a Boolean value", span=span)
+    flags = {name.replace("analyse", "analyze"): value in ("true", "on", "1") for name, value in given.items()}
+    analyze = flags.get("analyze", False)
+    if form == "text":
+        return ast.Explain(statement, analyze, span=span)
+    defaults = {"verbose": False, "costs": True, "timing": True, "summary": analyze}
+    details = {name: flags.get(name, default) for name, default in defaults.items()}
+    return ast.ExplainAs(statement, form, analyze, **details, span=span)
 
 
 def vacuum_tables(atoms: _Atoms, *, span: Span) -> ast.Vacuum:
@@ -292,6 +305,8 @@ def vacuum_tables(atoms: _Atoms, *, span: Span) -> ast.Vacuum:
 
 
 BUILDERS: Final[dict[str, Any]] = {
+    "explain_verbose": ast.Explain,
+    "explain_analyze_verbose": partial(ast.Explain, analyze=True),
     "show_setting": partial(_of_setting, ast.ShowSetting),
     "reset_setting": partial(_of_setting, ast.ResetSetting),
     "set_characteristics": partial(set_transaction, session=True),

@@ -149,7 +149,8 @@ class Index:
 
     __slots__ = (
         "_distinct", "_forgotten", "_noted", "_recent", "bytes", "complete", "conversion", "definition", "duplicates",
-        "enforced", "entries", "is_kept", "is_stored", "name", "namespace", "term", "twice", "unique", "users",
+        "enforced", "entries", "is_kept", "is_stored", "name", "namespace", "searches", "term", "twice", "unique",
+        "users",
     )  # fmt: skip
 
     def __init__(self, namespace: str, definition: Definition, revision: int) -> None:
@@ -170,6 +171,8 @@ class Index:
         """Whether the catalog contains the index. Until then it belongs to the transactions that create it:
         ``users``."""
         self.users = 0
+        self.searches = 0
+        """The number of calls of ``find``, for the statistics of the catalog."""
         self.duplicates = 0
         """In a unique index: the number of pairs that have the same term as another pair, without the first of each
         term."""
@@ -348,6 +351,7 @@ class Index:
     def find(self, search: Search, revision: int, fetched: SortedTexts | None = None) -> Found | None:
         """Find the pairs whose entries were in the ranges of ``search`` at ``revision``. Return None if this is not
         known, or if there are too many. ``fetched`` has the entries of the ranges at that revision or later."""
+        self.searches += 1
         source = fetched or self.entries
         changed = self.since(revision) if self.complete else None
         if changed is None:

@@ -22,7 +22,7 @@ _AFTER_SOURCES: Final = _SETS | {
     "WHERE", "WINDOW",
 }  # fmt: skip
 _NOT_NAMES: Final = _BEFORE_SOURCE | _AFTER_SOURCES | {
-    "AS", "CROSS", "FULL", "INNER", "LEFT", "NATURAL", "OF", "ON", "RIGHT", "WITH",
+    "AS", "CROSS", "FULL", "INNER", "LEFT", "NATURAL", "OF", "ON", "RIGHT", "TABLESAMPLE", "WITH",
 }  # fmt: skip
 _DEPTH_MAX: Final = 100
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Awaitable, Callable
 from contextlib import closing
 from typing import Any, Final
@@ -11,14 +12,16 @@ from kvql.extensions import BUILT_IN
 from kvql.full_names import spelt
 from kvql.result import Notice, Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Type
+from kvql.values import Json, Type
+from kvql.values.sql_types import named
 from kvql_server.executor import Steps, modes, transactions
-from kvql_server.frontends.postgres import copying, wire
+from kvql_server.frontends.postgres import copying, plans, wire
 from kvql_server.frontends.postgres.portals import ALL, Portal
 from kvql_server.frontends.postgres.prepared import COMMAND_OF, Prepared, table, types_named
 from kvql_server.frontends.postgres.rows import Columns, columns_of
 from kvql_server.frontends.postgres.session import Session
 from kvql_server.frontends.shared.text import TextStatement
+from kvql_server.sql.describing import Column
 from kvql_server.sql.reading import explain
 from kvql_server.sql.session_settings import SETTINGS
 from kvql_server.statements import keys, lists
@@ -27,6 +30,7 @@ from kvql_server.statements.read import history_columns
 from kvql_server.statements.undoing import report
 from kvql_server.statements.watching import events
 
+_PLAN: Final = "QUERY PLAN"
 _COLUMNS: Final[dict[type, tuple[ResultColumn, ...]]] = {
     ast.Get: keys.KEY_VALUE, ast.Has: keys.KEY_EXISTS, ast.Count: lists.COUNT, ast.ShowKeys: lists.KEY,
     ast.ShowData: keys.KEY_VALUE, ast.DryRun: modes.CHANGES, ast.Watch: events.COLUMNS, ast.DeleteKeys: keys.KEY_VALUE,
@@ -85,6 +89,8 @@ async def columns_before(session: Session, statement: Prepared) -> Columns:
             return columns_of(_shown(session, node.name))
         case ast.ShowHistory():
             return columns_of(Result(history_columns.columns(verbose=node.verbose)))
+        case ast.ExplainAs():
+            return _plan_columns(node)
         case ast.Explain():
             return columns_of(Result(explain.ANALYZE if node.analyze else explain.EXPLAIN))
         case ast.DryRun(statement=ast.RestoreRevision()):
@@ -266,6 +272,23 @@ async def _deallocate(portal: Portal, node: ast.Deallocate) -> str:
     return "DEALLOCATE ALL" if node.name is None else "DEALLOCATE"
 
 
+def _plan_columns(node: ast.ExplainAs) -> Columns:
+    return (Column(_PLAN, named("json" if node.format == "json" else "text")),)
+
+
+async def _explain(portal: Portal, node: ast.ExplainAs) -> str:
+    started_s = time.perf_counter()
+    with closing(await portal.inner(ast.Explain(node.statement, node.analyze, span=node.span))) as inner:
+        result = await inner.start()
+    assert isinstance(result, explain.Explained)
+    text = plans.document(result.stages, node, time.perf_counter() - started_s)
+    portal.columns = _plan_columns(node)
+    portal.show(
+        Result((ResultColumn(_PLAN),), [(Json(text) if node.format == "json" else text,)], notices=result.notices)
+    )
+    return "EXPLAIN"
+
+
 async def _declare(portal: Portal, node: ast.Declare) -> str:
     session, cursor = portal.session, await portal.inner(node.statement, node.binary)
     cursor.is_held = node.hold or (cursor.is_endless and session.block != "explicit")
@@ -345,5 +368,6 @@ _COMMANDS: Final[dict[type, Callable[[Portal, Any], Awaitable[str]]]] = {
     ast.Execute: _execute, ast.Deallocate: _deallocate, ast.Declare: _declare, ast.Fetch: _fetch, ast.Close: _close,
     ast.Listen: _channel, ast.Unlisten: _channel, ast.Notify: _channel, ast.CopyStream: copying.copy,
     ast.Import: _file, ast.Export: _file, ast.EndAndChain: _chain, ast.AboutExtension: _extension,
+    ast.ExplainAs: _explain,
 }  # fmt: skip
 """Each function returns the words for its success."""

@@ -81,6 +81,7 @@ class Session(LaneSession):
         super().__init__(connection.server.backend, principal, connection.peer)
         self.connection: Connection = connection
         self.cipher = connection.cipher
+        self.socket_address = connection.socket_address
         self.transaction_id = 0
         """The result of ``txid_current``, or 0 before its first call in the transaction."""
         self.newest = connection.server.newest

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from abc import abstractmethod
-from typing import cast
+from typing import Any, cast
 
 from kvql_server.catalog.records import User
 from kvql_server.frontends.shared.backend import Backend
@@ -31,6 +31,9 @@ class Stream(Client, asyncio.BufferedProtocol):
         self._transport = cast(asyncio.Transport, transport)  # uvloop's transports have another base class
         self._transport.set_write_buffer_limits(self.unread_max)
         self.abort = self._transport.abort
+
+    def socket_address(self, of_client: bool) -> Any:
+        return self._transport.get_extra_info("peername" if of_client else "sockname")
 
     def pause_writing(self) -> None:
         self._drained.clear()

@@ -9,7 +9,7 @@ from typing import Any
 
 from kvql import ast
 from kvql.full_names import own_name, written_name
-from kvql.names import CLOCKS, RESERVED, VALUE, exact, in_quotes, is_metadata, part
+from kvql.names import CLOCKS, RESERVED, USER, VALUE, exact, in_quotes, is_metadata, part
 from kvql.node import changed
 from kvql.printer.words import Quoted, Verbatim
 from kvql.values.sql_types import SqlType, find, named
@@ -155,6 +155,8 @@ class Expressions:
         if len(parts) == 1 and parts[0].lower() in CLOCKS:
             clock = ast.Column((parts[0].upper(),)) if self._is_standard else node
             return self.types.marked(clock, _type_of_clock(parts[0].lower()))
+        if len(parts) == 1 and parts[0].lower() == USER and source is None:
+            return self.types.marked(ast.Column(("CURRENT_USER",)), _type_of_clock("current_user"))
         if len(parts) == 1 and source is not None and source.is_narrowed:
             members = [
                 (ast.Literal(source.present.get(name, name)), self.merged((Reference(source, name),), place))

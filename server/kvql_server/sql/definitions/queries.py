@@ -293,6 +293,12 @@ class Queries:
             case ast.Source():
                 name, source = self._table(node, named)
                 node = changed(node, namespace=name, alias=ast.Name(source.shown) if source.is_unique else node.alias)
+            case ast.Sampled():
+                table, sources = self._from(node.table, before, named)
+                place = self._place(Sources(outer=before.outer), named)
+                percent = self._expressions.rewritten(node.percent, place)
+                seed = node.seed and self._expressions.rewritten(node.seed, place)
+                return changed(node, table=table, percent=percent, seed=seed), sources
             case ast.Derived():
                 node, source = self._derived(node, before if node.lateral else before.outer, named)
             case ast.TableFunction():

@@ -328,7 +328,7 @@ class Builder(CodeWriter):
         """Translate one node, whose operands are ``children``."""
         step, op = node.step, node.op
         if op == pb.OP_COLUMN:
-            return self._column(node.parts) if node.reference is None else self._resolved(node.reference)
+            return self._named(node) if node.reference is None else self._resolved(node.reference)
         if op == pb.OP_CONSTANT:
             return self._written(step, node.peek())
         before, self.needs_rows = len(self.functions), False
@@ -454,6 +454,14 @@ class Builder(CodeWriter):
         if found.clock:
             return self.field_or(slot.code, found, self.meaning(found.clock))
         return self.path_item(slot.code, found.path) if found.path else of_slot(self, slot, slot.code)
+
+    def _named(self, node: Node) -> Item:
+        try:
+            return self._column(node.parts)
+        except errors.Error as e:
+            if e.sqlstate == errors.UNKNOWN_COLUMN and node.may_be_user and self.scope.has_clocks:
+                return self._column(["current_user"])
+            raise
 
     def _column(self, parts: Sequence[str]) -> Item:
         if self.given and (given := self.given.get(tuple(parts))) is not None:

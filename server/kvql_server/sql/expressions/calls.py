@@ -12,7 +12,7 @@ from kvql.names import nearest, short
 from kvql_server.sql.expressions import comparands, traps
 from kvql_server.sql.expressions.items import Item, deepest
 from kvql_server.sql.expressions.library import functions
-from kvql_server.sql.expressions.library.functions import Scalar
+from kvql_server.sql.expressions.library.functions import F, Scalar
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
@@ -24,15 +24,20 @@ def call(builder: Builder, name: str, operands: list[Item]) -> Item:
     if not isinstance(function, Scalar):
         raise unknown(name)
     if function.takes_call:
-        if builder.call is None:
-            raise errors.error(errors.NOT_SUPPORTED, f"{name} is not supported in {builder.clause}")
-        function = function.bound(builder.call)
-        builder.needs_rows = True
-        builder.constants.reads_session = True
+        function = for_request(builder, function)
     if not function.takes(len(operands)):
         message = f"{takes(name, function.least, function.most)}, not {len(operands)}"
         raise errors.error(errors.UNKNOWN_FUNCTION, message)
     return (function.translate or plain)(builder, function, operands)
+
+
+def for_request(builder: Builder, function: F) -> F:
+    """Give the request to a function that takes it."""
+    if builder.call is None:
+        raise errors.error(errors.NOT_SUPPORTED, f"{function.name} is not supported in {builder.clause}")
+    builder.needs_rows = True
+    builder.constants.reads_session = True
+    return function.bound(builder.call)
 
 
 def prepared(builder: Builder, function: Scalar, operands: list[Item]) -> list[Item]:

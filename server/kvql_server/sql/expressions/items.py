@@ -20,6 +20,7 @@ from kvql_server.sql.expressions.library.readings import Types
 NEGATED, INSENSITIVE, DISTINCT, FILTER, HAS_OPERAND, HAS_ELSE, HAS_ESCAPE, PLACE = (1 << bit for bit in range(8))
 EVERY, DESCENDING, NULLS_FIRST, NULLS_LAST, WITHIN_GROUP = (1 << bit for bit in range(8, 13))
 AS_WRITTEN, OR_FIELD = 1 << 13, 1 << 14
+QUOTED: Final = 1 << 16
 OF_ROW: Final = 1 << 15
 """The planner sets this flag on the JSON object that stands for a whole row."""
 

@@ -13,11 +13,12 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from kvql.errors import Error
+from kvql.names import USER
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql.values.sql_types import SqlType
 from kvql_server.sql.expressions.constants import Known
-from kvql_server.sql.expressions.items import EVERY, HAS_ELSE, HAS_OPERAND, NEGATED, Item
+from kvql_server.sql.expressions.items import EVERY, HAS_ELSE, HAS_OPERAND, NEGATED, QUOTED, Item
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, OperandType
 from kvql_server.sql.expressions.scope import ARRAY, Columns, Found, source_of
 from kvql_server.sql.expressions.subquery_results import single
@@ -115,6 +116,11 @@ class Node:
     @property
     def op(self) -> int:
         return self.step.op
+
+    @property
+    def may_be_user(self) -> bool:
+        """For a column: whether it is the word ``user``, which means ``current_user`` if no source has the column."""
+        return len(self.parts) == 1 and self.parts[0].lower() == USER and not self.step.flags & QUOTED
 
     @property
     def is_array_field(self) -> bool:

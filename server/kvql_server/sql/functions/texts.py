@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
-from kvql.values import Type, display
+from kvql.values import Json, Type, display
 from kvql.values.texts import shorten
 from kvql_server.sql.expressions import calls, traps
 from kvql_server.sql.expressions.items import Item
@@ -19,6 +19,7 @@ from kvql_server.sql.expressions.library.lengths import check_length, text_lengt
 from kvql_server.sql.expressions.library.like import lower
 from kvql_server.sql.expressions.library.operators import joined
 from kvql_server.sql.expressions.library.signatures import (
+    BOOLEAN,
     BYTES,
     INTEGER,
     PATTERN,
@@ -483,6 +484,35 @@ _QUOTED_WORDS: Final = frozenset(
     "xmlserialize|xmltable".split("|")
 )
 """PostgreSQL also quotes the words that cannot be the name of a function or type."""
+
+
+_LETTERS: Final = r"A-Za-z_\x80-\U0010ffff"
+_IDENTIFIER: Final = re.compile(rf'\s*(?:"((?:[^"]++|"")++)"|([{_LETTERS}][{_LETTERS}0-9$]*))\s*(\.?)', re.ASCII)
+
+
+def parse_ident(text: str, is_strict: bool = True) -> Json:
+    parts, at = [], 0
+    while found := _IDENTIFIER.match(text, at):
+        inside, bare, dot = found.groups()
+        parts.append(inside.replace('""', '"') if inside else bare.encode().lower().decode())  # only ASCII is folded
+        at = found.end()
+        if not dot:
+            if at == len(text) or not is_strict:
+                return Json.dump(parts)
+            break
+    raise errors.error(errors.INVALID, f'string is not a valid identifier: "{shorten(text)}"')
+
+
+define(
+    "parse_ident",
+    [Signature([TEXT, BOOLEAN], "text[]", parse_ident, optional=1)],
+    _help(
+        "parse_ident(name [, is_strict])",
+        "The parts of a name with dots. Unless it is strict, other text may follow the name.",
+        ["parse_ident('Shop.\"Order\"')"],
+    ),
+    growth=3,
+)
 
 
 def quote_ident(name: str) -> str:

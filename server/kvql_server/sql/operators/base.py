@@ -286,7 +286,7 @@ class Operator(ABC):
         if self.name:
             spilled = self.spilled and f"temporary file: {-(-self.spilled // 1024):,} kB"
             detail = "; ".join(filter(None, [self.detail, self._slowness(), spilled or ""]))
-            stage = Stage("  " * level + self.name, detail, rows=self._returned, time_s=self._time_s)
+            stage = Stage("  " * level + self.name, detail, rows=self._returned, time_s=self._time_s, operator=self)
             yield stage, max(0.0, (self._time_s or 0.0) - before)
 
     def _slowness(self) -> str:

@@ -296,6 +296,7 @@ class Listed(Operator):
         """Columns, each with its values in all rows that a join needs at the moment."""
         self.added = added
         self.size = len(self._listing.rows)
+        self.source = name
         self.detail = f"the rows of {name}"
 
     def choose(self, slot: Slot, values: Sequence[Known[Any]]) -> None:

@@ -38,6 +38,7 @@ class Table:
         self.is_history = isinstance(reader, as_of.History)
         self.shown = namespace + as_of.suffix(reader)
         self.scan_size = ""
+        self.alias = ""
         self.lent: Input | None = None
         """Rows of the client that are read in place of the pairs."""
         self.times: dict[tuple[str, ...], tuple[str, str, str]] = {}

@@ -134,7 +134,7 @@ class Binder:
                     if tree is None and node in rows and len(parts) == 1 and names.is_source(parts[0]):
                         tree = names.row(parts[0], is_json=True)
                     if tree is None:
-                        tree = bound.names[at] = _column(parts, node.at, names, not groups or node in inside)
+                        tree = bound.names[at] = _column(node, names, not groups or node in inside)
                 elif node.op == pb.OP_STAR_OF:
                     names.star(node.parts[0])  # it has the error for an unknown name
                     tree = names.row(node.parts[0], is_star=True, is_json=node in rows) or node
@@ -202,12 +202,16 @@ def _check_places(parent: int, operands: Sequence[Node]) -> None:
             raise malformed(f"{pb.Op.Name(one.step.op)} is not a value")
 
 
-def _column(parts: Sequence[str], position: int, names: Names, has_rows: bool) -> Node:
+def _column(node: Node, names: Names, has_rows: bool) -> Node:
+    parts = node.parts
+    position = node.at
     try:
         return replace(names.find(parts, has_rows=has_rows), at=position)
     except Error as e:
         if e.sqlstate == errors.UNKNOWN_COLUMN and len(parts) == 1 and parts[0].lower() == "all":
             return replace(_ALL, at=position, name=parts[0])
+        if e.sqlstate == errors.UNKNOWN_COLUMN and node.may_be_user:
+            return replace(names.find(["current_user"], has_rows=False), at=position)
         raise
 
 

@@ -12,6 +12,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql.values.sql_types import SqlType, named
 from kvql_server.sql.expressions import own_order
+from kvql_server.sql.expressions.calls import for_request
 from kvql_server.sql.expressions.items import DISTINCT, FILTER
 from kvql_server.sql.expressions.library import functions, implicit, json_scalars, types
 from kvql_server.sql.expressions.library.arrays import object_of, piece_of
@@ -199,6 +200,8 @@ class Flow:
             nodes = self.context.nodes
             arguments[:1] = self.slots([nodes.operator(pb.OP_CAST, [nodes.of_slot(arguments[0])], "jsonb")])
         types = [slot.type for slot in arguments]
+        if function.takes_call:
+            function = for_request(self.context.builder, function)
         rows = function.rows(types)
         if (is_typed or any(one.has_labels for one in types)) and function.postgres is not None:
             rows = function.postgres(rows, types, self.context.builder.rules)
@@ -237,7 +240,7 @@ def _of_records(rows: Rows, columns: Sequence[str]) -> Rows:
             yield object_of(dict(zip(columns, map(piece_of, map(json_scalars.to_item, row)), strict=True)))
 
     fields = tuple([one.sql or named("any") for one in rows.types])
-    return Rows(rows.name, records, [of_type(named("record")._replace(fields=fields))])
+    return Rows(rows.name, records, [of_type(named("record")._replace(fields=fields, field_names=tuple(columns)))])
 
 
 def share(conditions: Sequence[Node]) -> float:

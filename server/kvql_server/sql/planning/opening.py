@@ -46,6 +46,8 @@ class Computed(NamedTuple):
 
     fields: Sequence[Field]
     rows: Listing | Sequence[Sequence[Any]]
+    hidden: Sequence[str] = ()
+    """The columns that are not a part of ``*``."""
 
 
 class Written(NamedTuple):
@@ -217,7 +219,7 @@ async def find(transaction: Transaction, call: Call, name: str) -> Computed | Na
 def _reads_catalog(node: Node) -> bool:
     function = functions.find(node.name) if node.op == pb.OP_CALL else None
     if function is not None:
-        return isinstance(function, functions.Scalar) and function.reads_catalog
+        return function.reads_catalog
     sql = SQL_TYPES.get(spelling(node.name))  # the name of a type can also be called
     return sql is not None and class_of(sql.element or sql).names_objects
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -19,7 +20,7 @@ from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.functions import RowFunction
 from kvql_server.sql.expressions.library.operand_types import exactly, united
 from kvql_server.sql.expressions.scope import type_of_field
-from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, STARS, WINDOW, Node, Slot
+from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, STARS, VOLATILE, WINDOW, Node, Slot
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.joins import Expand, Join, Producer
 from kvql_server.sql.operators.rows import Compute
@@ -85,7 +86,9 @@ class From:
             raise too_many()
         for at, source in enumerate(sources):
             self._binder.count(1)
-            if source.kind not in JOINS:
+            if source.kind == Source.SAMPLE:
+                self._sample(at, source)
+            elif source.kind not in JOINS:
                 stack.append(self._source(at, source))
                 self._check_name(stack[-1].members[0], at)
             elif len(stack) < 2:
@@ -131,13 +134,14 @@ class From:
             plan = self._view(other, source.name) if isinstance(other, View) else self._computed(other, source.name)
             own = source.name if isinstance(other, View) else source.name.rpartition(".")[2]
             alias = pb.Source(alias=source.alias or own, columns=source.columns)
-            return self._of_plan(plan, None, alias, hidden=["tableoid"] if isinstance(other, Computed) else ())
+            return self._of_plan(plan, None, alias, hidden=other.hidden if isinstance(other, Computed) else ())
         if source.kind in READ:
             table = self._query.tables[at]
             if isinstance(table, Error):
                 raise table
             if table.record.materialized and not table.record.refresh and table.is_current:
                 self._check_only_planned(table.namespace)
+            table.alias = source.alias
             member = Pairs(
                 self._context,
                 source.alias or table.namespace,
@@ -175,6 +179,26 @@ class From:
         if not self._context.describes and self._context.call.request.mode != pb.MODE_EXPLAIN:
             hint = f"run REFRESH MATERIALIZED VIEW {names.quoted(name)}"
             raise errors.error("55000", f'materialized view "{name}" has not been populated', hint=hint)
+
+    def _sample(self, at: int, source: pb.Source) -> None:
+        """Add the condition of TABLESAMPLE to the table before it."""
+        if not at or not 1 <= len(source.expressions) <= 2:
+            raise malformed("a sample is incomplete")
+        side, nodes = self._stack[-1], self._context.nodes
+        table = side.members[0]
+        if at - 1 not in self._query.tables or not isinstance(table, Pairs):
+            message = "TABLESAMPLE clause can only be applied to tables and materialized views"
+            raise errors.error(errors.NOT_SUPPORTED, message, hint="for other rows, write WHERE random() < 0.1")
+        arguments = self._bind(source, self._names())
+        refuse(arguments, AGGREGATE | WINDOW | ROWS, "TABLESAMPLE")
+        if any(one.contains & VOLATILE for one in arguments):  # each row would get other values
+            message = "TABLESAMPLE with a function such as random is not supported"
+            raise errors.error(errors.NOT_SUPPORTED, message, hint="for another sample each time, leave out REPEATABLE")
+        if len(arguments) == 1:
+            arguments.append(nodes.constant(int.from_bytes(os.urandom(4))))
+            self._context.builder.constants.is_reusable = False  # the next execution needs another seed
+        numbers = [nodes.operator(pb.OP_CAST, [one], "float8") for one in arguments]
+        side.group.conditions.append(nodes.operator(pb.OP_CALL, [table.key, *numbers], "in_sample"))
 
     def _computed(self, computed: Computed, name: str) -> Plan:
         slots = [self._context.slot(type_of_field(one), name=one.name) for one in computed.fields]

@@ -7,12 +7,15 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 from decimal import Decimal
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql.result import Notice, Result, ResultColumn
 from kvql.values import Type, literal
 from kvql_server.engines.base import Order
 from kvql_server.sql.expressions.access_path import Path
+
+if TYPE_CHECKING:
+    from kvql_server.sql.operators.base import Operator
 
 EXPLAIN: Final = (ResultColumn("stage", Type.TEXT), ResultColumn("detail", Type.TEXT))
 ANALYZE: Final = (*EXPLAIN, ResultColumn("rows", Type.INTEGER), ResultColumn("time_ms", Type.DECIMAL))
@@ -28,6 +31,15 @@ class Stage:
     detail: str
     rows: int | None = None
     time_s: float | None = None
+    operator: Operator | None = None
+    target: str = ""
+    """The namespace that the stage writes."""
+
+
+class Explained(Result):
+    """The result of EXPLAIN, with the stages from which the PostgreSQL port makes its other formats."""
+
+    stages: Sequence[Stage] = ()
 
 
 def described(path: Path, namespace: str, order: Order) -> str:
@@ -64,7 +76,7 @@ def _end(key: str | None) -> str:
 
 
 def explained(stages: Sequence[Stage]) -> Result:
-    return Result(EXPLAIN, [(s.name, s.detail) for s in stages], len(stages))
+    return Explained(EXPLAIN, [(s.name, s.detail) for s in stages], len(stages), stages=stages)
 
 
 def with_totals(stages: Sequence[Stage], count: int, started_s: float) -> Result:
@@ -86,4 +98,4 @@ def measured(stages: Sequence[Stage], notices: Sequence[Notice] = ()) -> Result:
         own = max(0.0, stage.time_s - before)
         before = stage.time_s
         out.append((stage.name, stage.detail, stage.rows, Decimal(f"{own * 1000:.3f}")))
-    return Result(ANALYZE, out, len(out), notices=list(notices))
+    return Explained(ANALYZE, out, len(out), notices=list(notices), stages=stages)

@@ -16,9 +16,12 @@ from kvql_server.sql.operators.listings import Listing
 from kvql_server.sql.schemas import (
     activity,
     built_in,
+    dependencies,
     functions,
     keeping,
     language,
+    listed_calls,
+    monitoring,
     operators,
     pg_catalog,
     privileges,
@@ -33,8 +36,11 @@ from kvql_server.transaction import Transaction
 _SUBJECTS: Final = (
     activity,
     built_in,
+    dependencies,
     functions,
     language,
+    listed_calls,
+    monitoring,
     operators,
     pg_catalog,
     privileges,
@@ -64,9 +70,9 @@ def exists(name: str) -> bool:
     return _usual(name) in LAYOUTS
 
 
-async def opened(transaction: Transaction, call: Call, name: str) -> tuple[Sequence[Field], Listing] | None:
-    """Return the columns and rows of a namespace of the catalog, or None if there is none with this name. The last
-    column is not a part of ``*``."""
+async def opened(transaction: Transaction, call: Call, name: str) -> tuple[Sequence[Field], Listing, list[str]] | None:
+    """Return the columns and rows of a namespace of the catalog, and the names of the columns that are not a part of
+    ``*``. Return None if there is no such namespace."""
     layout = LAYOUTS.get(_usual(name))
     if layout is None:
         return None
@@ -80,7 +86,7 @@ async def opened(transaction: Transaction, call: Call, name: str) -> tuple[Seque
         await schema.add_counters(transaction, schema.sequences)
     elif name == "pg_timezone_names":
         await call.work.aside(zones.all_names)  # the first call reads many files
-    return (*layout.fields, Field("tableoid", "oid")), await _listing(schema, call, name)
+    return (*layout.fields, *layout.hidden), await _listing(schema, call, name), [one.name for one in layout.hidden]
 
 
 async def _listing(schema: Schema, call: Call, name: str) -> Listing:
@@ -93,7 +99,7 @@ async def _listing(schema: Schema, call: Call, name: str) -> Listing:
     rows = []
     for values in maker(schema):
         await call.work.turn()
-        rows.append(LAYOUTS[name].row(values))
+        rows.append(LAYOUTS[name].row(values, schema.xmin))
     listing = Listing([*rows, *built_in.rows(name)])
     if varies_with is not each_statement:
         schema.listings[name] = variant, listing

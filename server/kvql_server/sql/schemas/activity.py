@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from contextlib import closing
 from datetime import UTC, datetime
 from hashlib import blake2b
 from typing import Any, Final, Protocol, runtime_checkable
@@ -50,6 +51,14 @@ class PortSession(Protocol):
     portals: dict[str, Any]
     cipher: tuple[Any, ...]
 
+    def socket_address(self, of_client: bool) -> Any: ...
+
+
+def endpoint(session: PortSession, side: str) -> tuple[str | None, int | None]:
+    """Return the address and the port of the ``client`` or the ``server``. A closed connection has none."""
+    address = session.socket_address(side == "client")
+    return (address[0].partition("%")[0], address[1]) if type(address) is tuple else (None, None)
+
 
 def _seen(schema: Schema) -> list[OpenSession]:
     return schema.sessions.seen_by(schema.subject)
@@ -78,6 +87,8 @@ def _activity(schema: Schema) -> Rows:
             "query": activity.statement,
             "backend_type": "client backend",
         }
+        if isinstance(session, PortSession):
+            row["client_addr"], row["client_port"] = endpoint(session, "client")
         if activity.since_s:
             row["query_start"] = row["state_change"] = _moment(activity.since_s)
         if waits := session.waits:
@@ -117,7 +128,15 @@ def reset_statements(call: Call, schema: Schema) -> str:
 
 @rows_of("pg_stat_database", "pg_stat_database_conflicts", varies_with=each_statement)
 def _database(schema: Schema) -> Rows:
-    yield {"datid": DATABASE_OID, "datname": DATABASE, "numbackends": len(_seen(schema))}
+    with closing(schema.engine.snapshot()) as snapshot:
+        revision = snapshot.revision
+    yield {
+        "datid": DATABASE_OID,
+        "datname": DATABASE,
+        "numbackends": len(_seen(schema)),
+        "xact_commit": revision,
+        "deadlocks": schema.sessions.figures.deadlocks,
+    }
 
 
 @rows_of("pg_stat_ssl", "pg_stat_gssapi", varies_with=each_statement)

@@ -7,7 +7,7 @@ that the user may not see is treated as missing.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from itertools import accumulate
 from typing import Any, Final
@@ -17,16 +17,18 @@ from kvql.full_names import PG_CATALOG, PUBLIC, TEMPORARY, full_name, parts_in
 from kvql.functions import Volatility
 from kvql.values import Json, Type
 from kvql.values.enum_types import enum_in
-from kvql.values.sql_types import BY_OID, SQL_TYPES, spelling
+from kvql.values.sql_types import BY_OID, SQL_TYPES, named, spelling
 from kvql.values.texts import shorten
 from kvql_server.catalog.auth import ADMIN, READ, WRITE
 from kvql_server.catalog.schemas import no_schema
 from kvql_server.request.context import Call
 from kvql_server.sql import describing
 from kvql_server.sql.definitions.spelling import QUALIFIED
-from kvql_server.sql.expressions.library import casts
-from kvql_server.sql.expressions.library.functions import Help, define
+from kvql_server.sql.expressions.library import arrays, casts
+from kvql_server.sql.expressions.library.functions import Help, define, define_rows
+from kvql_server.sql.expressions.library.operand_types import of_type
 from kvql_server.sql.expressions.library.signatures import (
+    ARRAY,
     BOOLEAN,
     INTEGER,
     NUMBER,
@@ -37,7 +39,7 @@ from kvql_server.sql.expressions.library.signatures import (
     or_null,
 )
 from kvql_server.sql.functions.texts import quote_ident
-from kvql_server.sql.schemas import activity
+from kvql_server.sql.schemas import access_lists, activity
 from kvql_server.sql.schemas.built_in import PSEUDO_TYPES, UTF8, parameters_of, procedure_names, signatures
 from kvql_server.sql.schemas.language import EXTENSION_NAMES
 from kvql_server.sql.schemas.layouts import LAYOUTS
@@ -103,15 +105,19 @@ def _type_oid(call: Call, text: str) -> int | None:
     for home in _searched(call, homes) if text not in SQL_TYPES else ():
         if enum := _schema(call).enums.get(full_name(home, name)):
             return enum.oid + 1 if text.endswith("[]") else enum.oid
-    if homes not in ([], [PG_CATALOG]):
-        return None
-    sql = SQL_TYPES.get(spelling(text.partition(".")[2] if homes else text))
-    return sql.oid if sql else next((oid for oid, own in PSEUDO_TYPES.items() if own == name), None)
+    if homes in ([], [PG_CATALOG]):
+        sql = SQL_TYPES.get(spelling(text.partition(".")[2] if homes else text))
+        if oid := sql.oid if sql else next((oid for oid, own in PSEUDO_TYPES.items() if own == name), None):
+            return oid
+    table = None if text.endswith("[]") else _schema(call).relation(_class_oid(call, text) or 0)
+    return (table.row_type or None) if table else None
 
 
 def _type_name(call: Call, oid: int) -> str | None:
     if oid in BY_OID:
         return BY_OID[oid].title
+    if (table := _schema(call).row_types.get(oid)) is not None:
+        return _class_name(call, table.oid)
     sql = _schema(call).types.get(oid)
     return PSEUDO_TYPES.get(oid) if sql is None else _schema(call).spelling.type(sql)
 
@@ -175,7 +181,9 @@ def _procedure_name(call: Call, oid: int) -> str | None:
     return name and f"{quote_ident(name)}({','.join([format_type(call, one, None) for one in parameters_of(oid)])})"
 
 
-_define_casts("regprocedure", "function", errors.UNKNOWN_FUNCTION, _procedure_oid, _procedure_name)
+_read_procedure: Final = _define_casts(
+    "regprocedure", "function", errors.UNKNOWN_FUNCTION, _procedure_oid, _procedure_name
+)
 
 
 def _relation(call: Call, which: str | int) -> Relation | None:
@@ -252,6 +260,8 @@ _define(
 
 
 def is_type_visible(call: Call, oid: int) -> bool:
+    if (table := _schema(call).row_types.get(oid)) is not None:
+        return _schema(call).spelling.is_visible(table.full_name)
     sql = _schema(call).types.get(oid)
     return sql is None or _schema(call).spelling.is_visible(enum_in(sql.key).name)
 
@@ -335,6 +345,22 @@ _define(
     "pg_get_viewdef",
     [Signature([_OBJECT, VALUE], "text", view, optional=1)],
     _help("pg_get_viewdef(view [, pretty])", "The query of a view."),
+)
+
+
+def rule(call: Call, oid: int, pretty: bool = False) -> str | None:
+    schema = _schema(call)
+    for one in schema.tables.values():
+        if one.record.query is not None and schema.oid("rule", one.oid) == oid:
+            name = (schema.spelling if pretty else QUALIFIED).name(one.full_name)
+            return f'CREATE RULE "_RETURN" AS\n    ON SELECT TO {name} DO INSTEAD {schema.view_definition(one)}'
+    return None
+
+
+_define(
+    "pg_get_ruledef",
+    [Signature([_OID, BOOLEAN], "text", rule, optional=1)],
+    _help("pg_get_ruledef(oid [, pretty])", "The rule of a view, as PostgreSQL would define it."),
 )
 
 
@@ -455,6 +481,17 @@ _define(
 )
 
 
+def type_names(call: Call, oids: Json) -> str:
+    return ", ".join([format_type(call, oid, None) for oid in arrays.leaves(oids) if type(oid) is int])
+
+
+_define(
+    "oidvectortypes",
+    [Signature([ARRAY._replace(sql="oidvector")], "text", type_names)],
+    _help("oidvectortypes(oids)", "The names of types, such as those in `pg_proc.proargtypes`."),
+)
+
+
 def _of_missing_object(call: Call, *arguments: Any) -> None:
     """Return NULL, as PostgreSQL does for an unknown OID. KVQL has no objects of these kinds."""
 
@@ -469,8 +506,8 @@ _define(
     [Signature([VALUE], "text", _of_missing_object, repeats=True)],
     _help("pg_get_triggerdef(oid, …)", "Always NULL, because KVQL has no such objects."),
     aliases=[
-        "pg_get_ruledef",
         "pg_get_partkeydef",
+        "pg_get_partition_constraintdef",
         "pg_get_statisticsobjdef_columns",
         "pg_get_statisticsobjdef",
         "pg_get_functiondef",
@@ -494,19 +531,68 @@ _define(
 # ── sizes and rights ──────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def size(call: Call, which: str | int) -> int | None:
-    one = _relation(call, which)
-    sizes = _schema(call).sizes
-    return sizes[one.oid][1] if one and one.oid in sizes else None
+def size(call: Call, which: str | int, fork: str = "main") -> int | None:
+    schema, one = _schema(call), _relation(call, which)
+    if one is None:
+        return None
+    if fork != "main":  # PostgreSQL's other files of a table
+        return 0
+    if one.oid in schema.indexes:
+        return (schema.index_figures(one.oid) or (None, None))[0]
+    return schema.sizes[one.oid][1] if one.oid in schema.sizes else None
 
 
 _define(
     "pg_table_size",
-    [Signature([_OBJECT], "bigint", size)],
+    [Signature([_OBJECT, TEXT], "bigint", size, optional=1)],
     _help(
-        "pg_table_size(table)", "The bytes of a table's pairs, without indexes and history. It is unknown on MongoDB."
+        "pg_table_size(table [, fork])",
+        "The bytes of a table's pairs, without indexes and history. For an index, the bytes of its entries in memory. "
+        "It is unknown on MongoDB.",
     ),
-    aliases=["pg_relation_size", "pg_total_relation_size"],
+    aliases=["pg_relation_size"],
+)
+
+
+def indexes_size(call: Call, which: str | int) -> int | None:
+    schema, table = _schema(call), _relation(call, which)
+    if table is None or table.oid not in schema.sizes:
+        return None
+    oids = [schema.oid("index", table.oid, index.name) for index in table.record.shown_indexes]
+    return sum([size(call, oid) or 0 for oid in oids])
+
+
+_define(
+    "pg_indexes_size",
+    [Signature([_OBJECT], "bigint", indexes_size)],
+    _help("pg_indexes_size(table)", "The sum of `pg_table_size` for the indexes of a table."),
+)
+
+
+def total_size(call: Call, which: str | int) -> int | None:
+    own = size(call, which)
+    return None if own is None else own + (indexes_size(call, which) or 0)
+
+
+_define(
+    "pg_total_relation_size",
+    [Signature([_OBJECT], "bigint", total_size)],
+    _help("pg_total_relation_size(table)", "The sum of `pg_table_size` and `pg_indexes_size`."),
+)
+
+
+def searches(call: Call, oid: int) -> int | None:
+    schema = _schema(call)
+    return (schema.index_figures(oid) or (None, None))[1] if oid in schema.indexes else None
+
+
+_define(
+    "pg_stat_get_numscans",
+    [Signature([_OID], "bigint", searches)],
+    _help(
+        "pg_stat_get_numscans(oid)",
+        "The number of searches in an index since the store was opened. Reads by key do not count.",
+    ),
 )
 
 
@@ -548,6 +634,32 @@ _define(
     "acldefault",
     [Signature([TEXT, _OID], "aclitem[]", default_rights)],
     _help("acldefault(kind, owner)", "The rights that PostgreSQL gives the owner of a new object."),
+)
+
+
+def exploded(call: Call, items: Json) -> Iterator[tuple[int, int, str, bool]]:
+    oids = {name: oid for oid, name in _schema(call).role_names.items()} | {"": 0}
+    for item in arrays.leaves(items):
+        for one in access_lists.privileges_in(arrays.text_of(item) or ""):
+            for name in (one.grantor, one.grantee):
+                if name not in oids:
+                    raise errors.error(errors.NO_SUCH_OBJECT, f'role "{shorten(name)}" does not exist')
+            yield oids[one.grantor], oids[one.grantee], one.name, one.is_grantable
+
+
+define_rows(
+    "aclexplode",
+    [Signature([ARRAY._replace(sql="aclitem[]")], "record", exploded)],
+    _help("aclexplode(rights)", "A row for each privilege in a list of rights, such as `pg_class.relacl`."),
+    columns={
+        "grantor": of_type(named("oid")),
+        "grantee": of_type(named("oid")),
+        "privilege_type": of_type(named("text")),
+        "is_grantable": of_type(named("bool")),
+    },
+    takes_call=True,
+    reads_catalog=True,
+    volatility=Volatility.STABLE,
 )
 
 
@@ -598,6 +710,33 @@ _define(
     [Signature([_OBJECT, _OBJECT, _OBJECT, TEXT], "boolean", may_use_column, optional=1)],
     _help("has_column_privilege([user,] table, column, privilege)", "True if you have this right on the table."),
 )
+
+
+def may_use_built_in(call: Call, *arguments: Any) -> bool:
+    _check_own_user(call, arguments)
+    asked = {one.strip() for one in str(arguments[-1])[:_NAME_MAX].upper().split(",")}
+    if any(one.partition(" WITH ")[0] not in ("EXECUTE", "USAGE") for one in asked):
+        raise errors.error(errors.INVALID, f'unrecognized privilege type: "{shorten(str(arguments[-1]))}"')
+    return _schema(call).subject.is_admin or bool(asked & {"EXECUTE", "USAGE"})
+
+
+def _define_for_everybody(kind: str, read: Callable[[Call, str], int]) -> None:
+    def may_use(call: Call, *arguments: Any) -> bool:
+        if isinstance(arguments[-2], str):
+            read(call, arguments[-2])  # it has the error for an unknown name
+        return may_use_built_in(call, *arguments)
+
+    _define(
+        f"has_{kind}_privilege",
+        [Signature([_OBJECT, _OBJECT, TEXT], "boolean", may_use, optional=1)],
+        _help(
+            f"has_{kind}_privilege([user,] {kind}, privilege)", f"TRUE, because you may use each {kind} that you see."
+        ),
+    )
+
+
+_define_for_everybody("function", _read_procedure)
+_define_for_everybody("type", _read_type)
 
 
 def has_role(call: Call, *arguments: Any) -> bool:

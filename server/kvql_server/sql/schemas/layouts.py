@@ -16,6 +16,7 @@ from kvql_server.catalog.records import Field
 
 _DECLARED: Final = Path(__file__).with_suffix(".txt").read_text(encoding="ascii")
 _ZEROS: Final = {Type.BOOLEAN: False, Type.INTEGER: 0, Type.FLOAT: 0.0, Type.TEXT: "", Type.JSON: Json("[]")}
+_SYSTEM: Final = (Field("tableoid", "oid"), Field("xmin", "xid"))
 
 
 class Layout(NamedTuple):
@@ -23,10 +24,15 @@ class Layout(NamedTuple):
     fields: tuple[Field, ...]
     blank: dict[str, Any]
 
-    def row(self, values: dict[str, Any]) -> tuple[Any, ...]:
-        """Return the values of all columns in their order, and then ``tableoid``. Names that this namespace lacks are
-        ignored, so that similar namespaces can share their rows."""
-        found = [values.get(name, blank) for name, blank in self.blank.items()] + [self.oid]
+    @property
+    def hidden(self) -> tuple[Field, ...]:
+        """The system columns, which are not a part of ``*``. Some views have an ``xmin`` of their own."""
+        return _SYSTEM[:1] if "xmin" in self.blank else _SYSTEM
+
+    def row(self, values: dict[str, Any], xmin: int = 1) -> tuple[Any, ...]:
+        """Return the values of all columns in their order, and then the hidden ones. Names that this namespace lacks
+        are ignored, so that similar namespaces can share their rows."""
+        found = [values.get(name, blank) for name, blank in self.blank.items()] + [self.oid, xmin][: len(self.hidden)]
         return tuple([Json.dump(value) if type(value) is list else value for value in found])
 
 

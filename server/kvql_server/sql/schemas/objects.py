@@ -31,7 +31,7 @@ from kvql_server.catalog.records import (
     User,
     formula_in,
 )
-from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Engine
 from kvql_server.request.context import Call
 from kvql_server.request.sessions import Sessions
 from kvql_server.sql.definitions.printing import Printer
@@ -102,6 +102,8 @@ class Relation:
     method: str = ""
     tuning: tuple[str, ...] = ()
     unlogged: bool = False
+    row_type: int = 0
+    """The OID of the type of a table's rows."""
 
     @property
     def full_name(self) -> str:
@@ -178,12 +180,16 @@ class Schema:
     session: object
     sizes: dict[int, tuple[int, int]]
     """The number of pairs and their bytes, for the tables of which the user may read all."""
+    engine: Engine
     counters: dict[int, Any]
     members: dict[int, tuple[Field, ...]]
     """The columns of the tables that have documents."""
 
     def __init__(self, subject: Subject, call: Call) -> None:
         self.subject = subject
+        self.is_for_dump = False
+        self.xmin = 0
+        """The revision at which this was read, in 32 bits. It changes for all rows if any definition changes."""
         self.dialect = call.dialect
         self.relations: dict[int, Relation] = {}
         self.tables: dict[str, Relation] = {}
@@ -194,6 +200,7 @@ class Schema:
         self.enums: dict[str, schemas.EnumRecord] = {}
         self.types: dict[int, SqlType] = {}
         """The enums and their arrays."""
+        self.row_types: dict[int, Relation] = {}
         self.searched = call.lane.path.searched
         self.spelling = Spelling(self.searched if call.lane.path.schemas else ())
         self.named = {(one.schema, one.name): one for one in BUILT_IN.values()}
@@ -212,6 +219,8 @@ class Schema:
     @classmethod
     async def read(cls, transaction: Transaction, call: Call, subject: Subject, *, is_for_dump: bool = False) -> Schema:
         schema = cls(subject, call)
+        schema.is_for_dump = is_for_dump
+        schema.xmin = transaction.revision % 2**32
         await schema._read_tables(transaction, call)
         await schema._read_sequences(transaction, call)
         await schema._read_schemas(transaction, call)
@@ -230,12 +239,21 @@ class Schema:
         own.sessions = call.sessions
         own.session = call.lane.group
         own.sizes = {oid: call.engine.size(storage) for oid, storage in self._storages.items()}
+        own.engine = call.engine
         own.counters = {}
         own.members = {}
         return own
 
     def counts(self) -> dict[int, int]:
         return {oid: count for oid, (count, _) in self.sizes.items()}
+
+    def index_figures(self, oid: int) -> tuple[int, int] | None:
+        """Return the bytes of an index in memory and the number of its searches, if the user may read all its table."""
+        table, record = self.indexes[oid]
+        if table.oid not in self._storages:
+            return None
+        index = self.engine.indexes.named(self._storages[table.oid]).get(record)
+        return (0, 0) if index is None else (index.bytes, index.searches)
 
     def columns(self, relation: Relation) -> tuple[Field, ...]:
         return self.members.get(relation.oid, relation.fields)
@@ -346,6 +364,8 @@ class Schema:
             table.record = with_free_names(table.name, table.record, taken[table.schema], wanted[table.schema])
 
     def _add_parts(self, table: Relation) -> None:
+        table.row_type = self.oid("row", table.oid)
+        self.row_types[table.row_type] = table
         for index in table.record.indexes:
             if index.constraint != FOREIGN_KEY:
                 oid = self.oid("index", table.oid, index.name)
@@ -395,6 +415,11 @@ class Schema:
         self.types = schemas.types_of(self.enums)
         for owned in (*self.schemas.values(), *self.enums.values()):
             self.role(owned.owner)
+        for record in self.schemas.values():
+            if self.subject.is_admin or record.belongs_to(self.subject):  # ``nspacl`` shows these names
+                for grant in record.grants:
+                    if grant.to:
+                        self.role(grant.to)
 
     async def _read_accounts(self, transaction: Transaction, call: Call) -> None:
         catalog, subject = call.access.catalog, self.subject

@@ -5,14 +5,13 @@ from __future__ import annotations
 from typing import Any, Final
 
 from kvql.dialects import KVQL, Dialect
-from kvql.full_names import is_temporary, own_name, schema_of
+from kvql.full_names import is_temporary
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog import records
 from kvql_server.catalog.records import ALWAYS, BY_DEFAULT, CHECK, PRIMARY_KEY, Role, User
 from kvql_server.catalog.schemas import OF_CATALOG
-from kvql_server.sql import enum_uses
 from kvql_server.sql.definitions.printing import has_sequence_default
-from kvql_server.sql.schemas import methods
+from kvql_server.sql.schemas import access_lists, methods
 from kvql_server.sql.schemas.layouts import LAYOUTS
 from kvql_server.sql.schemas.objects import (
     MATERIALIZED,
@@ -59,7 +58,7 @@ def class_row(one: Relation, owner: int, home: int, count: int = -1) -> dict[str
     has_rows = one.kind in (TABLE, MATERIALIZED)
     # relpages stays 0, or DuckDB would read by ctid. psql shows foreign keys only with relhastriggers.
     return {
-        "oid": one.oid, "relname": one.name, "relnamespace": home, "relowner": owner,
+        "oid": one.oid, "relname": one.name, "relnamespace": home, "relowner": owner, "reltype": one.row_type,
         "relam": HEAP if has_rows else methods.method_oid(one.method), "reltuples": float(count),
         "reloptions": list(one.tuning) or None,
         "relhasindex": bool(record.shown_indexes), "relpersistence": persistence,
@@ -88,7 +87,10 @@ def attribute_rows(one: Relation, fields: tuple[records.Field, ...], reader: Dia
 def _classes(schema: Schema) -> Rows:
     counts = schema.counts()
     for one in schema.relations.values():
-        yield class_row(one, schema.role(one.owner), schema.homes[one.schema], counts.get(one.oid, -1))
+        row = class_row(one, schema.role(one.owner), schema.homes[one.schema], counts.get(one.oid, -1))
+        if one.row_type and not schema.is_for_dump:  # pg_dump would write GRANT statements that KVQL cannot read
+            row["relacl"] = access_lists.of_table(schema, one)
+        yield row
 
 
 @rows_of("pg_attribute", varies_with=lambda schema: schema.members)
@@ -175,30 +177,6 @@ def _sequences(schema: Schema) -> Rows:
             "data_type": kind, "cache_size": 1, "cycle": one.cycle,
             "last_value": counter if type(counter) is int else None,
         }  # fmt: skip
-
-
-def _needs(catalog: str, oid: int, relation: int) -> dict[str, Any]:
-    return {"classid": LAYOUTS[catalog].oid, "objid": oid, "refclassid": CLASS, "refobjid": relation, "deptype": "n"}
-
-
-@rows_of("pg_depend")
-def _dependencies(schema: Schema) -> Rows:
-    """List the owners of sequences, and what decides the order of a dump."""
-    for oid, one in schema.sequences.items():
-        if (table := schema.tables.get(one.table)) and (at := table.position(one.column)):
-            kind = "i" if identity_of(table.fields[at - 1]) else "a"
-            yield _needs("pg_class", oid, table.oid) | {"refobjsubid": at, "deptype": kind}
-    for table in schema.tables.values():
-        for oid in enum_uses.of_record(table.record):
-            yield _needs("pg_class", table.oid, oid) | {"refclassid": LAYOUTS["pg_type"].oid}
-        if table.record.query:
-            yield _needs("pg_rewrite", schema.oid("rule", table.oid), table.oid) | {"deptype": "i"}
-        for name in filter(schema.tables.__contains__, table.record.query.reads if table.record.query else ()):
-            yield _needs("pg_rewrite", schema.oid("rule", table.oid), schema.tables[name].oid)
-        for at, field in enumerate(table.fields, 1):
-            sequence = schema.named.get((schema_of(field.sequence), own_name(field.sequence)))
-            if sequence and has_sequence_default(field, schema.dialect):
-                yield _needs("pg_attrdef", schema.oid("default", table.oid, at), sequence.oid)
 
 
 @rows_of("pg_description")

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from kvql_server.catalog.auth import ADMIN, READ, WRITE
+from kvql_server.sql.schemas.access_lists import rights_on
 from kvql_server.sql.schemas.layouts import LAYOUTS
 from kvql_server.sql.schemas.objects import DATABASE_OID, INDEX, Relation, Rows, Schema, rows_of
 from kvql_server.sql.schemas.pg_catalog import CLASS, roles_of
@@ -16,12 +17,7 @@ _OF_TABLES: Final = {**_OF_COLUMNS, "DELETE": WRITE, "TRUNCATE": WRITE, "TRIGGER
 
 
 def _privileges(schema: Schema, table: Relation, needed: Mapping[str, int]) -> Rows:
-    accounts = schema.accounts
-    granted = [one for one in table.record.grants if one.to in accounts and accounts[one.to].id == one.id]
-    rights = [(one.right, one.to) for one in granted]
-    rights += [(one.right, name) for name, account in accounts.items() for one in account.grants]
-    highest = {name: right for right, name in sorted(rights)} | {table.owner: ADMIN}
-    for name, right in highest.items():
+    for name, right in rights_on(schema, table).items():
         for privilege in [one for one, least in needed.items() if right >= least]:
             yield {
                 "grantor": table.owner, "grantee": name, "privilege_type": privilege,
@@ -71,3 +67,6 @@ def _owners(schema: Schema) -> Rows:
     for one in schema.relations.values():
         if one.kind != INDEX:
             yield shared | {"objid": one.oid, "refobjid": schema.role(one.owner)}
+    for table in schema.tables.values():
+        for name in sorted(rights_on(schema, table).keys() - {table.owner}):
+            yield shared | {"objid": table.oid, "refobjid": schema.role(name), "deptype": "a"}

@@ -5,7 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from kvql_server.sql.schemas.objects import BUILT_IN, MATERIALIZED, TABLE, Relation, Rows, Schema, rows_of
+from kvql_server.sql.schemas.objects import (
+    BUILT_IN,
+    MATERIALIZED,
+    TABLE,
+    Relation,
+    Rows,
+    Schema,
+    each_statement,
+    rows_of,
+)
 
 
 def _about(one: Relation) -> dict[str, Any]:
@@ -32,10 +41,17 @@ def _all_tables(schema: Schema) -> Rows:
     return _tables(schema, [*schema.tables.values(), *BUILT_IN.values()])
 
 
-@rows_of("pg_stat_user_indexes", "pg_stat_all_indexes", "pg_statio_user_indexes", "pg_statio_all_indexes")
+@rows_of(
+    "pg_stat_user_indexes",
+    "pg_stat_all_indexes",
+    "pg_statio_user_indexes",
+    "pg_statio_all_indexes",
+    varies_with=each_statement,
+)
 def _indexes(schema: Schema) -> Rows:
     for oid, one in schema.indexes.items():
-        yield _about(one.table) | {"indexrelid": oid, "indexrelname": one.record.name}
+        _, searches = schema.index_figures(oid) or (None, None)
+        yield _about(one.table) | {"indexrelid": oid, "indexrelname": one.record.name, "idx_scan": searches}
 
 
 @rows_of("pg_statio_user_sequences", "pg_statio_all_sequences")

@@ -1,11 +1,12 @@
-"""Compute the rows of the catalog for the schemas and enums that users have created."""
+"""Compute the rows of the catalog for the schemas and types that users have created."""
 
 from __future__ import annotations
 
 from kvql.full_names import own_name, schema_of
 from kvql.values.enum_types import enum_in
+from kvql.values.sql_types import SQL_TYPES
 from kvql_server.catalog.schemas import CREATE, USAGE, SchemaRecord
-from kvql_server.sql.functions.texts import quote_ident
+from kvql_server.sql.schemas import access_lists
 from kvql_server.sql.schemas.built_in import type_row
 from kvql_server.sql.schemas.objects import Rows, Schema, rows_of
 from kvql_server.sql.session_settings import DATABASE
@@ -17,9 +18,7 @@ def _rights(record: SchemaRecord) -> list[str] | None:
         for grant in record.grants:
             if grant.right == right and grant.to != record.owner:
                 letters[grant.to] = letters.get(grant.to, "") + letter
-    owner = quote_ident(record.owner)
-    granted = [f"{name and quote_ident(name)}={own}/{owner}" for name, own in letters.items()]
-    return [f"{owner}=UC/{owner}", *granted] if granted else None
+    return access_lists.items(record.owner, {record.owner: "UC", **letters}) if letters else None
 
 
 @rows_of("pg_namespace", "information_schema.schemata")
@@ -41,6 +40,15 @@ def _types(schema: Schema) -> Rows:
             "typnamespace": schema.homes[schema_of(name)],
             "typowner": schema.role(schema.enums[name].owner),
             "typtype": "b" if sql.element else "e",
+        }
+    of_rows = type_row(SQL_TYPES["record"]) | {"typtype": "c", "typcategory": "C", "typarray": 0}
+    for oid, table in schema.row_types.items():
+        yield of_rows | {
+            "oid": oid,
+            "typname": table.name,
+            "typnamespace": schema.homes[table.schema],
+            "typowner": schema.role(table.owner),
+            "typrelid": table.oid,
         }
 
 

@@ -167,7 +167,7 @@ async def _insert(transaction: Transaction, call: Call, source: SourceOf) -> Res
         raise _not_together()
     transaction.will_read(("value", "key.ttl"))
     with closing(await source(transaction, call, namespace, record)) as rows:
-        stage = Stage("insert", f"{rows.shown} into namespace {namespace}{_shown(command)}".strip())
+        stage = Stage("insert", f"{rows.shown} into namespace {namespace}{_shown(command)}".strip(), target=namespace)
         if call.request.mode == pb.MODE_EXPLAIN:
             return explained([*rows.stages, stage])
         await rows.read()

@@ -42,7 +42,7 @@ async def merge(transaction: Transaction, call: Call) -> Result:
     made = _Merge(transaction, call, namespace, record)
     try:
         found = [(one, await made.rows(at)) for at, one in enumerate(command.clauses) if one.action != "NOTHING"]
-        made.stages.append(Stage("merge", f"into namespace {namespace}"))
+        made.stages.append(Stage("merge", f"into namespace {namespace}", target=namespace))
         if call.request.mode == pb.MODE_EXPLAIN:
             return explained(made.stages)
         for clause, rows in sorted(found, key=lambda both: not both[0].matched):

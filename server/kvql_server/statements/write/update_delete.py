@@ -64,9 +64,13 @@ class Change:
     def stage(self) -> Stage:
         command = self.command
         if not isinstance(command, pb.UpdateRowsCommand):
-            return Stage("delete", f"from namespace {self.search.namespace}{batches.shown(command)}")
+            return Stage(
+                "delete",
+                f"from namespace {self.search.namespace}{batches.shown(command)}",
+                target=self.search.namespace,
+            )
         shown = ", ".join([f"{targets.shown(a)} = {sql.text(a.expression)}" for a in command.assignments])
-        return Stage("update", shown + batches.shown(command))
+        return Stage("update", shown + batches.shown(command), target=self.search.namespace)
 
     async def _found(self, given: Page | None = None) -> AsyncIterator[list[Any]]:
         """Yield the pairs to change, each with the values of SET. With ``given``, search only among these pairs."""

@@ -71,7 +71,8 @@ def test_the_catalog_suits_tools(con):
     assert firsts(con, "SELECT oid >= 16384 FROM pg_database") == [True]
     with con.transaction(force_rollback=True):
         con.execute("CREATE VIEW seen AS SELECT a FROM docs")
-        assert firsts(con, "SELECT deptype::text FROM pg_depend WHERE refobjid = 'seen'::regclass") == ["i"]
+        parts = "SELECT classid::regclass::text FROM pg_depend WHERE refobjid = 'seen'::regclass AND deptype = 'i'"
+        assert sorted(firsts(con, parts)) == ["pg_rewrite", "pg_type"]
 
 
 def test_an_array_of_json_has_one_dimension(con):

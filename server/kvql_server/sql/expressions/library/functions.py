@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, ClassVar, Final, NamedTuple, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Final, NamedTuple, ParamSpec, Self, TypeVar
 
 from kvql import imports
 from kvql.functions import Kind, Volatility
@@ -42,6 +42,7 @@ MODULES: Final = (
     "functions.sequences",
     "functions.enums",
     "functions.session",
+    "functions.samples",
     "schemas.functions",
 )
 """The modules of ``kvql_server.sql`` that define functions. ``find`` loads them in turn: the usual ones first."""
@@ -88,6 +89,10 @@ class Function:
     function says in which module it is."""
     takes_source: bool = False
     """Whether the name of a source is the usual argument, and means its whole row, as in ``to_jsonb(orders)``."""
+    takes_call: bool = False
+    """Whether the Python functions get the request before their arguments."""
+    reads_catalog: bool = False
+    """Whether the planner must load the catalog into the request."""
     _chosen: dict[tuple[type, ...], Callable[..., Any]] = field(default_factory=dict, init=False, repr=False)
 
     @property
@@ -144,6 +149,11 @@ class Function:
         origin = next((one.origin for one in results if one.origin is not Origin.PLAIN), Origin.PLAIN)
         return OperandType(frozenset[Type]().union(*[one.stored for one in results]), origin)
 
+    def bound(self, call: object) -> Self:
+        """Return the function for one request."""
+        signatures = [one._replace(compute=one.compute and partial(one.compute, call)) for one in self.signatures]
+        return replace(self, signatures=signatures)
+
     def call(self, *arguments: Any) -> Any:
         """Compute the function. Raise error 42883 if no signature takes arguments of these types."""
         kinds = tuple(map(type, arguments))
@@ -195,10 +205,6 @@ class Scalar(Function):
 
     named_parameters: Mapping[str, Any] = field(default_factory=dict)
     """The names for calls such as ``f(days => 1)``, each with its default, or None if it has no default."""
-    takes_call: bool = False
-    """Whether the Python functions get the request before their arguments."""
-    reads_catalog: bool = False
-    """Whether the planner must load the catalog into the request."""
     changes_sequence: bool = False
     """Whether a call writes to the sequence that its first argument names."""
     is_slow: bool = False
@@ -215,11 +221,6 @@ class Scalar(Function):
     """Whether it takes a ``real`` as it is under PostgreSQL's rules. Other functions get ``double precision``."""
     postgres_type: str = ""
     """The type of the result under PostgreSQL's rules, if the signature has another one."""
-
-    def bound(self, call: object) -> Scalar:
-        """Return the function for one request."""
-        signatures = [one._replace(compute=one.compute and partial(one.compute, call)) for one in self.signatures]
-        return replace(self, signatures=signatures)
 
     def is_same(self, other: Scalar, arguments: Sequence[OperandType]) -> bool:
         """Return whether two functions give the same results for arguments of these types, as aliases always do."""

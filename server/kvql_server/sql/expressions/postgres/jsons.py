@@ -131,9 +131,9 @@ def _item(value: Any, step: Any) -> Any:
 
 def field_of_record(builder: Builder, record: SqlType, name: str, field: Item) -> Item:
     """Give ``(jsonb_each(x)).value`` or ``(ROW(x)).f1`` its type."""
-    known = {f"f{at}": sql for at, sql in enumerate(record.fields, 1)}
-    sql = known.get("f2" if name == "value" else name)
-    if sql is None or sql.stored is Type.NULL or (name == "value" and sql.name not in JSONS):
+    names = record.field_names or [f"f{at}" for at in range(1, len(record.fields) + 1)]
+    sql = dict(zip(names, record.fields, strict=True)).get(name)
+    if sql is None or sql.stored is Type.NULL:
         return field
     builder.needs_rows = True
     read = json_scalars.from_item if sql.name in JSONS else types.of(sql, builder.rules).from_item

@@ -148,6 +148,10 @@ class Printer:
         for one in sources:
             if one.kind in _BETWEEN and len(stack) > 1:
                 stack[-2:] = [self._combined(one, *stack[-2:])]
+            elif one.kind == pb.Source.SAMPLE and stack:
+                clauses = zip(("SYSTEM" if one.option else "BERNOULLI", "REPEATABLE"), one.expressions, strict=False)
+                arguments = [f"{word} ({self.expression(argument)})" for word, argument in clauses]
+                stack[-1] = words(stack[-1], "TABLESAMPLE", *arguments)
             else:
                 stack.append(words(self._source(one), clause("AS", name(one.alias)), self.columns(one.columns)))
         return ", ".join(stack)
