@@ -57,7 +57,7 @@ def _may_keep(request: pb.Request) -> bool:
 
 
 class _Source(NamedTuple):
-    """What a name after FROM meant to the planning. ``record`` is None for a namespace of the catalog."""
+    """The meaning that a name after FROM had for the planning. ``record`` is None for a namespace of the catalog."""
 
     name: str
     record: Namespace | None

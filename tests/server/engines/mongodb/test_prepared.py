@@ -14,8 +14,8 @@ from tests.server.engines.mongodb.fake import Connection, FakeMongo, Faults
 
 
 async def test_a_prepared_select_sees_writes_and_causes_conflicts(monkeypatch):
-    mongo, plans, plan = FakeMongo(), [], planned.planned
-    monkeypatch.setattr(planned, "planned", lambda *given: (plans.append(1), plan(*given))[1])
+    mongo, plans, plan = FakeMongo(), [], planned.unprepared
+    monkeypatch.setattr(planned, "unprepared", lambda *given: (plans.append(1), plan(*given))[1])
     engines = [await MongoEngine.open(Connection(mongo, Faults()), SystemClock()) for _ in range(2)]
     first, second = [(Executor(engine), Lane("main")) for engine in engines]
 
