@@ -58,6 +58,16 @@ def play(server, watcher, users, table):
                     assert running[side].result(timeout=30) == shown, line
 
 
+def test_a_conflict_names_the_row_by_its_primary_key(tmp_path):
+    with kvql.connect(tmp_path, autocommit=True) as ann, kvql.connect(tmp_path) as bob:
+        ann.executescript(SETUP)
+        bob.execute("SELECT n FROM stock WHERE id = 1").fetchall()
+        ann.execute("UPDATE stock SET n = 9 WHERE id = 1")
+        bob.execute("UPDATE stock SET n = 9 WHERE id = 2")
+        with pytest.raises(kvql.Error, match=r"row \(id\)=\(1\) of table stock changed"):
+            bob.commit()
+
+
 @pytest.mark.long
 def test_the_transactions_end_as_shown(tmp_path, monkeypatch):
     assert len(STORIES) == PAGE.count("\n| Ann") > 0

@@ -183,16 +183,33 @@ async def _commit(call: Call) -> Result:
         if key is not None and outcome.guard.namespace == SYSTEM_NAMESPACE and _is_of(outcome.guard, key):
             # the client has sent this COMMIT twice, and the other one was faster, so return its result
             return await _commit_again(call, key)
-        current = call.engine.snapshot()
-        call.work.saw(current.revision)
-        current.close()
-        raise conflict_error(outcome, transaction)
+        raise await _conflict(outcome, transaction, call)
     call.work.saw(outcome)
     if retention.follow(call, catalog):
         from kvql_server.statements.admin import dropped
 
         await dropped.finish_purge(call)
     return Result(revision=outcome, committed=outcome if has_writes else 0)
+
+
+async def _conflict(conflict: Conflict, transaction: Transaction, call: Call) -> errors.Error:
+    """Return the error of a COMMIT that has failed. It speaks of rows if the conflict is in a table."""
+    name = transaction.name(conflict.guard.namespace)
+    with closing(Transaction(call.engine, call.principal.name)) as current:
+        call.work.saw(current.revision)
+        record = await call.access.catalog.namespace(current, name)
+    if record is None or not record.fields:
+        return conflict_error(conflict, transaction)
+    if not isinstance(conflict.guard, Absent | Unchanged):
+        return changed_error(f"rows of table {name} changed", transaction)
+    return changed_error(f"row {_row_title(record, conflict.guard.key)} of table {name} changed", transaction)
+
+
+def _row_title(record: Namespace, key: str) -> str:
+    """Return the primary key of a row if it is one integer, and otherwise the key of its pair."""
+    columns = record.primary_key.columns if record.primary_key and record.keyed else ()
+    is_integer = any(field.type == "integer" and (field.name,) == tuple(columns) for field in record.fields)
+    return f"({columns[0]})=({int(key)})" if is_integer and key.isdecimal() else repr(key)
 
 
 async def _prefer_conflict(transaction: Transaction, call: Call) -> None:
