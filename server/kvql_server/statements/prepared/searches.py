@@ -22,6 +22,14 @@ _FEW: Final = 32
 _Again = Callable[..., Lookup | None]
 
 
+def _in_function(owner: object, name: str, scan: Scan, lookup: Lookup | None) -> None:
+    setattr(owner, name, partial(scan.read_by, lookup, None))
+
+
+def _in_table(ways: dict[Scan, tuple[Any, ...]], scan: Scan, lookup: Lookup | None) -> None:
+    ways[scan] = lookup, *ways[scan][1:]
+
+
 class Searches:
     """Renews what one scan takes from constants. ``found`` is ``State.of_constants``, and loses the entries that this
     object takes care of."""
@@ -35,8 +43,8 @@ class Searches:
         ]
         self._is_fixed = all(known.is_fixed for known in self._constants)
         self._lookup: _Again | None = None
-        self._later: list[tuple[object, str, _Again]] = []
-        """The operators that can give the scan another look-up while it runs, with the attribute that does so."""
+        self._later: list[tuple[Callable[[Lookup | None], None], _Again]] = []
+        """The look-ups to which the scan can change while it runs, each after the function that stores it."""
         found[:] = [one for one in found if not self._takes(*one)]
         self._best: _Again | None = None
         """Finds the best look-up for the condition, whether the plan reads it or not."""
@@ -63,11 +71,14 @@ class Searches:
             return self._lookup is not None
         held = getattr(owner, name, None)
         if isinstance(held, partial) and held.func == scan.read_by and held.args[0] is value:
-            again = self._again(value)
-            if again is not None:
-                self._later.append((owner, name, again))
-            return again is not None
-        return False
+            store = partial(_in_function, owner, name, scan)
+        elif isinstance(held, dict) and isinstance(held.get(scan), tuple) and held[scan][0] is value:
+            store = partial(_in_table, held, scan)
+        else:
+            return False
+        if (again := self._again(value)) is not None:
+            self._later.append((store, again))
+        return again is not None
 
     def _again(self, lookup: Lookup) -> _Again | None:
         """Return the function that makes a look-up from the constants, or None if it does not follow from them."""
@@ -101,8 +112,8 @@ class Searches:
             scan.where = scan.where._replace(constants=values)
         if self._lookup is not None:
             scan.lookup = self._lookup(*values)
-        for owner, name, again in self._later:
-            setattr(owner, name, partial(scan.read_by, again(*values), None))
+        for store, again in self._later:
+            store(again(*values))
         if self._best is not None:
             count = self._count(transaction, self._best(*values))
             need(count <= _FACTOR * self._expected and self._expected <= _FACTOR * count)
