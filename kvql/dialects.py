@@ -206,7 +206,7 @@ def dialect_of(flagged: _Flagged) -> Dialect:
     return POSTGRES if flagged.postgres else KVQL
 
 
-RULE_FIELDS: Final = ("postgres", "time_zone", "day_first", "iso_intervals")
+RULE_FIELDS: Final = ("postgres", "time_zone", "day_first", "iso_intervals", "escapes_bytes")
 """The fields of a request that have its dialect, and the settings of its session that change results."""
 
 

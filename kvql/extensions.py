@@ -16,6 +16,9 @@ class Extension(NamedTuple):
 EXTENSIONS: Final = {
     "pgcrypto": Extension("1.3", "hashes and random bytes"),
     "uuid-ossp": Extension("1.1", "functions that make UUIDs"),
+    "pg_trgm": Extension("1.6", "the similarity of texts"),
+    "btree_gin": Extension("1.3", "indexes USING gin on plain columns"),
+    "btree_gist": Extension("1.7", "indexes USING gist on plain columns"),
 }
 LANGUAGE: Final = "plpgsql"
 """Each database of PostgreSQL has this extension, so files with a schema name it even if they define no function."""

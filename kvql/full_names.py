@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from kvql.names import in_quotes
+from kvql.names import NAME_LENGTH_MAX, cut_name, in_quotes
 
 PUBLIC: Final = "public"
 PG_CATALOG: Final = "pg_catalog"
@@ -41,9 +41,11 @@ def is_temporary(name: str) -> bool:
 
 
 def parts_in(text: str, *, folds: bool = True) -> list[str]:
-    """Split a name as SQL writes it, such as ``shop."Order"``. ``folds`` puts parts without quotes into lower case."""
+    """Split a name as SQL writes it, such as ``shop."Order"``. ``folds`` puts parts without quotes into lower case,
+    and cuts those that are too long."""
     found = re.findall(r'"((?:[^"]|"")*)"|([^."\s](?:[^."]*[^."\s])?)', text)
-    return [inside.replace('""', '"') or (bare.lower() if folds else bare) for inside, bare in found] or [""]
+    parts = [inside.replace('""', '"') or (bare.lower() if folds else bare) for inside, bare in found] or [""]
+    return [cut_name(one) if folds and len(one) > NAME_LENGTH_MAX else one for one in parts]
 
 
 def written_name(text: str, *, folds: bool = True) -> str:

@@ -7,6 +7,8 @@ from typing import Final
 
 KEY: Final = "key"
 VALUE: Final = "value"
+NAME_LENGTH_MAX: Final = 64
+"""The limit for the characters in the name of a table, a column or another object of the catalog."""
 _OWN_NAME: Final = r"\w(?:[\w $-]{0,62}[\w$])?"
 TABLE_NAME: Final = rf"{_OWN_NAME}(?:\.{_OWN_NAME})?"
 """The pattern for the name of a table, view or sequence, with its schema."""
@@ -49,6 +51,11 @@ def metadata_meant(message: str, hint: str | None) -> str | None:
     """Return ``key.ttl`` for a notice which says that no row has a field ``ttl``, and suggests the metadata."""
     meant = f"{KEY}.{message.removeprefix(ABSENT_FIELD).lower()}"
     return meant if hint == f"did you mean {meant}?" else None
+
+
+def cut_name(name: str) -> str:
+    """Return the first 63 bytes of a name, which are all that PostgreSQL keeps. A character stays whole."""
+    return name.encode()[:63].decode(errors="ignore")
 
 
 def in_quotes(name: str) -> str:

@@ -69,7 +69,7 @@ def definition(node: ast.Definition) -> str:
             actions = ", ".join(map(_alteration, node.actions))
             return _joined("ALTER", node.kind, node.if_exists and "IF EXISTS", _object(node.kind, node.name), actions)
         case ast.Drop() if node.absent:
-            return f"DROP {node.kind} IF EXISTS {node.absent}"
+            return _joined("DROP", node.kind, "IF EXISTS", node.absent, node.cascade and "CASCADE")
         case ast.Drop():
             names = ", ".join([_object(node.kind, one) for one in node.names])
             head = _joined(

@@ -42,6 +42,7 @@ _NODES: Final[dict[str, tuple[type, ...]]] = {
     "alter_table": (ast.Alter,),
     "alter_sequence": (ast.Alter,),
     "drop_table": (ast.Drop,),
+    "drop_absent": (ast.Drop,),
     "alter_schema": (ast.Alter,),
     "alter_type": (ast.Alter,),
     "drop_schema": (ast.Drop,),

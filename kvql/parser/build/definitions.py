@@ -426,13 +426,15 @@ def drop_absent(loose_words: tuple[str, ...], *, span: Span) -> ast.Drop:
     """Read DROP … IF EXISTS for a kind of object that KVQL lacks. Only a notice uses the words after IF EXISTS."""
     upper = [part(word, span=span).upper() for word in loose_words]
     at = upper.index("IF")
+    has_behaviour = len(upper) > at + 3 and upper[-1] in ("CASCADE", "RESTRICT") and upper[-2] not in (".", ",", "ON")
     text = ""
-    for word in loose_words[at + 2 :]:
+    for word in loose_words[at + 2 : len(upper) - has_behaviour]:
         is_attached = not text or text[-1] in "(.[" or word in "(),.[]"
         text += word if is_attached else f" {word}"
     if not text or upper.count("(") != upper.count(")"):
         raise errors.error(errors.SYNTAX, "syntax error at end of input", span=Span(span.end, span.end + 1))
-    return ast.Drop(" ".join(upper[:at]), (), if_exists=True, absent=text, span=span)
+    cascade = has_behaviour and upper[-1] == "CASCADE"
+    return ast.Drop(" ".join(upper[:at]), (), if_exists=True, cascade=cascade, absent=text, span=span)
 
 
 def counter_column(dotted: _Names, *, span: Span) -> ast.Counter:

@@ -9,6 +9,7 @@ from typing import Any, Final, cast
 from kvql import ast, errors
 from kvql.ast import Name
 from kvql.extensions import BUILT_IN, EXTENSIONS, LANGUAGE
+from kvql.names import cut_name
 from kvql.parser.build.statements import begin
 from kvql.span import Span
 
@@ -254,19 +255,24 @@ def about_extension(word: str, atoms: _Atoms, *, span: Span) -> ast.AboutExtensi
     words.end()
     for name in names:
         if name not in (*BUILT_IN, LANGUAGE) and not may_be_missing:
-            hint = f"the extensions are {' and '.join(EXTENSIONS)}"
+            hint = f"the extensions are {', '.join(EXTENSIONS)}"
             raise errors.error(errors.NOT_SUPPORTED, f'extension "{name[:64]}" is not supported', hint=hint, span=span)
     return ast.AboutExtension(verb, names, span=span)
 
 
 def listen(channel: Name, *, span: Span) -> ast.Listen:
-    return ast.Listen(channel.text, span=span)
+    return ast.Listen(cut_name(channel.text), span=span)
+
+
+def unlisten(atom: _Atom, *, span: Span) -> ast.Unlisten:
+    words = _Words((atom,), span)
+    return ast.Unlisten(None if words.take("*") else cut_name(words.value()), span=span)
 
 
 def notify(channel: Name, payload: ast.Operand | None = None, *, span: Span) -> ast.Notify:
     if isinstance(payload, ast.Param):
         raise errors.error(errors.SYNTAX, "NOTIFY takes no parameter", span=payload.span)
-    return ast.Notify(channel.text, "" if payload is None else _text(payload), span=span)
+    return ast.Notify(cut_name(channel.text), "" if payload is None else _text(payload), span=span)
 
 
 def analyze(names: tuple[Name, ...] = (), *, span: Span) -> ast.Analyze:
@@ -312,5 +318,4 @@ BUILDERS: Final[dict[str, Any]] = {
     "set_characteristics": partial(set_transaction, session=True),
     "deallocate": partial(_one_or_all, ast.Deallocate, "all"),
     "close": partial(_one_or_all, ast.Close, "all"),
-    "unlisten": partial(_one_or_all, ast.Unlisten, "*"),
 }

@@ -86,6 +86,10 @@ def of_options(kind: str, given: Options) -> Alteration | _Options:
         stored = of_index(options)
     elif kind == "VIEW" or all(is_of_table(one) or one.name.text.lower() in _OF_VIEWS for one in options):
         stored = shown(options)
+    elif kind != "VIEW" and any(map(is_of_table, options)):
+        other = next(one for one in options if not is_of_table(one))
+        message = f"option {other.name.text[:40]} is not a storage parameter of PostgreSQL"
+        raise errors.error(errors.INVALID, message, hint="set KVQL's options in another statement", span=other.span)
     elif given.resets:
         return tuple([changed(one, value=ast.Literal(None, span=one.span)) for one in options])
     else:

@@ -11,15 +11,15 @@ from kvql.node import changed, maker, replaced
 from kvql.parser.build.postgres import without_nested_comments
 from kvql.parser.scripts import Parsed, Reading, parse_one
 from kvql.span import Span
+from kvql.tuning_settings import TUNING
 
 _literal: Final = maker(ast.Literal)
 _NULL: Final = ast.Literal(None)
 
 _HARMLESS: Final = {
     **dict.fromkeys(("statement_timeout", "lock_timeout", "transaction_timeout"), "0"),
-    **dict.fromkeys(("check_function_bodies", "xmloption", "client_min_messages", "row_security"), ".*"),
-    **dict.fromkeys(("default_tablespace", "default_table_access_method", "default_toast_compression"), ".*"),
-    **dict.fromkeys(("escape_string_warning", "synchronous_commit", "application_name"), ".*"),
+    **dict.fromkeys((*TUNING, "application_name", "client_min_messages", "row_security"), ".*"),
+    **dict.fromkeys(("default_tablespace", "default_table_access_method"), ".*"),
     "idle_in_transaction_session_timeout": "0",
     "client_encoding": "utf-?8|unicode|sql_ascii",
     "standard_conforming_strings": "on|true",

@@ -11,14 +11,22 @@ import re
 from collections.abc import Sequence
 from datetime import datetime
 from decimal import Decimal
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, Protocol
 
 from kvql import errors
 from kvql.errors import Error
 from kvql.names import TABLE_NAME, is_data_file
 from kvql.origin import COMMENT_BYTES_MAX
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import DECIMAL_DIGITS_MAX, KEY_BYTES_MAX, NAMESPACE_LENGTH_MAX, VALUE_BYTES_MAX, Json, encoded_size
+from kvql.values import (
+    DECIMAL_DIGITS_MAX,
+    KEY_BYTES_MAX,
+    NAMESPACE_LENGTH_MAX,
+    VALUE_BYTES_MAX,
+    Json,
+    Type,
+    encoded_size,
+)
 from kvql.values.json_text import JSON_NULL
 from kvql.values.texts import shorten
 from kvql.values.times import is_infinite
@@ -258,9 +266,31 @@ def values_are_valid(values: Sequence[Any], words_only: bool) -> bool:
     return all(value_error(value, words_only, 0) is None for value in values)
 
 
-def value_error(value: Any, words_only: bool, item: int) -> Error | None:
+def _spelling_bytes(row: Json, fields: Sequence[_Column]) -> int:
+    """Return how much longer a row is because it spells each byte of its ``bytea`` columns with two digits."""
+    from kvql.values.sql_types import named
+
+    types = {one.name: named(one.type) for one in fields}
+    names = [name for name, sql in types.items() if (sql.element or sql).stored is Type.BYTES]
+    members = row.load() if names else {}
+    waiting = [members.get(name) for name in names]
+    for one in waiting:  # the list grows
+        if type(one) is list:
+            waiting += one
+    return sum([len(one) // 2 for one in waiting if type(one) is str])
+
+
+class _Column(Protocol):
+    @property
+    def name(self) -> str: ...
+
+    @property
+    def type(self) -> str: ...
+
+
+def value_error(value: Any, words_only: bool, item: int, fields: Sequence[_Column] = ()) -> Error | None:
     """Return the error that says why a value cannot be stored, or None. ``item`` is the value's position in the
-    statement, from 1."""
+    statement, from 1. ``fields`` are the columns, if it is a row."""
     kind = type(value)
     if kind is int or kind is bool or kind is float or value is None:
         return None
@@ -278,6 +308,8 @@ def value_error(value: Any, words_only: bool, item: int) -> Error | None:
     if kind is datetime and is_infinite(value):
         return _invalid("only a declared column can store an infinite time", "store NULL instead", item, pb.PART_VALUE)
     size = encoded_size(value)
+    if size > VALUE_BYTES_MAX and fields and kind is Json:
+        size -= _spelling_bytes(value, fields)
     if size > VALUE_BYTES_MAX:
         return _invalid(
             f"a value has at most {VALUE_BYTES_MAX:,} bytes, this one has {size:,}",

@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Mapping
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Final, NamedTuple
 
 from kvql import errors
@@ -16,10 +16,12 @@ from kvql.dialects import POSTGRES
 from kvql.names import quoted
 from kvql.origin import APPLICATION_MAX
 from kvql.result import Notice
+from kvql.tuning_settings import TUNING
 from kvql.values.texts import shorten
 from kvql.values.zones import zone_named
 from kvql_server.request.context import Call
 from kvql_server.request.search_path import schemas_in
+from kvql_server.sql import setting_values
 from kvql_server.sql.expressions.library.casts import TRUTHS
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.system.accounts import IDLE_TIMEOUT, STATEMENT_TIMEOUT, Account
@@ -33,6 +35,7 @@ _LENGTH_MAX, _COUNT_MAX = 4_096, 200
 _PATH_MAX: Final = 100
 _UNITS: Final = {"d": 86_400_000, "h": 3_600_000, "min": 60_000, "s": 1_000, "ms": 1, "": 1}
 _ORDERS: Final = {"MDY": "MDY", "US": "MDY", "NONEUROPEAN": "MDY", "DMY": "DMY", "EURO": "DMY", "EUROPEAN": "DMY"}
+_TYPES: Final = ("bool", "integer", "real", "enum", "string")
 Reader = Callable[[str], str]
 
 
@@ -48,19 +51,25 @@ class Setting(NamedTuple):
     default: str
     read: Reader | None = None
     reported: bool = False
+    kind: str = ""
+    """The type or the unit, if it does not follow from the other fields."""
 
     @property
     def unit(self) -> str | None:
-        return "ms" if self.read is _duration else None
+        if self.read is _duration:
+            return "ms"
+        return None if self.kind in ("", *_TYPES) else self.kind
 
     def in_unit(self, value: str) -> str:
         """Return a value as ``pg_settings`` shows it."""
-        return value if self.unit is None else str(milliseconds(value))
+        return value if self.unit is None else str(setting_values.count_of(self.unit, value))
 
     @property
     def type(self) -> str:
         if self.unit is not None:
             return "integer"
+        if self.kind:
+            return self.kind
         return "bool" if self.default in ("on", "off") else "integer" if self.default.isdigit() else "string"
 
 
@@ -130,13 +139,33 @@ def spelt(ms: int) -> str:
     return next(f"{ms // size}{unit}" for unit, size in _UNITS.items() if not ms % size) if ms else "0"
 
 
+def _choice(*words: str) -> Reader:
+    """Like ``_among``, but if ``on`` is a value, all spellings of truth values count."""
+    among = _among(*words)
+    return lambda text: among(_truth(text) if "on" in words and text.lower() in TRUTHS else text)
+
+
+def _tuning(name: str, kind: str, default: str) -> Setting:
+    if kind == "enum":
+        values = default.split("|")
+        return Setting(name, values[0], _choice(*values), kind=kind)
+    readers: dict[str, Reader] = {"bool": _truth, "real": setting_values.real, "string": str}
+    read = readers.get(kind) or partial(setting_values.whole, "" if kind == "integer" else kind)
+    return Setting(name, default, read, kind=kind)
+
+
+def _locale(*names: str) -> Reader:
+    """Accept the locales in which ``to_char`` writes what it writes in C."""
+    return _only("C", "POSIX", "C.UTF-8", "C.utf8", *names, read=str)
+
+
 WEAK_LEVELS: Final = ("read committed", "read uncommitted")
 _isolation: Final = _among("serializable", "repeatable read", *WEAK_LEVELS)
 _ON, _OFF = _only("on", read=_truth), _only("off", read=_truth)
-_PLANS: Final = ("seqscan", "indexscan", "indexonlyscan", "bitmapscan", "hashjoin", "mergejoin", "nestloop", "sort")
 _LEVELS: Final = ("debug5", "debug4", "debug3", "debug2", "debug1", "debug", "log", "notice", "warning", "error")
 _TABLE: Final = (
     Setting("application_name", "", lambda text: text[:APPLICATION_MAX], True),
+    Setting("bytea_output", "hex", _among("hex", "escape")),
     Setting("client_encoding", "UTF8", _encoding, True),
     Setting("client_min_messages", "notice", _among(*_LEVELS)),
     Setting("deadlock_timeout", "1s", _duration),  # it has no effect: a deadlock is found at once
@@ -145,6 +174,9 @@ _TABLE: Final = (
     Setting(IDLE_TIMEOUT, "0", _duration),
     Setting("idle_session_timeout", "0", _duration),
     Setting("lock_timeout", "0", _duration),
+    Setting("pg_trgm.similarity_threshold", "0.3", setting_values.fraction, kind="real"),
+    Setting("pg_trgm.strict_word_similarity_threshold", "0.5", setting_values.fraction, kind="real"),
+    Setting("pg_trgm.word_similarity_threshold", "0.6", setting_values.fraction, kind="real"),
     Setting("row_security", "on", _truth),
     Setting("search_path", '"$user", public', _search_path),
     Setting(STATEMENT_TIMEOUT, "0", _duration),
@@ -153,33 +185,27 @@ _TABLE: Final = (
     Setting("transaction_read_only", "off", _truth),
     # other values of these would change results
     Setting("array_nulls", "on", _ON),
-    Setting("bytea_output", "hex", _only("hex")),
+    Setting("backslash_quote", "safe_encoding", _only("safe_encoding", "on")),
     Setting("DateStyle", "ISO, MDY", _date_style, True),
     Setting("default_table_access_method", "heap", _only("heap")),
     Setting("default_tablespace", "", _only("", "pg_default")),
     Setting("default_with_oids", "off", _OFF),
+    Setting("exit_on_error", "off", _OFF),
     Setting("extra_float_digits", "1", _only("1", "2", "3")),
+    Setting("gin_fuzzy_search_limit", "0", _only("0")),
     Setting("IntervalStyle", "postgres", _only("postgres", "iso_8601"), True),
+    Setting("lc_monetary", "C", _locale()),
+    Setting("lc_numeric", "C", _locale("en_US.UTF-8", "en_US.utf8")),
+    Setting("lc_time", "C", _locale("en_US.UTF-8", "en_US.utf8")),
     Setting("password_encryption", "scram-sha-256", _only("scram-sha-256")),
+    Setting("quote_all_identifiers", "off", _OFF),
     Setting("role", "none", _only("none")),
     Setting("session_replication_role", "origin", _only("origin", "local")),
     Setting("standard_conforming_strings", "on", _ON, True),
+    Setting("timezone_abbreviations", "Default", _only("Default", read=str.capitalize)),
     Setting("transform_null_equals", "off", _OFF),
     # these change no result
-    *[Setting(f"enable_{plan}", "on", _truth) for plan in _PLANS],
-    Setting("check_function_bodies", "on", _truth),
-    Setting("default_transaction_deferrable", "off", _truth),
-    Setting("escape_string_warning", "on", _truth),
-    Setting("jit", "off", _truth),
-    Setting("maintenance_work_mem", "64MB", str),
-    Setting("max_parallel_workers_per_gather", "0", str),
-    Setting("plan_cache_mode", "auto", _among("auto", "force_generic_plan", "force_custom_plan")),
-    Setting("random_page_cost", "4", str),
-    Setting("synchronize_seqscans", "on", _truth),
-    Setting("synchronous_commit", "on", _among(*TRUTHS, "local", "remote_write", "remote_apply")),
-    Setting("transaction_deferrable", "off", _truth),
-    Setting("work_mem", "4MB", str),
-    Setting("xmloption", "content", _among("content", "document")),
+    *[_tuning(name, *both) for name, both in TUNING.items()],
     # these are fixed
     Setting("in_hot_standby", "off", None, True),
     Setting("integer_datetimes", "on", None, True),
@@ -257,8 +283,9 @@ class SessionSettings:
             self.get(name)
         if text and key in ("application_name", COMMENT):  # commits cut them anyway
             text = text[: _LENGTH_MAX - len(key)]
-        if len(key) + len(text or "") > _LENGTH_MAX or (key not in self.values and len(self.values) >= _COUNT_MAX):
-            message = f"a session has at most {_COUNT_MAX} settings, each of {_LENGTH_MAX:,} characters"
+        is_full = key not in self.values and len(self.values) >= len(SETTINGS) + _COUNT_MAX
+        if len(key) + len(text or "") > _LENGTH_MAX or is_full:
+            message = f"a session has at most {_COUNT_MAX} settings of its own, each of {_LENGTH_MAX:,} characters"
             raise errors.error(errors.LIMIT, message)
         value = self.first.get(key, "") if text is None else _read(SETTINGS.get(key) or Setting(key, "", str), text)
         if key == "datestyle" and (text or "").upper() == "ISO":  # the order stays
@@ -293,8 +320,9 @@ def _read(setting: Setting, text: str) -> str:
 
 
 @lru_cache(maxsize=256)
-def rules_for(zone: str, date_style: str, interval_style: str) -> Rules:
-    return Rules(POSTGRES, "" if zone == "UTC" else zone, date_style.endswith("DMY"), interval_style == "iso_8601")
+def rules_for(zone: str, date_style: str, interval_style: str, bytea_output: str = "hex") -> Rules:
+    own_zone = "" if zone == "UTC" else zone
+    return Rules(POSTGRES, own_zone, date_style.endswith("DMY"), interval_style == "iso_8601", bytea_output == "escape")
 
 
 def settings_of(call: Call) -> SessionSettings:

@@ -6,7 +6,7 @@ import re
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, closing
 from copy import copy
-from functools import cache
+from functools import cache, partial
 from itertools import islice
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final, TypeVar
@@ -16,15 +16,17 @@ from kvql.commands import COMMANDS
 from kvql.compiler import Parameters, compile_statement
 from kvql.dialects import POSTGRES
 from kvql.errors import Error
+from kvql.names import short
 from kvql.node import changed
 from kvql.node import found as nodes_in
+from kvql.result import Notice
 from kvql.values.sql_types import BY_OID, SqlType, named
 from kvql_server.catalog import schemas
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.executor import Work
-from kvql_server.frontends.postgres import values, wire
+from kvql_server.frontends.postgres import long_names, values, wire
 from kvql_server.frontends.postgres.repeating import Repeated
 from kvql_server.frontends.postgres.rows import Columns, Shape
 from kvql_server.frontends.shared.text import INLINE_MAX, STATEMENTS_MAX, TextStatement, located
@@ -158,6 +160,8 @@ class Prepared:
 
     async def described(self, session: Session) -> Prepared:
         self.check_allowed(session)
+        if self._may_have_long_names:
+            await self._cut_names(session)
         node, self._place = self._written, _place(session)
         self.is_described_late = False
         has_rows = isinstance(node, ast.Select) or bool(getattr(node, "returning", ()))
@@ -179,10 +183,27 @@ class Prepared:
         self.columns = found.columns
         return self
 
+    @property
+    def _may_have_long_names(self) -> bool:
+        span = None if self._written is None else self._written.span
+        return span is not None and long_names.may_be_in(self.text, *span)
+
+    async def _cut_names(self, session: Session) -> None:
+        assert self._written is not None
+        cut = await long_names.to_cut(self._written, partial(table, session))
+        for long, kept in cut.items():
+            session.tell(Notice(f'identifier "{short(long)}" will be truncated to "{kept}"', sqlstate="42622"))
+        work = await session.new_work()
+        self.node = self._written = await computed(work, self.length, long_names.applied, self._written, cut)
+
     async def for_one_run(self, session: Session) -> Prepared:
         """Do the same as ``described`` for a simple query. A plain SELECT is then planned only once."""
         node = self._written
-        if not isinstance(node, ast.Select) or _MARKS.search(self.text, *node.span or (0,)):
+        if (
+            not isinstance(node, ast.Select)
+            or _MARKS.search(self.text, *node.span or (0,))
+            or self._may_have_long_names
+        ):
             return await self.described(session)
         self.check_allowed(session)
         self.is_described_late = True

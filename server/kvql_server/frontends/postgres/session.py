@@ -193,7 +193,7 @@ class Session(LaneSession):
     @property
     def rules(self) -> Rules:
         values = self.settings.values
-        return rules_for(values["timezone"], values["datestyle"], values["intervalstyle"])
+        return rules_for(values["timezone"], values["datestyle"], values["intervalstyle"], values["bytea_output"])
 
     @property
     def is_read_only(self) -> bool:
@@ -273,6 +273,7 @@ class Session(LaneSession):
         request.time_zone = rules.zone or "UTC"
         request.day_first = rules.day_first
         request.iso_intervals = rules.iso_intervals
+        request.escapes_bytes = rules.escapes_bytes
         return request
 
     def call(self, work: Work) -> Call:

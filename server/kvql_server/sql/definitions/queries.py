@@ -391,8 +391,10 @@ class Queries:
             if shared and any(one.present for one in both.members):  # the two sides may have different names now
                 condition = self._equal(left, right, shared, self._place(both, named))
                 using = ()
-            steps.append(ast.JoinStep(step.kind, source, condition, using))
+            steps.append(ast.JoinStep(step.kind, source, condition, using, alias=step.alias if using else None))
             left = left.joined(right, step.kind, shared)
+            if step.alias is not None:
+                left.shared |= {(step.alias.text, name): left.merged[name.lower()] for name in shared}
         return ast.Joined(first, tuple(steps), node.as_of), left
 
     def _equal(self, left: Sources, right: Sources, shared: Sequence[str], place: Place) -> ast.Expression:

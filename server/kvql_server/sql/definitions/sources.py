@@ -106,6 +106,8 @@ class Sources:
     merged: dict[str, Merged] = field(default_factory=dict)
     """The columns of USING, by their names in lower case."""
     outer: Sources | None = None
+    shared: dict[tuple[str, str], Merged] = field(default_factory=dict)
+    """The same by the names that ``USING (…) AS j`` gives them."""
 
     @classmethod
     def of(cls, source: Source, outer: Sources | None = None) -> Sources:
@@ -137,6 +139,9 @@ class Sources:
     def find(self, parts: Sequence[str], dialect: Dialect = KVQL) -> Merged:
         """Return the meaning of a name. It is empty for a keyword, for metadata, and for a whole row."""
         first = parts[0]
+        for level in self.levels() if len(parts) == 2 else ():
+            if (exact(first), exact(parts[1])) in level.shared:
+                return level.shared[exact(first), exact(parts[1])]
         if (exactly := self._as_in_postgres(parts, dialect)) is not None:
             return exactly
         if len(parts) == 1 and first.lower() in CLOCKS and not any(one.declares(first) for one in self.levels()):
@@ -188,7 +193,10 @@ class Sources:
             merged.append((name, {"RIGHT": other, "FULL": own + other}.get(kind, own)))
         by_name = {name.lower(): column for name, column in merged}
         others = [one for one in (*self.columns, *right.columns) if one[0].lower() not in by_name]
-        return Sources([*self.members, *right.members], [*merged, *others], self.merged | right.merged | by_name)
+        members = [*self.members, *right.members]
+        return Sources(
+            members, [*merged, *others], self.merged | right.merged | by_name, shared=self.shared | right.shared
+        )
 
 
 def _alone(reference: Reference | None) -> Merged:

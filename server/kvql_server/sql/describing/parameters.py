@@ -26,6 +26,9 @@ BOOL, INT4, INT8, TEXT, JSONB, INTERVAL = map(named, ("bool", "int4", "int8", "t
 MARK: Final = (1 << 61) + secrets.randbits(60)
 """A statement is compiled with this number as its first parameter, the next number as its second, and so on."""
 
+_SOME_ARRAY: Final = TEXT.array._replace(title="anyarray")
+"""An array of any type. It has texts unless another use of the parameter tells its type."""
+
 _ALIKE: Final = COMPARISONS | {pb.OP_DISTINCT, pb.OP_IN, pb.OP_BETWEEN, pb.OP_JSON_ARRAY}
 _ARITHMETIC: Final = frozenset({pb.OP_ADD, pb.OP_SUBTRACT, pb.OP_MULTIPLY, pb.OP_DIVIDE, pb.OP_MODULO})
 
@@ -35,6 +38,10 @@ class Parameters:
 
     def __init__(self, types: Iterable[SqlType | None] = ()) -> None:
         self.types = list(types)
+        self.seen: set[int] = set()
+        """The parameters that have been met so far, in the order in which PostgreSQL reads a statement."""
+        self.later: dict[int, SqlType] = {}
+        """The types that later uses want, for the parameters that no earlier use gives one."""
 
     def number(self, value: object) -> int | None:
         """Return the index of the parameter for which a constant stands."""
@@ -43,6 +50,21 @@ class Parameters:
     def decide(self, number: int | None, sql: SqlType | None) -> None:
         if number is not None and self.types[number] is None and sql is not None and sql.name != "any":
             self.types[number] = sql.sized(())
+
+    def meet(self, number: int, sql: SqlType | None) -> None:
+        """Note a use of a parameter, with the type that it wants if that is known before the planning."""
+        if number not in self.seen:
+            self.decide(number, sql)
+        elif sql is not None:
+            self.later.setdefault(number, sql)
+        self.seen.add(number)
+
+    def settle(self) -> bool:
+        """Give the open parameters the types of their later uses. Return whether one has got a type."""
+        before = self.types.count(None)
+        for number, sql in self.later.items():
+            self.decide(number, sql)
+        return self.types.count(None) < before
 
     def node(self, nodes: Nodes, constant: Node) -> Node | None:
         """Return a NULL of a parameter's type, or None for another constant. Its ``name`` is the index."""
@@ -62,6 +84,8 @@ class Parameters:
                 self.decide(int(node.name), wanted)
             elif node.op == pb.OP_JSON_ARRAY:
                 waiting += [(one, wanted.element) for one in node.children]
+            elif node.op == pb.OP_CALL and node.name == "=>":
+                waiting.append((node.children[-1], wanted))
             elif node.op == pb.OP_CASE:
                 waiting += [(node.children[at], wanted) for at in node.results]
             elif _is_choice(node) or node.op in _ARITHMETIC or node.op == pb.OP_NEGATE:
@@ -73,7 +97,10 @@ class Parameters:
         def item_of(node: Node, items: list[Item]) -> Item:
             if items and None in self.types:
                 for child, sql in zip(node.children, _wanted(node, [type_of(i.type) for i in items]), strict=False):
-                    self.expect(child, sql)
+                    if sql is _SOME_ARRAY and child.identity < 0:
+                        self.later.setdefault(int(child.name), TEXT.array)
+                    else:
+                        self.expect(child, TEXT.array if sql is _SOME_ARRAY else sql)
                 both = zip(node.children, items, strict=True)
                 items = [self._item(context, child, []) if child.identity < 0 else item for child, item in both]
             return self._item(context, node, items)
@@ -155,9 +182,9 @@ def _is_choice(node: Node) -> bool:
 
 
 def _arguments(call: Node, operands: Operands) -> Operands:
-    if call.name == "=>":
-        return [None, named("float8") if call.children[0].value == "secs" else INT4]
     function = functions.find(call.name)
+    if function is not None and any(one.name == "=>" for one in call.children):
+        return _named_arguments(call, function)
     count = len(operands) + bool(call.step.flags & WITHIN_GROUP)
     possible = [taken for one in (function.signatures if function else ()) if (taken := one.taking(count))]
     if not possible:
@@ -169,7 +196,7 @@ def _arguments(call: Node, operands: Operands) -> Operands:
     element = element or next(
         (sql for sql, one in zip(operands, parameters, strict=False) if one.sql == "anyelement"), None
     )
-    polymorphic = {"any": None, "anyelement": element, "anyarray": (element or TEXT).array}
+    polymorphic = {"any": None, "anyelement": element, "anyarray": element.array if element else _SOME_ARRAY}
     if any(sql is not None and sql.name == "timestamp" for sql in operands):  # all times of a call have one type
         polymorphic["timestamptz"] = named("timestamp")
     # if no argument has a type, only the choice of a signature gives one
@@ -178,6 +205,14 @@ def _arguments(call: Node, operands: Operands) -> Operands:
         alike if one.is_alike and follows_others else polymorphic[one.sql] if one.sql in polymorphic else named(one.sql)
         for one in parameters
     ]
+
+
+def _named_arguments(call: Node, function: functions.Function) -> Operands:
+    names = list(function.named_parameters)
+    parameters = max([one.parameters for one in function.signatures], key=len)
+    labels = [one.children[0].value if one.name == "=>" else None for one in call.children]
+    places = [names.index(label) if label in names else at for at, label in enumerate(labels)]
+    return [named(parameters[at].sql) if at < len(parameters) else None for at in places]
 
 
 def _open_texts(operands: Operands, parameters: Sequence[Parameter]) -> int:

@@ -74,6 +74,9 @@ _CLOCK_TYPES: Final = {
     "current_timestamp": "timestamptz", "localtimestamp": "timestamp", "current_date": "date", "localtime": "time",
     "current_time": "time",
 }  # fmt: skip
+_CALL: Final = pb.Step(op=pb.OP_CALL)
+_SIMILAR: Final = "similarity_op"
+"""The function that ``%`` stands for between texts."""
 _SEARCHES: Final = frozenset({pb.OP_LIKE, pb.OP_MATCH, pb.OP_STARTS_WITH})
 _BESIDE_TEXT: Final = COMPARISONS | _SEARCHES | {pb.OP_IN, pb.OP_BETWEEN}
 
@@ -367,13 +370,17 @@ class Builder(CodeWriter):
         if op != pb.OP_CALL:
             if any(child.is_star for child in children):
                 raise malformed("* is not a value")
+            if op == pb.OP_MODULO and values.compares_texts(self, children):
+                self.needs_rows = True
+                return self._by_rules(_CALL, _SIMILAR, children, partial(self._call, _SIMILAR, _CALL))
             if op in _BESIDE_TEXT:
                 self._may_be_text(children[1:])
             return self._by_rules(step, node.name, children, partial(self._operator, node))
         if node.value is not None:
             return own_order.applied(self, node.value, children[0])
         if any(child.label for child in children):
-            children = calls.in_order(self, node.name, children)
+            labelled = [(child.label, replace(child, label="")) for child in children]
+            children = calls.in_order(node.name, labelled, self.constant)
             self.needs_rows = True
         return self._by_rules(step, node.name, children, partial(self._call, node.name, step))
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvql import errors
 from kvql.extensions import check_not_text_search
@@ -16,6 +16,8 @@ from kvql_server.sql.expressions.library.functions import F, Scalar
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
+
+T = TypeVar("T")
 
 
 def call(builder: Builder, name: str, operands: list[Item]) -> Item:
@@ -60,28 +62,30 @@ def plain(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
     return Item(f"{compute}({arguments})", deepest(operands, 3), function.result_type([one.type for one in operands]))
 
 
-def in_order(builder: Builder, name: str, operands: list[Item]) -> list[Item]:
-    """Put the arguments that are written ``name => value`` at their positions, and fill the gaps with defaults."""
+def in_order(name: str, arguments: Sequence[tuple[str, T]], constant: Callable[[Any], T]) -> list[T]:
+    """Put the arguments that are written ``name => value`` at their positions, and fill the gaps with defaults. Each
+    argument comes with its name, or with an empty text."""
     function = functions.find(name)
-    defaults = function.named_parameters if isinstance(function, Scalar) else {}
-    names, given = [*defaults], dict[int, Item]()
-    for at, item in enumerate(operands):
-        if item.label and item.label not in names:
+    if function is None:
+        raise unknown(name)
+    defaults = function.named_parameters
+    names, given = [*defaults], dict[int, T]()
+    for at, (label, argument) in enumerate(arguments):
+        if label and label not in names:
             hint = f"its parameters are {', '.join(names)}" if names else "give its arguments without names"
             raise errors.error(
-                errors.UNKNOWN_FUNCTION, f"function {short(name)} has no parameter {short(item.label)}", hint=hint
+                errors.UNKNOWN_FUNCTION, f"function {short(name)} has no parameter {short(label)}", hint=hint
             )
-        if not item.label and at and operands[at - 1].label:
+        if not label and at and arguments[at - 1][0]:
             raise errors.error(errors.SYNTAX, "positional argument cannot follow named argument")
-        if given.setdefault(names.index(item.label) if item.label else at, item) is not item:
-            raise errors.error(errors.SYNTAX, f"argument {item.label} is given more than once")
+        position = names.index(label) if label else at
+        if position in given:
+            raise errors.error(errors.SYNTAX, f"argument {label} is given more than once")
+        given[position] = argument
     for at in range(max(given)):
         if at not in given and defaults[names[at]] is None:
             raise errors.error(errors.UNKNOWN_FUNCTION, f"function {name} needs its argument {names[at]}")
-    return [
-        replace(given[at], label="") if at in given else builder.constant(defaults[names[at]])
-        for at in range(max(given) + 1)
-    ]
+    return [given[at] if at in given else constant(defaults[names[at]]) for at in range(max(given) + 1)]
 
 
 def unknown(name: str) -> errors.Error:

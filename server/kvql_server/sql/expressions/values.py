@@ -111,6 +111,15 @@ def _chain(parts: list[tuple[str, str, int]]) -> str:
     return f"chain({', '.join([first, *[f'{function}, {code}' for function, code, _ in rest]])})"
 
 
+def compares_texts(builder: Builder, operands: list[Item]) -> bool:
+    """Return whether ``%`` asks if two texts are similar, because neither can be meant as a number."""
+    if len(operands) != 2 or not any(item.types == {Type.TEXT} for item in operands):
+        return False
+    if any(item.types and Type.TEXT not in item.types for item in operands):
+        return False
+    return _quoted_number(builder, *operands) is None
+
+
 def _quoted_number(builder: Builder, a: Item, b: Item) -> int | None:
     """Return the position of a text constant that spells a number, if the other operand can be one."""
     for at, (item, other) in enumerate(((a, b), (b, a))):

@@ -43,7 +43,7 @@ from kvql_server.sql.expressions.postgres.calls import marked_pattern
 from kvql_server.sql.expressions.postgres.conversions import MOMENT, UNKNOWN
 from kvql_server.sql.functions import regexps
 from kvql_server.sql.functions.arrays import array_length, parts
-from kvql_server.sql.functions.documents import PATH, path_items
+from kvql_server.sql.functions.documents import PATH, PATH_NAMES, path_items
 from kvql_server.sql.functions.texts import RESERVED
 
 _help: Final = partial(Help, "rows")
@@ -222,6 +222,7 @@ define_rows(
         "All that a JSON path finds.",
         ["jsonb_path_query([5, 6], '$[last]')"],
     ),
+    named_parameters=PATH_NAMES,
     postgres=_with_json_null,
 )
 
@@ -291,6 +292,7 @@ define_rows(
     _of_document(arrays.items_of),
     _help("jsonb_array_elements(array)", "The items, in the column `value`.", ['jsonb_array_elements([1, {"a": 2}])']),
     aliases=["json_array_elements"],
+    named_parameters={"from_json": None},
     columns={"value": _JSON_ITEM},
     postgres=_with_json_null,
     kernel="items_of",
@@ -304,6 +306,7 @@ define_rows(
         ['jsonb_array_elements_text([1, "a"])'],
     ),
     aliases=["json_array_elements_text"],
+    named_parameters={"from_json": None},
     columns={"value": _TEXT},
     postgres=_with_json_null,
 )
@@ -312,6 +315,7 @@ define_rows(
     _of_document(_each),
     _help("jsonb_each(object)", "The members, in the columns `key` and `value`.", ['jsonb_each({"a": 1, "b": [2]})']),
     aliases=["json_each"],
+    named_parameters={"from_json": None},
     columns={"key": _TEXT, "value": _JSON_ITEM},
     postgres=_with_json_null,
 )
@@ -320,6 +324,7 @@ define_rows(
     _of_document(_each_text),
     _help("jsonb_each_text(object)", "The same, with the values as texts.", ['jsonb_each_text({"a": 1, "b": [2]})']),
     aliases=["json_each_text"],
+    named_parameters={"from_json": None},
     columns={"key": _TEXT, "value": _TEXT},
     postgres=_with_json_null,
 )

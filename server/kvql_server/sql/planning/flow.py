@@ -12,7 +12,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql.values.sql_types import SqlType, named
 from kvql_server.sql.expressions import own_order
-from kvql_server.sql.expressions.calls import for_request
+from kvql_server.sql.expressions.calls import for_request, in_order
 from kvql_server.sql.expressions.items import DISTINCT, FILTER
 from kvql_server.sql.expressions.library import functions, implicit, json_scalars, types
 from kvql_server.sql.expressions.library.arrays import object_of, piece_of
@@ -184,7 +184,7 @@ class Flow:
         if call.step.flags & (DISTINCT | FILTER) or call.step.clauses or not function.takes(count):
             message = f"{takes(call.name, function.least, function.most)}, and no clauses"
             raise blamed(errors.error(errors.UNKNOWN_FUNCTION, message), call)
-        arguments = [self.as_text(slot) for slot in self.slots(call.children)]
+        arguments = [self.as_text(slot) for slot in self.slots(self._in_order(call))]
         is_typed = self.context.dialect.resolves_overloads
         if is_typed and any(slot in self.context.quoted for slot in arguments):
             from kvql_server.sql.expressions.postgres.calls import literal_types
@@ -210,6 +210,19 @@ class Flow:
         added = [self.context.slot(one) for one in rows.types]
         self.context.results[call.identity] = added[0]
         return Producer(rows.call, arguments, added, call)
+
+    def _in_order(self, call: Node) -> Sequence[Node]:
+        """Return the arguments of a call, of which some may have names, by their positions."""
+        labelled = [
+            (str(one.children[0].value), one.children[1]) if one.name == "=>" and len(one.children) == 2 else ("", one)
+            for one in call.children
+        ]
+        if not any(label for label, _ in labelled):
+            return call.children
+        try:
+            return in_order(call.name, labelled, self.context.nodes.constant)
+        except errors.Error as e:
+            raise blamed(e, call) from None
 
     def expand(self, nodes: Sequence[Node]) -> None:
         """Add operators for the functions in these expressions that return rows, from the innermost."""

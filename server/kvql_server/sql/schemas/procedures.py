@@ -56,7 +56,7 @@ class Procedure(NamedTuple):
     def row(self) -> dict[str, Any]:
         function, signature, types = self.function, self.signature, self.parameter_types
         volatility = Volatility.STABLE if signature.reads_clock else function.volatility
-        names = [*function.named_parameters] if isinstance(function, Scalar) else []
+        names = [*function.named_parameters]
         return {
             "proname": function.name,
             "prokind": _KINDS[function.kind],

@@ -11,7 +11,7 @@ import msgspec
 from kvql import errors
 from kvql.errors import Error
 from kvql.full_names import own_name
-from kvql.names import VALUE, exact, short
+from kvql.names import NAME_LENGTH_MAX, VALUE, exact, short
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import of_view
@@ -26,15 +26,7 @@ from kvql_server.sql.expressions.index_terms import definition
 from kvql_server.statements import formats
 from kvql_server.statements.admin import options
 from kvql_server.statements.admin.tables import fields, formulas
-from kvql_server.statements.admin.tables.schema import (
-    NAME_LENGTH_MAX,
-    Schema,
-    beside,
-    check_name,
-    index_id,
-    named,
-    taken,
-)
+from kvql_server.statements.admin.tables.schema import Schema, beside, check_name, index_id, named, taken
 from kvql_server.transaction import Transaction
 
 INDEXES_MAX: Final = 32

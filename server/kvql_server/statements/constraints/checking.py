@@ -312,7 +312,7 @@ class _Checker:
         value = declared.dump_row(fields, row)
         if (complete := completer(child.name, child.record, self._rules.zone)) is not None:
             value = complete(value, row.keys() - key.columns, entry.value)
-        if (error := value_error(value, False, 0)) is not None:
+        if (error := value_error(value, False, 0, fields)) is not None:
             raise error
         transaction.put(child.name, name, value, entry.expires_at)
 

@@ -45,6 +45,10 @@ _OPERANDS: Final[dict[str, tuple[SqlType, Any]]] = {
 }
 """The fields of the syntax tree that are no expressions, each with its type and a valid value."""
 
+_READ_FIRST: Final = {"with_": -2, "source": -1}
+"""PostgreSQL reads these clauses before the others, and the first use of a parameter decides its type."""
+_ROUNDS_MAX: Final = 8
+
 Meaning: TypeAlias = frozenset[tuple[str, str]]
 """The tables and columns from which a value comes unchanged."""
 
@@ -109,16 +113,35 @@ async def describe(
         await (await Resolver.of(transaction, call)).request(request)
     copy_rules(call.request, request)
     request.namespace, is_open = call.request.namespace, None in parameters.types
-    columns, seen = await _columns(transaction, call, request, parameters)
+    columns, seen = await _with_types(transaction, call, request, parameters)
     types = tuple([sql or TEXT for sql in parameters.types])
     if is_open and columns:
         columns, _ = await _columns(transaction, call, request, Parameters(types))
     columns = columns if inner is statement else None
-    if request.WhichOneof("command") and any(class_of(sql).casts_parameters for sql in types):
+    casts_texts = any(types[number].category == "S" for number in parameters.later)
+    if request.WhichOneof("command") and (casts_texts or any(class_of(sql).casts_parameters for sql in types)):
         return Description(
             types, columns, await time_slices.aside(call.work, weight, lambda: _cast(statement, types)), seen
         )
     return Description(types, columns, statement, seen)
+
+
+async def _with_types(transaction: Transaction, call: Call, request: pb.Request, parameters: Parameters) -> _Columns:
+    """Plan a request to type its parameters. A later use may fail for lack of the type that an earlier one has just
+    given; then plan it again."""
+    for _ in range(_ROUNDS_MAX):
+        before = parameters.types.count(None)
+        try:
+            columns = await _columns(transaction, call, request, parameters)
+        except Error as e:
+            has_more = parameters.types.count(None) < before
+            if not e.sqlstate.startswith(("42", "22")) or not (has_more or parameters.settle()):
+                raise
+        else:
+            parameters.settle()
+            return columns
+    parameters.settle()
+    return await _columns(transaction, call, request, parameters)
 
 
 def _compiled(statement: ast.Statement, parameters: Parameters, call: Call) -> tuple[Any, pb.Request]:
@@ -147,38 +170,41 @@ def _compiled(statement: ast.Statement, parameters: Parameters, call: Call) -> t
 def _without_operands(node: Any, parameters: Parameters, field: str = "") -> Any:
     """Type the parameters of casts and of clauses such as TTL. Replace those that the planning would need."""
     if isinstance(node, ast.Cast) and isinstance(node.operand, ast.Param) and isinstance(node.operand.name, int):
-        parameters.decide(node.operand.name, SQL_TYPES.get(node.type.name))  # the planning finds an enum
-    if isinstance(node, ast.Param) and isinstance(node.name, int) and field in _OPERANDS:
-        parameters.decide(node.name, _OPERANDS[field][0])
-        return ast.Literal(_OPERANDS[field][1])
+        parameters.meet(node.operand.name, SQL_TYPES.get(node.type.name))  # the planning finds an enum
+    if isinstance(node, ast.Param) and isinstance(node.name, int):
+        sql, valid = _OPERANDS.get(field, (None, None))
+        parameters.meet(node.name, sql)
+        return node if sql is None else ast.Literal(valid)
     if isinstance(node, ast.RestoreRevision):
         _without_operands((node.first, node.last), parameters, "revision")
     if isinstance(node, tuple):
         return tuple([_without_operands(one, parameters, field) for one in node])
     if not isinstance(node, Syntax) or isinstance(node, ast.Literal | ast.Param | ast.Column):
         return node
-    made = changed(node, **{name: _without_operands(getattr(node, name), parameters, name) for name in node._fields})
+    fields = sorted(node._fields, key=lambda name: _READ_FIRST.get(name, 0))
+    made = changed(node, **{name: _without_operands(getattr(node, name), parameters, name) for name in fields})
     if isinstance(node, ast.AsOf | ast.Frame) and found(node, ast.Param):
         return None
     return made
 
 
-def _cast(node: Any, types: Sequence[SqlType]) -> Any:
-    """Return a tree with casts around parameters."""
+def _cast(node: Any, types: Sequence[SqlType], is_guarded: bool = False) -> Any:
+    """Return a tree with casts around parameters. ``is_guarded`` says that a condition may skip the node."""
     if isinstance(node, ast.Param) and isinstance(node.name, int) and class_of(types[node.name]).casts_parameters:
         return ast.Cast(node, ast.TypeName(types[node.name].cast_name), span=node.span)
     if isinstance(node, tuple):
-        return tuple([_cast(one, types) for one in node])
+        return tuple([_cast(one, types, is_guarded) for one in node])
     if not isinstance(node, Syntax):
         return node
-    if (
-        isinstance(node, ast.Cast)
-        and isinstance(node.operand, ast.Param)
-        and isinstance(node.operand.name, int)
-        and SQL_TYPES.get(node.type.name) == types[node.operand.name]
-    ):
-        return node
-    return changed(node, **{name: _cast(getattr(node, name), types) for name in node._fields if name not in _OPERANDS})
+    if isinstance(node, ast.Cast) and isinstance(node.operand, ast.Param) and isinstance(node.operand.name, int):
+        sql = types[node.operand.name]
+        if SQL_TYPES.get(node.type.name) == sql:
+            return node
+        if is_guarded and sql.name in ("text", "varchar"):  # as in CASE WHEN $1 <> '' THEN $1::uuid END
+            return changed(node, operand=ast.Cast(node.operand, ast.TypeName("text"), span=node.operand.span))
+    is_guarded |= isinstance(node, ast.Case | ast.Or)
+    fields = [name for name in node._fields if name not in _OPERANDS]
+    return changed(node, **{name: _cast(getattr(node, name), types, is_guarded) for name in fields})
 
 
 async def _columns(transaction: Transaction, call: Call, request: pb.Request, parameters: Parameters) -> _Columns:
@@ -237,19 +263,25 @@ class _Planning:
 
         context.describes, planner.on_sources = True, opened
         planner.binder.parameter = lambda node: parameters.node(context.nodes, node)
-        plan = planner.statement()
+        try:
+            plan = planner.statement()
+        except Error:
+            self._infer(planner)
+            raise
         if None not in parameters.types:
             return plan
-        for index in [*self.request.select.named, *self.writes]:
-            if index not in sources:
-                planner.named(index, "", planner.top)
-        for member in planner.pairs:
-            member.assigned = {}
-        expected = [one for index in self.writes for one in self._expected(planner, index, sources[index])]
-        for root in planner.binder.roots:
-            context.work.check()
-            if None in parameters.types:
-                parameters.infer(context, root)
+        try:
+            for index in [*self.request.select.named, *self.writes]:
+                if index not in sources:
+                    planner.named(index, "", planner.top)
+            for member in planner.pairs:
+                member.assigned = {}
+            expected = [one for index in self.writes for one in self._expected(planner, index, sources[index])]
+        except Error:
+            self._infer(planner)
+            raise
+        self._infer(planner)
+        parameters.settle()
         expected += [(node, BOOL) for node in planner.binder.conditions]
         expected += [
             (node, type_of(slot.type)) for slot, nodes in reversed(planner.context.made_of.items()) for node in nodes
@@ -257,6 +289,13 @@ class _Planning:
         for node, sql in expected:
             parameters.expect(node, sql)
         return plan
+
+    def _infer(self, planner: Planner) -> None:
+        """Type the parameters by the expressions that have been bound so far."""
+        for root in planner.binder.roots:
+            planner.context.work.check()
+            if None in self._parameters.types:
+                self._parameters.infer(planner.context, root)
 
     def _assigned(self, planner: Planner, write: pb.Request, names: Names) -> dict[tuple[str, ...], OperandType]:
         """Return the types that a write stores in documents. Its RETURNING can have them before any pair does."""

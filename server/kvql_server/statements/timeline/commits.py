@@ -251,4 +251,5 @@ def _own_parts(record: Namespace) -> tuple[object, ...]:
     """Return the definition in a record: no rights, and no references from other namespaces, which may be hidden."""
     options = {name: value for name, value in record.options.items() if name != PUBLIC}
     query = record.query and record.query.query
-    return record.fields, record.constraints, record.indexes, query, record.comment, options
+    storage = record.unlogged, record.tuning
+    return record.fields, record.constraints, record.indexes, query, record.comment, options, storage

@@ -43,4 +43,6 @@ def _named_parts(record: Namespace) -> dict[str, object]:
     parts: dict[str, object] = {f"constraint {one.name}": None for one in record.constraints}
     parts |= {f"index {one.name}": None for one in record.indexes if not one.constraint}
     parts |= {f"option {name}": value for name, value in record.options.items()}
+    if record.view is None and (record.unlogged or record.tuning):
+        parts["the storage setting"] = record.unlogged, record.tuning
     return parts | ({"the comment": record.comment} if record.comment else {})

@@ -341,7 +341,7 @@ class PairUndo:
 
     def _admit(self, key: str, value: Any, *, is_new: bool) -> None:
         """Apply today's rules for keys and values."""
-        error = rules.value_error(value, self._words_only, 0)
+        error = rules.value_error(value, self._words_only, 0, self.target.fields)
         if is_new and not rules.keys_are_valid((key,), self._key_rule.text, False):
             error = rules.key_error(key, 0, self._key_rule._replace(new=False))
         if error is not None:

@@ -85,7 +85,7 @@ class Admission:
         if self.complete is not None:
             value = self.complete(value, kept, old)
         value = stored(value)
-        error = rules.value_error(value, self.words, item)
+        error = rules.value_error(value, self.words, item, self.fields)
         if error is not None:
             raise error
         return value

@@ -97,7 +97,7 @@ def test_settings_follow_transactions(con):
     assert firsts(con, "SELECT TIMESTAMPTZ '2020-01-01 00:00Z'::text") == ["2020-01-01 02:00:00+02"]
     con.execute("COMMIT")
     assert [con.info.parameter_status(name) for name in ("application_name", "TimeZone")] == ["a", "UTC"]
-    for text in ("client_encoding = LATIN1", "bytea_output = 'escape'", "ROLE other"):
+    for text in ("client_encoding = LATIN1", "session_replication_role = replica", "ROLE other"):
         with fails("0A000"):
             con.execute("SET " + text)
     con.execute("SET default_transaction_read_only = on")

@@ -20,6 +20,8 @@ class Rules(NamedTuple):
     """Whether ``01/02/2026`` is in February."""
     iso_intervals: bool = False
     """Whether the text of an interval is like ``P1DT2H``."""
+    escapes_bytes: bool = False
+    """Whether the text of a ``bytea`` has its printable bytes as they are, and not in hexadecimal."""
 
 
 OWN: Final = Rules()
@@ -35,4 +37,4 @@ def rules_of(request: pb.Request) -> Rules:
     if dialect is KVQL:
         return OWN
     zone = "" if request.time_zone.upper() in ("UTC", "ETC/UTC", "GMT") else request.time_zone
-    return Rules(dialect, zone, request.day_first, request.iso_intervals)
+    return Rules(dialect, zone, request.day_first, request.iso_intervals, request.escapes_bytes)

@@ -43,6 +43,9 @@ MODULES: Final = (
     "functions.enums",
     "functions.session",
     "functions.samples",
+    "functions.unicode",
+    "functions.sizes",
+    "functions.trigrams",
     "schemas.functions",
 )
 """The modules of ``kvql_server.sql`` that define functions. ``find`` loads them in turn: the usual ones first."""
@@ -87,6 +90,8 @@ class Function:
     kernel: str = ""
     """The name of the code that computes whole columns. It is not imported here, because it needs numpy. Each kind of
     function says in which module it is."""
+    named_parameters: Mapping[str, Any] = field(default_factory=dict)
+    """The names for calls such as ``f(days => 1)``, each with its default, or None if it has no default."""
     takes_source: bool = False
     """Whether the name of a source is the usual argument, and means its whole row, as in ``to_jsonb(orders)``."""
     takes_call: bool = False
@@ -203,8 +208,6 @@ class Scalar(Function):
 
     kind = Kind.SCALAR
 
-    named_parameters: Mapping[str, Any] = field(default_factory=dict)
-    """The names for calls such as ``f(days => 1)``, each with its default, or None if it has no default."""
     changes_sequence: bool = False
     """Whether a call writes to the sequence that its first argument names."""
     is_slow: bool = False

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from functools import lru_cache, partial
 from typing import Any, Final
@@ -12,6 +13,7 @@ from kvql_server.sql.expressions.library.match import Regex, check_compilable, c
 
 POSTGRES: Final = "(?#u)"
 """Begins a regular expression that follows PostgreSQL's rules."""
+_QUICK_SIZE_MAX: Final = 200
 _LINE_MODES: Final = {"n": "(?m-s)", "m": "(?m-s)", "p": "(?-s)", "w": "(?m)", "s": ""}
 """PostgreSQL's flags for line breaks, each with the prefix that has the same effect in RE2."""
 
@@ -21,6 +23,13 @@ def for_operator(pattern: str, insensitive: bool) -> Regex:
     if pattern.startswith(POSTGRES):
         return _by_postgres_rules(pattern.removeprefix(POSTGRES), "i" if insensitive else "", False)
     return compiled_regex(pattern, insensitive)
+
+
+def is_quick(pattern: str, insensitive: bool) -> bool:
+    """Return whether RE2 alone can decide ``~`` by any rules, with a program that is small for texts in ASCII."""
+    if re.search(r"\(\?<?[=!]|\\[mMyY]|\[\[:[<>]", pattern):
+        return False
+    return for_operator(POSTGRES + pattern, insensitive).size <= _QUICK_SIZE_MAX
 
 
 def with_flags(pattern: str, flags: str) -> Regex:

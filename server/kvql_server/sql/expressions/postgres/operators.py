@@ -114,7 +114,10 @@ def translated(builder: Builder, step: pb.Step, name: str, operands: list[Item],
         is_one_character = spelling(name).removesuffix("[]") in ("char", "character")
         sizes = [one.value for one in operands[1:]] or ([1] if is_one_character else [])
         is_real = spelling(name) == "float" and sizes and sizes[0] <= 24
-        item, used = cast(builder, operands[0], SQL_TYPES["float4"] if is_real else named(name, sizes)), operands
+        item, used = (
+            _written_cast(builder, operands[0], SQL_TYPES["float4"] if is_real else named(name, sizes)),
+            operands,
+        )
     elif step.op == pb.OP_FIELD:
         item = jsons.field_of_record(builder, sql_of(operands[0]), name, own(operands))
     else:
@@ -126,6 +129,18 @@ def translated(builder: Builder, step: pb.Step, name: str, operands: list[Item],
         or not all(_suits_vectors(new, given[at]) for at, new in changed.items())
     )
     return replace(item, is_special=is_special, converted=changed, padded=None)
+
+
+def _written_cast(builder: Builder, item: Item, sql: SqlType) -> Item:
+    """Translate a cast of the statement. That of ``''::text`` fails only if it is reached, unlike that of ``''``."""
+    try:
+        return cast(builder, item, sql)
+    except Error as e:
+        if not (item.is_cast_text and item.is_constant and e.sqlstate.startswith("22")):
+            raise
+    builder.constants.is_reusable = False
+    builder.needs_rows = True
+    return cast(builder, replace(item, known=None, is_given=False), sql)
 
 
 def _suits_vectors(new: Item, old: Item) -> bool:
@@ -401,7 +416,7 @@ def _array(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) 
     items, sql = alike(builder, operands, "ARRAY")
     is_text = sql is UNKNOWN and all(item.types <= {Type.TEXT} for item in items)
     if sql.stored in (Type.BYTES, Type.INTERVAL):
-        stored = record_of(sql, builder.rules._replace(iso_intervals=False)).text
+        stored = record_of(sql, builder.rules._replace(iso_intervals=False, escapes_bytes=False)).text
         items = [computed(builder, stored, TEXT, item) for item in items]
     elif sql.stored in (Type.FLOAT, Type.TIMESTAMP):  # a JSON array of KVQL refuses NaN and the infinities
         return marked(builder.folded(call(builder, "json_build_array", items), items), sql.array)

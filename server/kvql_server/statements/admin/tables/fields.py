@@ -8,7 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvql import errors
-from kvql.names import RESERVED, short
+from kvql.names import NAME_LENGTH_MAX, RESERVED, short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, sql_types
 from kvql_server.catalog.records import COLLATIONS, Field
@@ -18,7 +18,7 @@ from kvql_server.sql.costing import costs
 from kvql_server.sql.expressions import Scope
 from kvql_server.sql.expressions.library import casts
 from kvql_server.statements.admin.tables import formulas, sequences
-from kvql_server.statements.admin.tables.schema import NAME_LENGTH_MAX, Schema, field_of
+from kvql_server.statements.admin.tables.schema import Schema, field_of
 from kvql_server.statements.constraints import declared, defaults
 
 FIELDS_MAX: Final = 1_000

@@ -17,6 +17,7 @@ from kvql_server.request.time_slices import aside
 from kvql_server.sql.costing import costs, count_steps
 from kvql_server.sql.expressions import Builder, Scope, encoding
 from kvql_server.sql.expressions.decoding import nodes_of, nodes_with, tree_of
+from kvql_server.sql.expressions.items import INSENSITIVE
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.assigning import assigned
 from kvql_server.sql.expressions.library.environment import Rules
@@ -101,7 +102,7 @@ def _growth(node: Node, operands: list[float]) -> float:
     """Return how many times longer than the row a result can be. Raise 0A000 for what an index cannot compute."""
     growth = max(operands, default=1)
     function = functions.find(node.name) if node.op == pb.OP_CALL else None
-    if node.op in (pb.OP_MATCH, pb.OP_ANY) or (node.op == pb.OP_LIKE and not _is_prefix(node.children[1].value)):
+    if node.op in (pb.OP_MATCH, pb.OP_ANY, pb.OP_LIKE) and not _is_quick_search(node):
         raise _refused("a search", "it can be slow")
     if isinstance(function, Scalar):
         # a field of unknown type could be a pattern
@@ -116,8 +117,26 @@ def _growth(node: Node, operands: list[float]) -> float:
     return growth
 
 
-def _is_prefix(pattern: object) -> bool:
-    return type(pattern) is str and "%" not in pattern.removesuffix("%")
+def _is_quick_search(search: Node) -> bool:
+    """Return whether a search has a constant pattern or list, for which its time grows only with the text."""
+    if search.op == pb.OP_ANY:
+        is_list = all(not one.children for one in map(_uncast, _uncast(search.children[-1]).children))
+        is_constant = is_list and _uncast(search.children[-1]).op in (pb.OP_CONSTANT, pb.OP_JSON_ARRAY)
+        return is_constant and search.step.argument not in (pb.OP_LIKE, pb.OP_MATCH)
+    pattern = _uncast(search.children[1]).value
+    if type(pattern) is not str:
+        return False
+    if search.op == pb.OP_LIKE:  # Python itself must search for a piece with _ between two %
+        return not any("_" in piece for piece in pattern.split("%")[1:-1])
+    from kvql_server.sql.expressions.library import pattern_rules
+
+    return pattern_rules.is_quick(pattern, bool(search.step.flags & INSENSITIVE))
+
+
+def _uncast(node: Node) -> Node:
+    while node.op == pb.OP_CAST and len(node.children) == 1:
+        node = node.children[0]
+    return node
 
 
 def _refused(what: str, why: str) -> errors.Error:

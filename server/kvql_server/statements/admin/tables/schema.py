@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from kvql import errors
 from kvql.errors import Error
 from kvql.full_names import full_name, is_temporary, own_name, schema_of
-from kvql.names import exact, listed, nearest, quoted, short
+from kvql.names import NAME_LENGTH_MAX, exact, listed, nearest, quoted, short
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import ADMIN, READ, Subject, is_of_catalog, rights_on
@@ -34,7 +34,6 @@ WRONG_KIND: Final = "42809"
 INVALID_DEFINITION: Final = "42P16"
 WRONG_STATE: Final = "55000"
 _RESERVED: Final = "42939"
-NAME_LENGTH_MAX: Final = 64
 _Part = TypeVar("_Part", Field, Index, Constraint)
 
 

@@ -49,6 +49,7 @@ def request_for(call: Call, select: pb.SelectCommand) -> pb.Request:
         time_zone=given.time_zone,
         day_first=given.day_first,
         iso_intervals=given.iso_intervals,
+        escapes_bytes=given.escapes_bytes,
     )
 
 
@@ -165,7 +166,7 @@ def query_of(call: Call) -> tuple[pb.Request, list[str]]:
         raise errors.error(errors.TOO_COMPLEX, f"a view has at most {_BYTES_MAX:,} bytes")
     request, names = request_for(call, call.request.create_view.select), set[str]()
     request.namespace = request.time_zone = ""
-    request.day_first = request.iso_intervals = False
+    request.day_first = request.iso_intervals = request.escapes_bytes = False
     for query in (request.select, *request.queries):
         query.from_session = False  # each reader has another namespace in use
         names.update([source.name for source in sources_of(query) if source.kind in READ])

@@ -175,6 +175,9 @@ class Letter(DataType):
         return self.rules.dialect.has_exact_types
 
 
+_ESCAPED: Final = {byte: f"\\{byte:03o}" for byte in (*range(32), *range(127, 256))} | {ord("\\"): "\\\\"}
+
+
 @define("bytea", oid=17, array_oid=1001, spellings="bytea,bytes,blob,binary,varbinary")
 class Bytea(DataType):
     stored = Type.BYTES
@@ -204,6 +207,8 @@ class Bytea(DataType):
     def from_item(self, item: Any) -> Any:
         if type(item) is str:  # functions such as array_agg write bytes as literals
             item = re.sub(r"^x'(.*)'$", r"\\x\1", item)
+            if self.rules.escapes_bytes:  # a row has its fields as the session writes them
+                return self.parse(item)
         return super().from_item(item)
 
     @property
@@ -212,6 +217,11 @@ class Bytea(DataType):
 
     def format(self, value: bytes) -> str:
         return "\\x" + value.hex()
+
+    def text(self, value: Any) -> str:
+        if type(value) is bytes and self.rules.escapes_bytes:
+            return value.decode("latin-1").translate(_ESCAPED)
+        return super().text(value)
 
     def pack(self, value: bytes) -> bytes:
         return value
