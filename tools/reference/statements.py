@@ -39,6 +39,7 @@ PAGES: Final = (
 _NODES: Final[dict[str, tuple[type, ...]]] = {
     "cancel": (ast.CancelSession,),
     "create_table": (ast.CreateNamespace,),
+    "create_materialized_view": (ast.CreateView,),
     "alter_table": (ast.Alter,),
     "alter_sequence": (ast.Alter,),
     "drop_table": (ast.Drop,),

@@ -90,18 +90,18 @@ _LABELS: Final[dict[tuple[str, str], str]] = {
     ("copy_option", "copy_name"): "setting",
     ("copy_option", "copy_value"): "value",
     ("call", "NAME"): "function",
+    ("loose_word", "NAME"): "word",
     ("primary", "NAME"): "type",
 }
 _LITERALS: Final[dict[str, str]] = {
     "BAREWORD": "word", "WORD": "word", "NAME": "name", "QNAME": '"quoted name"', "STRING": "'text'",
     "E_STRING": "e'text\\n'", "X_STRING": "x'1fff'", "WPARAM": ":parameter", "PARAM": ":parameter", "INT": "number",
     "DECIMAL": "0.5", "FLOAT": "1e3", "DURATION": "60s", "CAST_OP": "::", "JSON_STRING": '"text"',
-    "JSON_NUMBER": "number", "DOLLAR_STRING": "$$text$$", "SIGNED_INT": "number",
-    "LOOSE_SIGNS": "sign",
+    "JSON_NUMBER": "number", "DOLLAR_STRING": "$$text$$", "SIGNED_INT": "number", "LOOSE_SIGNS": "sign",
     "QUALIFIED": "public.name", "QUALIFIED_TYPE": "schema.type", "BRACKETED": "[name]", "TYPED_STRING": "'text'",
 }  # fmt: skip
 # The grammar divides the sources of FROM, so that a query can have further brackets. Diagrams show simpler rules.
-_SHOWN_AS: Final = {"table": "named_table", "inner_tables": "joined", "from_query": "bracketed"}
+_SHOWN_AS: Final = {"table": "named_table", "inner_tables": "joined"}
 _SIGNS: Final = {"_DOT_STAR": ".*", "_EMPTY_BRACKETS": "[]", "_ARROW": "=>", "_SCHEMA": "pg_catalog."}
 # Keywords that the grammar also accepts as names. Diagrams show them only as keywords.
 _ALSO_WORDS: Final = frozenset({"TIMESTAMP", "INTERVAL", "HISTORY", "SAVEPOINT"})
@@ -123,6 +123,8 @@ def of_rule(rule: str) -> Node:
         return of_rule(_SHOWN_AS[rule])
     if rule == "summarized":  # without read_csv(…) and its like, which the part `file` describes
         return either([(_use("namespace", rule),), (_use("file", rule),)])
+    if rule == "bracketed":  # without its further brackets
+        return _node(_rules()[rule].children[0], rule)
     if rule == "union":
         return either([(of_rule("union_step"),), (of_rule("intersect_step"),)])
     if rule in ("update_scope", "delete_scope"):

@@ -511,6 +511,7 @@ define(
         "The parts of a name with dots. Unless it is strict, other text may follow the name.",
         ["parse_ident('Shop.\"Order\"')"],
     ),
+    named_parameters={"str": None, "strict": True},
     growth=3,
 )
 
