@@ -175,7 +175,7 @@ class Letter(DataType):
         return self.rules.dialect.has_exact_types
 
 
-_ESCAPED: Final = {byte: f"\\{byte:03o}" for byte in (*range(32), *range(127, 256))} | {ord("\\"): "\\\\"}
+_OCTAL: Final = {byte: f"\\{byte:03o}" for byte in (*range(32), *range(127, 256))} | {ord("\\"): "\\\\"}
 
 
 @define("bytea", oid=17, array_oid=1001, spellings="bytea,bytes,blob,binary,varbinary")
@@ -220,7 +220,7 @@ class Bytea(DataType):
 
     def text(self, value: Any) -> str:
         if type(value) is bytes and self.rules.escapes_bytes:
-            return value.decode("latin-1").translate(_ESCAPED)
+            return value.decode("latin-1").translate(_OCTAL)
         return super().text(value)
 
     def pack(self, value: bytes) -> bytes:
