@@ -280,6 +280,9 @@ class Rows(Member):
             raise errors.error(errors.AMBIGUOUS_COLUMN, f'column reference "{shown}" is ambiguous', hint=hint)
         if not slots:
             raise unknown(written, self.columns)
+        if len(path) == 1 and (sql := slots[0].type.sql) is not None and path[0] in sql.field_names:
+            # unlike a path, this operator gives the field of a record its type
+            return self.nodes.operator(pb.OP_FIELD, [self.nodes.of_slot(slots[0], parts=written[:-1])], path[0])
         return self.nodes.of_slot(slots[0], parts=written, path=path)
 
     def star(self, *, is_alone: bool = False) -> list[Named]:

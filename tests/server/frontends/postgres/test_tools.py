@@ -97,6 +97,7 @@ def test_rights_are_listed_for_those_who_may_see_them(port, con):
         own = ("viewer", ["SELECT"], [False])
         writes = ["INSERT", "SELECT", "UPDATE", "DELETE", "TRUNCATE"]
         assert con.execute(query).fetchall() == [own, ("writers", writes, [False] * 5)]
+        assert [column.type_display for column in con.execute(query).description] == ["name", "text[]", "bool[]"]
         with connect(port, user="viewer") as viewer:
             assert viewer.execute(query).fetchall() == [own]
             assert firsts(viewer, "SELECT typname FROM pg_type WHERE typname IN ('t', 'docs')") == ["t"]
