@@ -212,6 +212,7 @@ _TABLE: Final = (
     Setting("is_superuser", "off", None, True),
     Setting("lc_collate", "C"),
     Setting("lc_ctype", "C.UTF-8"),
+    Setting("log_destination", "stderr"),
     Setting("max_connections", "1000"),
     Setting("max_identifier_length", "63"),
     Setting("max_index_keys", "32"),
