@@ -122,6 +122,7 @@ async def dry_run(statement: Statement, transaction: Transaction, call: Call) ->
             if transaction.has_checks:
                 await constraints.finish(transaction, call)
         tables = await changes_of(transaction, call)
+        namespace = await _behind_view(transaction, call, namespace)
         changes = await transaction.reading.changes(namespace, mark, call.work.turn)
         async for some in in_order(changes, False, call.work):
             transaction.writing.add_unchecked(namespace, [key for key, *_ in some])
@@ -148,6 +149,16 @@ async def dry_run(statement: Statement, transaction: Transaction, call: Call) ->
         noun = "rows" if await are_tables(transaction, call, tables) else "pairs"
         notices.append(Notice(f"{noun} that would change: {counts.described(tables)}"))
     return Result(CHANGES, rows, len(rows), notices=notices, changes=tables)
+
+
+async def _behind_view(transaction: Transaction, call: Call, namespace: str) -> str:
+    """Return the table that a successful write to a table or view has changed."""
+    record = await call.access.catalog.namespace(transaction, namespace)
+    if record is None or record.view is None or call.request.HasField("alter"):
+        return namespace
+    from kvql_server.statements.write import through_views
+
+    return (await through_views.table_behind(transaction, call, namespace))[0]
 
 
 def _namespace_of(call: Call) -> str:

@@ -118,7 +118,14 @@ def _implied(call: Call, needs: Needs, record: Namespace) -> list[Needs]:
     """Return the rights on the sources of a view, or on the tables to which a TRUNCATE cascades."""
     if record.view is not None:
         query = view_names.request_of(record.view)
-        return _reads(call, query, query.select)
+        reads = _reads(call, query, query.select)
+        if needs.is_source:
+            return reads
+        from kvql_server.sql.definitions.updatable import source_of
+
+        source = source_of(record.view)
+        written = needs._replace(namespace=source, keys=(), creates=False)
+        return [written, *[one for one in reads if one.namespace != source]]
     if call.request.check_access.statement.truncate.cascade:
         return [needs._replace(namespace=child) for child in record.children]
     return []
@@ -162,11 +169,12 @@ async def _row(
         may_read, because = await _decide_sequence(transaction, call, subject, needs.namespace, READ)
         return may_read, NAMES[READ], needs.namespace, because
     is_visible = record is not None and rights_on(subject, record).right > 0
-    if record is not None and is_visible and needs.creates and command.statement.HasField("insert"):
+    if record is not None and is_visible and not record.view and needs.creates and command.statement.HasField("insert"):
         keys = constant_keys(command.statement.insert, record)
         needs = needs._replace(keys=keys or (), generates_keys=keys is None)
     allowed, because = decide(subject, needs, record, creates=call.access.may_create(subject))
-    if allowed and record is not None and record.view is not None and not needs.is_source:
+    is_of_view = record is not None and record.view is not None and not needs.is_source
+    if allowed and is_of_view and not _passes_view(command.statement, record):
         allowed, because = False, f"{needs.namespace} is a view, and has no pairs"
     writes_rows = needs.right > READ and not command.statement.HasField("purge_rows")
     if allowed and record is not None and record.materialized and writes_rows:
@@ -174,6 +182,14 @@ async def _row(
     if record is not None and not is_visible and _is_about_another(call):
         because = f"{subject.name} has no right on the namespace"
     return allowed, NAMES[needs.right], needs.namespace, because
+
+
+def _passes_view(statement: pb.Request, record: Namespace | None) -> bool:
+    """Return whether a statement writes to the table behind a view."""
+    from kvql_server.sql.definitions.updatable import obstacle
+
+    is_write = statement.WhichOneof("command") in ("insert", "update_rows", "delete_rows", "writing_select")
+    return is_write and record is not None and record.view is not None and not obstacle(record.view)
 
 
 async def _subject(transaction: Transaction, call: Call, name: str) -> Subject:
