@@ -39,7 +39,9 @@ def qualified_name(token: str, *, span: Span) -> ast.Name:
 
 
 def postfix(operand: ast.Expression, steps: list[expressions.Step], *, span: Span) -> ast.Expression:
-    """Read ``public.orders.total`` as ``orders.total``."""
+    """Read ``public.orders.total`` as ``orders.total``, also after the name of the database."""
+    if [step[0] for step in steps[:3]] == [".", ".", "."] and operand == ast.Column(("kvql",)):
+        operand, steps = ast.Column((steps[0][1],)), steps[1:]
     if _is_schema(operand, 1) and [step[0] for step in steps[:2]] == [".", "."]:
         operand, steps = ast.Column((steps[0][1],)), steps[1:]
     return expressions.postfix(operand, steps, span=span)

@@ -31,4 +31,5 @@ UPDATE big SET title = 'mug' WHERE label = 9 RETURNING * -- 2|9|mug
 CREATE SCHEMA store_room; ALTER TABLE vessel SET SCHEMA store_room; ALTER TABLE store_room.vessel RENAME TO lid
 SELECT * FROM joined -- 1|3|jug|red
 SELECT * FROM nested -- jug
+SELECT store_room.lid.size FROM store_room.lid WHERE number = 1 -- jug
 DROP SCHEMA store_room CASCADE; SELECT count(*) FROM pg_views WHERE schemaname = 'public' -- 0

@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from kvql.client import connect
+from kvql.parser import parse
 from tests.rights.people import add_user
 from tests.server.statements.undoing.twins import Store
 from tests.server.timed import Session
@@ -99,7 +101,9 @@ def test_an_undo_never_mixes_two_refreshes(store: Store, refresh: str) -> None:
 
 def test_an_undo_by_a_condition_never_mixes_them_either(store: Store) -> None:
     plain, concurrent = REFRESHES
-    undo = store.release([f"!{plain}", "DELETE FROM sale WHERE id = 1", concurrent, "UPDATE sale SET cents = 6", f"!{plain}"])
+    undo = store.release(
+        [f"!{plain}", "DELETE FROM sale WHERE id = 1", concurrent, "UPDATE sale SET cents = 6", f"!{plain}"]
+    )
     newest = store(TOTALS)
     assert store.first.refusal(undo).sqlstate == "55000"
     assert store(TOTALS) == newest
@@ -123,11 +127,14 @@ def test_earlier_rows_can_be_read(store: Store) -> None:
 
 
 def test_purge_names_the_copies_and_erases_them_too(tmp_path: Path) -> None:
-    with closing(Store(tmp_path, SETUP)) as store:
-        notices = store.first.result("PURGE FROM sale WHERE item = 'jug'").notices
+    with connect(tmp_path / "store") as client:
+        for statement in parse(SETUP):
+            client.run(statement)
+        notices = client.run("PURGE FROM sale WHERE item = 'jug'").notices
         assert "materialized view total may have copies of the rows" in [one.message for one in notices]
-        store(f"{REFRESHES[0]}; PURGE FROM total WHERE item = 'jug'")
-        assert store("SELECT DISTINCT item FROM HISTORY OF total") == [("cup",)]
+        client.run(REFRESHES[0])
+        client.run("PURGE FROM total WHERE item = 'jug'")
+        assert list(client.run("SELECT DISTINCT item FROM HISTORY OF total").rows) == [("cup",)]
 
 
 @pytest.mark.parametrize("refresh", REFRESHES)
@@ -156,7 +163,9 @@ def test_only_an_administrator_of_the_view_undoes_a_refresh(store: Store) -> Non
     assert store("CHECK ACCESS AS ann DELETE FROM total")[0][0] is False
 
 
-@pytest.mark.parametrize("write", ["INSERT INTO dear VALUES (9, 'a', 9)", "UPDATE dear SET cents = 9", "DELETE FROM dear"])
+@pytest.mark.parametrize(
+    "write", ["INSERT INTO dear VALUES (9, 'a', 9)", "UPDATE dear SET cents = 9", "DELETE FROM dear"]
+)
 def test_a_write_needs_the_right_on_the_view_and_on_its_table(store: Store, write: str) -> None:
     ann = user(store, "ann")
     for on_view, on_table, sqlstate in [("WRITE", "", "3F000"), ("READ", "WRITE", "42501"), ("WRITE", "READ", "42501")]:
