@@ -17,12 +17,10 @@ from kvql.compiler.operands import column_name
 from kvql.full_names import own_name
 from kvql.names import RESERVED, exact
 from kvql.node import changed, found
-from kvql.printer.words import Verbatim
 from kvql.values.sql_types import SqlType
 from kvql_server.catalog.records import Field
 from kvql_server.sql.definitions.expressions import Columns, Expressions, Place
 from kvql_server.sql.definitions.sources import Reference, Source, Sources
-from kvql_server.sql.definitions.spelling import QUALIFIED
 from kvql_server.sql.definitions.translation import type_named
 from kvql_server.sql.definitions.typed import BIGINT, JSONB, TEXT, UNKNOWN, with_operands
 from kvql_server.sql.expressions.library import functions
@@ -69,6 +67,8 @@ class Queries:
         is_narrowed = any(len(one.seen) < len(one.fields or ()) for one in tables.values())
         has_renamed = any(one.present for one in tables.values())
         self._replaces_aliases = expressions.is_translated or is_narrowed or has_renamed
+        self._new_names = {one.name.lower() for name, one in tables.items() if one.name != name}
+        """The present names of the renamed tables. A query of WITH must not hide them."""
         self._taken: list[str] = []
         """The names of all aliases and tables in the query, in lower case."""
         self._aliases: dict[int, str] = {}
@@ -117,12 +117,13 @@ class Queries:
         for one in node.queries:
             assert isinstance(one.select, ast.Select), "a view changes no data"
             name, inside = one.name.text, named
+            shown = self._unused(name) if name.lower() in self._new_names else name
             if node.recursive and isinstance(one.select.source, ast.Combined):
                 _, columns = self._query(one.select.source.first, outer, named)
-                inside = {**named, name.lower(): (name, _renamed(columns, one.columns))}
+                inside = {**named, name.lower(): (shown, _renamed(columns, one.columns))}
             select, columns = self._query(one.select, outer, inside)
-            named = {**named, name.lower(): (name, _renamed(columns, one.columns))}
-            queries.append(ast.NamedQuery(self._expressions.name(name), select, self._names(one.columns)))
+            named = {**named, name.lower(): (shown, _renamed(columns, one.columns))}
+            queries.append(ast.NamedQuery(self._expressions.name(shown), select, self._names(one.columns)))
         return ast.With(tuple(queries), node.recursive), named
 
     def _names(self, names: Sequence[ast.Name]) -> tuple[ast.Name, ...]:
@@ -320,8 +321,12 @@ class Queries:
     def _table(self, node: ast.Source, named: _Named) -> tuple[ast.Name, Source]:
         name = node.namespace.text
         if name.lower() in named:
-            name, columns = named[name.lower()]
-            return self._expressions.name(name), _of_columns(node.alias or ast.Name(name), columns)
+            shown, columns = named[name.lower()]
+            is_renamed = shown.lower() != name.lower()
+            source = _of_columns(node.alias or ast.Name(name if is_renamed else shown), columns)
+            if is_renamed and node.alias is None:
+                source.shown = shown
+            return self._expressions.name(shown), source
         if (table := self._tables.get(name)) is None:
             schema, _, own = name.rpartition(".")
             is_catalog = schema in ("pg_catalog", "information_schema")
@@ -339,8 +344,6 @@ class Queries:
             source.is_unique = True
         elif table.name != name and node.alias is None:
             self._show_renamed(source, table.name)
-        if table.name.lower() in named:  # a query of WITH has the new name
-            return ast.Name(Verbatim(QUALIFIED.name(table.name))), source
         return self._expressions.relation(table.name), source
 
     def _show_renamed(self, source: Source, name: str) -> None:
@@ -348,9 +351,14 @@ class Queries:
         own = own_name(name)
         source.shown = name
         if self._taken.count(own.lower()) > 1 or own.lower() in RESERVED:
-            source.shown = next(one for one in (f"{own}_{n}" for n in count(1)) if one.lower() not in self._taken)
+            source.shown = self._unused(own)
             source.is_unique = True
-            self._taken.append(source.shown.lower())
+
+    def _unused(self, name: str) -> str:
+        numbered = (f"{name}_{number}" for number in count(1))
+        chosen = next(one for one in numbered if one.lower() not in self._taken)
+        self._taken.append(chosen.lower())
+        return chosen
 
     def _function(self, node: ast.TableFunction, place: Place) -> tuple[ast.TableFunction, Source]:
         call = with_operands(node.call, lambda one: self._expressions.rewritten(one, place))

@@ -89,6 +89,7 @@ def test_dumps_go_to_postgresql_and_back(server: Server, programs: Path, tmp_pat
         folder = postgres.run("SHOW unix_socket_directories").strip()
         with psycopg.connect(host=folder, port=5432, user="postgres", dbname="postgres") as connection:
             assert {text: connection.execute(text).fetchall() for text in ANSWERS} == ANSWERS
+        postgres.run("DROP FUNCTION answer")
         dump = [programs / "pg_dump", "-Ox", "-h", folder, "-p", "5432", "-U", "postgres", "-f", tmp_path / "dump.sql"]
         subprocess.run(dump, check=True)
     assert main([str(tmp_path / "store"), "--create", "-f", str(tmp_path / "dump.sql")]) == 0
@@ -100,8 +101,8 @@ def test_copy_and_schema_carry_them(server: Server, programs: Path, tmp_path: Pa
     source, target, script = [str(tmp_path / name) for name in ("source", "target", "script.sql")]
     Path(script).write_text(output(server, programs / "pg_dump", "-Ox"))
     assert main([source, "--create", "-f", script]) == 0
-    for _ in range(2):
-        assert main(["copy", "--all", source, target]) == 0
+    assert main(["copy", "--all", source, target]) == 0
+    assert main(["copy", "--all", source, target, "--replace"]) == 0
     with connect(target) as client:
         assert answers(client) == ANSWERS
     capsys.readouterr()
@@ -135,9 +136,9 @@ def test_repeated_and_prepared_writes_take_the_same_way(server: Server) -> None:
                 connection.execute("UPDATE large SET size = %s WHERE id = %s", (size - 20, 2))
             with pytest.raises(psycopg.errors.WrongObjectType), connection.transaction():
                 connection.execute("INSERT INTO above VALUES (%s)", (size,))
-        with pytest.raises(psycopg.errors.WrongObjectType), connection.transaction():
-            with connection.cursor().copy("COPY above FROM STDIN") as copy:
-                copy.write_row((1,))
+        copying = connection.cursor().copy("COPY above FROM STDIN")
+        with pytest.raises(psycopg.errors.WrongObjectType), connection.transaction(), copying as copy:
+            copy.write_row((1,))
         assert connection.execute("REFRESH MATERIALIZED VIEW shop.total").statusmessage == "REFRESH MATERIALIZED VIEW"
         found = connection.execute("SELECT kvql.shop.total.amount FROM kvql.shop.total WHERE label = 'cup'")
         assert found.fetchall() == [(19,)]
