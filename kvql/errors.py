@@ -38,6 +38,7 @@ GENERATED_ALWAYS: Final = "428C9"
 SEQUENCE_LIMIT: Final = "2200H"
 NOT_READY: Final = "55000"
 WRONG_OBJECT: Final = "42809"
+CHECK_OPTION: Final = "44000"
 INVALID_DEFINITION: Final = "42P16"
 RESERVED_NAME: Final = "42939"
 TOO_LONG: Final = "22001"
@@ -301,6 +302,7 @@ _CLASSES: Final[dict[str, type[Error]]] = {
     "3F": ProgrammingError,
     "40": OperationalError,
     "42": ProgrammingError,
+    "44": ProgrammingError,
     "53": OperationalError,
     "54": OperationalError,
     "55": OperationalError,

@@ -60,10 +60,10 @@ ALLOWED = (
     "SELECT * FROM of_free", "SELECT * FROM of_part", "SELECT nextval('own')", "SELECT nextval('public.free_id_seq')",
     "SELECT setval('own'::regclass, 5)", "SELECT * FROM own", "SELECT * FROM shown_id_seq", "SELECT * FROM pg_class",
     "SELECT * FROM information_schema.tables", "UPDATE free SET id = DEFAULT",
-    "INSERT INTO free (k) VALUES ('nextval')",
+    "INSERT INTO free (k) VALUES ('nextval')", "DELETE FROM of_free WHERE k = 'nextval'",
 )  # fmt: skip
 FORBIDDEN = (
-    "SELECT * FROM of_secret", "SELECT * FROM deep", "SELECT * FROM hidden", "DELETE FROM of_free",
+    "SELECT * FROM of_secret", "SELECT * FROM deep", "SELECT * FROM hidden", "DELETE FROM of_shown",
     "DELETE FROM free WHERE k IN (SELECT k FROM of_secret)", "INSERT INTO free (k) SELECT k FROM deep",
     "SELECT nextval('other')", "SELECT NEXTVAL('secret_id_seq')", "SELECT nextval('shown_id_seq')",
     "SELECT nextval('part_id_seq')", "SELECT nextval('missing')", "SELECT setval('other', nextval('own'))",

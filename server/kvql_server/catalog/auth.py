@@ -536,7 +536,9 @@ def of_view(name: str) -> Error:
 
 def of_materialized(name: str) -> Error:
     hint = f"write to its tables, and then run REFRESH MATERIALIZED VIEW {quoted(name)}"
-    return errors.error("42809", f'cannot change materialized view "{name}"', hint=hint, part=pb.PART_NAMESPACE)
+    return errors.error(
+        errors.WRONG_OBJECT, f'cannot change materialized view "{name}"', hint=hint, part=pb.PART_NAMESPACE
+    )
 
 
 def _check_view_write(principal: Principal, name: str, record: Namespace) -> None:

@@ -64,7 +64,7 @@ def _targets(context: Context, clauses: Clauses) -> list[Target]:
             wait = max(lock.wait for lock in own)
             targets += [Target(table, keys, mode, wait) for table, keys in member.origins]
     for table in [target.table for target in targets if target.table.record.materialized]:
-        raise errors.error("42809", f'cannot lock rows in materialized view "{table.namespace}"')
+        raise errors.error(errors.WRONG_OBJECT, f'cannot lock rows in materialized view "{table.namespace}"')
     if members and not targets:
         warn(context, "no rows are locked, because they are not the present rows of a table")
     elif any(not lock.of for lock in locks) and _reads_set_operation(context, clauses.command):

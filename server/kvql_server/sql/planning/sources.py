@@ -178,7 +178,7 @@ class From:
         """Raise 55000 if the statement would read a materialized view that has no data."""
         if not self._context.describes and self._context.call.request.mode != pb.MODE_EXPLAIN:
             hint = f"run REFRESH MATERIALIZED VIEW {names.quoted(name)}"
-            raise errors.error("55000", f'materialized view "{name}" has not been populated', hint=hint)
+            raise errors.error(errors.NOT_READY, f'materialized view "{name}" has not been populated', hint=hint)
 
     def _sample(self, at: int, source: pb.Source) -> None:
         """Add the condition of TABLESAMPLE to the table before it."""

@@ -64,7 +64,7 @@ async def _named(transaction: Transaction, call: Call, *, through_views: bool) -
         await call.work.turn()
         record = await call.access.existing(transaction, call.principal, name)
         if record.materialized and name in call.request.lock.names:
-            raise errors.error("42809", f'cannot lock relation "{name}"', hint="it is a materialized view")
+            raise errors.error(errors.WRONG_OBJECT, f'cannot lock relation "{name}"', hint="it is a materialized view")
         _, may_lock = await _may_write(transaction, call, name, record)
         if record.view is None and may_lock:
             locks[name] = (TABLE, record.storage_of(name), None)

@@ -28,7 +28,6 @@ from kvql_server.statements.write.view_columns import Translation
 from kvql_server.transaction import Transaction
 
 _VERBS: Final = {"insert": "insert into", "update_rows": "update", "delete_rows": "delete from"}
-_CHECK_OPTION_VIOLATION: Final = "44000"
 _CHECKED_KEYS: Final = 500
 
 
@@ -81,7 +80,7 @@ async def _source(
 
 
 def _not_updatable(call: Call, name: str, verb: str, reason: str) -> Error:
-    sqlstate = "55000" if call.dialect.has_specific_codes else errors.NOT_SUPPORTED
+    sqlstate = errors.NOT_READY if call.dialect.has_specific_codes else errors.NOT_SUPPORTED
     hint = f"{reason}; write to its tables"
     return errors.error(sqlstate, f'cannot {verb} view "{name}"', hint=hint, part=pb.PART_NAMESPACE)
 
@@ -148,4 +147,4 @@ async def _check(transaction: Transaction, call: Call, checks: pb.Request, keys:
             for condition, holds in zip(conditions, row, strict=False):
                 if holds is not True:
                     message = f'new row violates check option for view "{condition.name}"'
-                    raise errors.error(_CHECK_OPTION_VIOLATION, message, hint="the view would not show this row")
+                    raise errors.error(errors.CHECK_OPTION, message, hint="the view would not show this row")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -119,3 +120,27 @@ def test_the_catalog_shows_a_counting_key_to_a_dump() -> None:
     with connect(":memory:") as client:
         run(client, "CREATE TABLE t (id integer PRIMARY KEY)")
         assert (run(client, query), run(client, query, POSTGRES)) == ([], [("nextval('t_id_seq'::regclass)",)])
+
+
+@pytest.mark.long
+def test_a_view_keeps_its_answer_after_renames(source: Any, tmp_path: Path) -> None:
+    """Each table gets the name of the next one, and each column that of its neighbour."""
+    folder, views, answers = source
+    with connect(shutil.copytree(folder, tmp_path / "renamed")) as client:
+        tables = [name for name, kind, _ in run(client, "SHOW TABLES") if kind == "table"]
+        for table in tables:
+            columns = [name for kind, name, _ in run(client, f'DESCRIBE "{table}"') if kind == "field"]
+            for old, new in zip([*columns, "spare"], ["spare", *columns], strict=True):
+                run(client, f'ALTER TABLE "{table}" RENAME "{old}" TO "{new}"')
+        for old, new in zip([*tables, "spare"], ["spare", *tables], strict=True):
+            run(client, f'ALTER TABLE "{old}" RENAME TO "{new}"')
+        assert [text for name, text in views.items() if answer(client, name) != answers[name]] == []
+        for reader in DIALECTS:
+            wrong = []
+            for name in views:
+                [(text,)] = run(client, f"SHOW CREATE VIEW {name}", reader)
+                run(client, text.replace(f"VIEW {name} ", "VIEW shown ", 1), reader)
+                if COMMENT not in text and answer(client, "shown") != answers[name]:
+                    wrong.append((views[name], text))
+                run(client, "DROP VIEW shown")
+            assert wrong == []

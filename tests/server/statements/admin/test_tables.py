@@ -100,7 +100,5 @@ def test_a_folder_of_an_older_format_gets_no_constraint(two: Any, monkeypatch: p
 def test_a_new_name_cannot_hide_an_outer_column_of_a_view() -> None:
     with kvql.connect(":memory:", autocommit=True) as connection:
         connection.executescript(f"{SCHEMA}; CREATE VIEW outside AS SELECT (SELECT id FROM players) AS n FROM teams")
-        with pytest.raises(kvql.Error, match="2BP01"):
-            connection.execute("ALTER TABLE players RENAME name TO id")
-        connection.execute("ALTER TABLE players RENAME name TO nickname")
+        connection.execute("ALTER TABLE players RENAME name TO id")
         assert connection.execute("SELECT n FROM outside").fetchall() == [(1,)]

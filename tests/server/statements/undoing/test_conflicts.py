@@ -52,7 +52,7 @@ OF_DEPENDENCIES = [
     ("CREATE TABLE t (n int)", "CREATE VIEW v AS SELECT * FROM t", "t: view v depends on it"),
     ("CREATE SEQUENCE s", "CREATE TABLE t (n int DEFAULT nextval('s'))", "s: table t depends on sequence s"),
     ("ALTER TABLE lines ADD x int", "CREATE INDEX by_x ON lines ((x + 1))", "lines: index by_x depends on column x"),
-    ("ALTER TABLE lines RENAME item TO x", "CREATE VIEW v AS SELECT x FROM lines", "view v depends on its columns"),
+    ("ALTER TABLE lines ADD x text", "CREATE VIEW v AS SELECT x FROM lines", "view v depends on its columns"),
     (
         "ALTER TABLE lines ADD UNIQUE (item)",
         "CREATE TABLE u (i text REFERENCES lines (item))",
