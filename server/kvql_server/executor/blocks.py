@@ -584,7 +584,7 @@ class ReadCommitted(Block):
         if command in ("set_constraints", "transaction", "restore_revision"):
             return True
         catalog = self.transaction.writes.of(SYSTEM_NAMESPACE)
-        if not catalog or command == "create_namespace":
+        if not catalog or command in ("create_namespace", "create_view", "refresh_view"):
             return False
         keys = self.transaction.writes.keys_since(attempts.mark).get(SYSTEM_NAMESPACE, ())
         return any(key.startswith(NAMESPACE) for key in (catalog if keys is None else keys))

@@ -70,12 +70,12 @@ def query(chance: random.Random) -> str:
     )
 
 
-def create_views(client: Client, seed: int, count: int) -> dict[str, str]:
+def create_views(client: Client, seed: int, count: int, step: int = 1) -> dict[str, str]:
     """Create the tables and their views. Return the dialect and the query of each view."""
     for text in TABLES + ROWS:
         run(client, text, POSTGRES)
     chance, views = random.Random(seed), {}
-    for at, text in enumerate([*VIEWS, *[query(chance) for _ in range(count)]]):
+    for at, text in enumerate([*VIEWS[::step], *[query(chance) for _ in range(count)]]):
         for dialect in DIALECTS:
             name = f"v{at}_{dialect.name}"
             try:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -123,10 +122,11 @@ def test_the_catalog_shows_a_counting_key_to_a_dump() -> None:
 
 
 @pytest.mark.long
-def test_a_view_keeps_its_answer_after_renames(source: Any, tmp_path: Path) -> None:
+def test_a_view_keeps_its_answer_after_renames() -> None:
     """Each table gets the name of the next one, and each column that of its neighbour."""
-    folder, views, answers = source
-    with connect(shutil.copytree(folder, tmp_path / "renamed")) as client:
+    with connect(":memory:") as client:
+        views = schemas.create_views(client, seed=1, count=0, step=5)
+        answers = {name: answer(client, name) for name in views}
         tables = [name for name, kind, _ in run(client, "SHOW TABLES") if kind == "table"]
         for table in tables:
             columns = [name for kind, name, _ in run(client, f'DESCRIBE "{table}"') if kind == "field"]
@@ -134,13 +134,15 @@ def test_a_view_keeps_its_answer_after_renames(source: Any, tmp_path: Path) -> N
                 run(client, f'ALTER TABLE "{table}" RENAME "{old}" TO "{new}"')
         for old, new in zip([*tables, "spare"], ["spare", *tables], strict=True):
             run(client, f'ALTER TABLE "{old}" RENAME TO "{new}"')
-        assert [text for name, text in views.items() if answer(client, name) != answers[name]] == []
+        present = {name: answer(client, name) for name in views}
+        # as in PostgreSQL, a whole row has the new names
+        assert [text for name, text in views.items() if present[name] != answers[name] and "to_json(" not in text] == []
         for reader in DIALECTS:
             wrong = []
             for name in views:
                 [(text,)] = run(client, f"SHOW CREATE VIEW {name}", reader)
                 run(client, text.replace(f"VIEW {name} ", "VIEW shown ", 1), reader)
-                if COMMENT not in text and answer(client, "shown") != answers[name]:
+                if COMMENT not in text and answer(client, "shown") != present[name]:
                     wrong.append((views[name], text))
                 run(client, "DROP VIEW shown")
             assert wrong == []

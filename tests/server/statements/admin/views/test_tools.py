@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 from collections.abc import Iterator
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +12,7 @@ import psycopg
 import pytest
 from kvql_shell.main import main
 
+import kvql
 from kvql.client import Client, connect
 from kvql.errors import Error
 from tests import needs
@@ -73,7 +75,7 @@ def programs() -> Path:
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[Server]:
-    with port.started() as started, port.connect(started) as connection:
+    with port.started("--isolation", "postgres") as started, port.connect(started) as connection:
         connection.execute(SCRIPT)
         yield started
 
@@ -142,6 +144,30 @@ def test_repeated_and_prepared_writes_take_the_same_way(server: Server) -> None:
         assert connection.execute("REFRESH MATERIALIZED VIEW shop.total").statusmessage == "REFRESH MATERIALIZED VIEW"
         found = connection.execute("SELECT kvql.shop.total.amount FROM kvql.shop.total WHERE label = 'cup'")
         assert found.fetchall() == [(19,)]
+
+
+def test_a_refresh_at_read_committed_lets_others_write(server: Server) -> None:
+    with port.connect(server) as first, port.connect(server) as second:
+        first.execute("CREATE TABLE busy (n int); CREATE MATERIALIZED VIEW counted AS SELECT count(*) FROM busy")
+        with first.transaction():
+            first.execute("REFRESH MATERIALIZED VIEW counted")
+            second.execute("INSERT INTO busy VALUES (1)")
+        assert second.execute("SELECT * FROM counted").fetchall() == [(0,)]
+        first.execute("DROP TABLE busy CASCADE")
+
+
+def test_a_watch_sees_only_the_differences(tmp_path: Path) -> None:
+    with kvql.connect(tmp_path / "store", autocommit=True) as connection:
+        connection.executescript("""
+            CREATE TABLE t (id int, n int); INSERT INTO t VALUES (1, 1), (2, 2), (3, 3);
+            CREATE MATERIALIZED VIEW m AS FROM t; CREATE UNIQUE INDEX ON m (id);
+            UPDATE t SET n = 9 WHERE id = 2; DELETE FROM t WHERE id = 3""")
+        events = connection.execute("WATCH m")
+        connection.execute("REFRESH MATERIALIZED VIEW CONCURRENTLY m")
+        assert [(row[0], row[1]) for row in islice(events, 2)] == [
+            ("UPDATE", "000000000002"),
+            ("DELETE", "000000000003"),
+        ]
 
 
 def test_repeated_writes_in_a_folder_are_refused(tmp_path: Path) -> None:
