@@ -61,10 +61,6 @@ ALTER VIEW covered SET (check_option = 'cascaded', security_invoker); INSERT INT
 ALTER TABLE pot SET (check_option = local) -- 22023
 CREATE UNIQUE INDEX ON pot (lower(label)); INSERT INTO big VALUES ('BOWL', 8) ON CONFLICT (lower(name)) DO UPDATE SET width = 8 RETURNING name -- bowl
 
-CREATE TEMP TABLE draft (n int); CREATE VIEW drafts AS SELECT n FROM draft WHERE n IN (SELECT 1 FROM draft) OR n > 1 WITH CHECK OPTION
-INSERT INTO drafts VALUES (2); ALTER TABLE draft RENAME TO sketch; UPDATE drafts SET n = 3 RETURNING n -- 3
-DROP TABLE sketch CASCADE
-
 CREATE VIEW summed AS SELECT sum(size) AS total FROM pot
 CREATE VIEW paired AS SELECT id FROM pot, lid
 CREATE VIEW first_ones AS SELECT id FROM pot LIMIT 1

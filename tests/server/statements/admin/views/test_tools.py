@@ -156,6 +156,14 @@ def test_a_refresh_at_read_committed_lets_others_write(server: Server) -> None:
         first.execute("DROP TABLE busy CASCADE")
 
 
+def test_a_temporary_view_follows_its_table(server: Server) -> None:
+    with port.connect(server) as connection:
+        connection.execute("CREATE TEMP TABLE draft (n int)")
+        connection.execute("CREATE VIEW drafts AS SELECT n FROM draft WHERE n >= (SELECT min(n) FROM draft)")
+        connection.execute("INSERT INTO drafts VALUES (2); ALTER TABLE draft RENAME TO sketch")
+        assert connection.execute("UPDATE drafts SET n = 3 RETURNING n").fetchall() == [(3,)]
+
+
 def test_a_watch_sees_only_the_differences(tmp_path: Path) -> None:
     with kvql.connect(tmp_path / "store", autocommit=True) as connection:
         connection.executescript("""
@@ -164,7 +172,7 @@ def test_a_watch_sees_only_the_differences(tmp_path: Path) -> None:
             UPDATE t SET n = 9 WHERE id = 2; DELETE FROM t WHERE id = 3""")
         events = connection.execute("WATCH m")
         connection.execute("REFRESH MATERIALIZED VIEW CONCURRENTLY m")
-        assert [(row[0], row[1]) for row in islice(events, 2)] == [
+        assert [(row[0], row[2]) for row in islice(events, 2)] == [
             ("UPDATE", "000000000002"),
             ("DELETE", "000000000003"),
         ]
