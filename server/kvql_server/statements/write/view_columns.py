@@ -32,12 +32,11 @@ from kvql_server.sql.expressions.decoding import lone, nodes_of, nodes_with
 from kvql_server.sql.expressions.trees import QUERIES, STARS, Node, Reference
 from kvql_server.sql.planning.binding import Bound
 from kvql_server.sql.planning.given import STRANGERS
-from kvql_server.sql.planning.names import Member, Names
+from kvql_server.sql.planning.names import Member, Names, unknown
 from kvql_server.sql.planning.opening import STATEMENT, sources_of
 from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.sources import From
 from kvql_server.sql.resolving import Resolver, with_public
-from kvql_server.statements.admin.tables.schema import field_of
 from kvql_server.statements.constraints import defaults
 from kvql_server.statements.read.described import columns_of
 from kvql_server.statements.read.planned import planned
@@ -118,7 +117,13 @@ class Translation:
             command.where.CopyFrom(both)
 
     def _column(self, written: str) -> str:
-        return field_of(self._name, self._view, written).name
+        """Return the column of the view with this name, or else one in another case."""
+        known = [field.name for field in self._view.fields]
+        name = exact(written)
+        found = [one for one in known if one == name] or [one for one in known if one.lower() == name.lower()]
+        if not found:
+            raise unknown([written], known)
+        return found[0]
 
     def _target(self, written: str, verb: str) -> str:
         """Return the column of the source that a write to a column of the view sets."""
