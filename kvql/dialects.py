@@ -114,6 +114,9 @@ class Dialect:
     """``COPY table TO`` writes the key of each pair, even if the table has a primary key."""
     prefers_catalog: bool = False
     """The reserved tables of the catalog, and its statistics, hide namespaces with their names."""
+    lists_needed_columns: bool = False
+    """``pg_depend`` names the columns that an index, a constraint or a default needs. Otherwise it names their table,
+    because KVQL's dialect for SQLAlchemy takes each row about a column for a sequence."""
     has_row_security_setting: bool = False
     """With ``row_security = off``, a query fails if rights hide rows from it."""
 
@@ -184,6 +187,7 @@ class _Postgres(Dialect):
     prints_standard_sql = True
     copies_keys = False
     prefers_catalog = True
+    lists_needed_columns = True
     has_row_security_setting = True
 
     suggests_undo = False

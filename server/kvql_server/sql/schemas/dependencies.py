@@ -96,12 +96,26 @@ def _of_constraints_and_indexes(schema: Schema) -> Rows:
                 yield _needs(("pg_class", oid, 0), column, _AUTOMATIC)
 
 
-@rows_of("pg_depend")
-def _dependencies(schema: Schema) -> Rows:
-    yield from _on_schemas(schema)
-    yield from _of_sequences(schema)
+def _of_tables(schema: Schema) -> Rows:
     for table in schema.tables.values():
         yield _needs(("pg_type", table.row_type, 0), _relation(table), _INTERNAL)
         yield from _of_columns(schema, table)
         yield from _of_view(schema, table)
     yield from _of_constraints_and_indexes(schema)
+
+
+def _on_whole_tables(rows: Rows) -> Rows:
+    previous = None
+    for row in rows:
+        whole = row | {"refobjsubid": 0}
+        if whole != previous:  # the rows for the columns of one table follow each other
+            yield whole
+        previous = whole
+
+
+@rows_of("pg_depend")
+def _dependencies(schema: Schema) -> Rows:
+    yield from _on_schemas(schema)
+    yield from _of_sequences(schema)
+    rows = _of_tables(schema)
+    yield from rows if schema.dialect.lists_needed_columns else _on_whole_tables(rows)
