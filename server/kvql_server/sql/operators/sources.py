@@ -84,6 +84,8 @@ class Scan(Operator):
         self.advice = ""
         """Ends the text that EXPLAIN shows."""
         self._frame: Frame | None = None
+        self._awaits_frame = False
+        """Whether a thread was importing numpy. To wait for it is faster than to read all pairs."""
         self._view: View | None = None
         context.scans.append(self)
         reach = context.transaction.reach(table.namespace)
@@ -122,6 +124,7 @@ class Scan(Operator):
         table = self.table
         if self.is_read and not (self.is_plain or self.context.is_prepared or self.searches):
             self._frame = table.frame(self.path)
+            self._awaits_frame = self._frame is None and self.context.transaction.reading.missed_columns
         is_large = self._frame is not None or (self.is_whole and table.size > FEW_PAIRS) or not table.is_current
         self.context.is_small &= not (self.is_read and is_large)
         if not self.context.explains:
@@ -213,6 +216,9 @@ class Scan(Operator):
         return stream
 
     async def run(self) -> Batches:
+        if self._awaits_frame and not self.may_stop:
+            self._awaits_frame = False
+            self._frame = await self.table.late_frame(self.path, self.work)
         # to make the columns takes as long as to read all pairs, and the first ones may be enough
         is_early = self.may_stop and self._frame is not None and not self._frame.is_filled
         stream, count = None if is_early else await self.by_vectors(), 0

@@ -42,6 +42,7 @@ _INDEX_COST: Final = 20
 """The number of rows that a join handles in the time of one look-up in an index."""
 _HASH_COST: Final = 6
 """The same for putting one row into a hash table."""
+_TINY: Final = 32
 _STARTS_MAX: Final = 4
 """The number of the smallest sources that are tried as the first one."""
 _SAFE: Final = frozenset({
@@ -92,6 +93,8 @@ class Unit:
             if self.is_stable and not any(one.is_repeated for one in start.shared):
                 self.start = start
         self.rows = max(1, self.rows)
+        if self.filters and self.size == 1:  # even the only row may fail
+            self.rows = 0.5
 
     @property
     def listed(self) -> Listed | None:
@@ -471,7 +474,10 @@ def _greedy(start: Unit, units: Sequence[Unit], touching: dict[Unit, list[Node]]
         if not tried:
             message = "a function or LATERAL cannot use the left side of a RIGHT JOIN"
             raise errors.error(errors.INVALID_REFERENCE, message, hint="write LEFT JOIN")
-        _, factor, read, unit = min(tried, key=itemgetter(0, 1))
+        # a tiny source that removes rows comes first: if it removes all, the larger ones are never read
+        tiny = [(crosses, factor, read, unit) for crosses, factor, read, unit in tried if factor < 1 and not crosses]
+        tiny = [one for one in tiny if one[-1].size <= _TINY < rows / _TINY]
+        _, factor, read, unit = min(tiny or tried, key=itemgetter(0, 1))
         cost += read + rows * max(1, factor)
         order[unit] = rows = max(1, rows * factor)
         joined |= dict.fromkeys(unit.slots, unit)

@@ -9,6 +9,7 @@ import os
 import struct
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from functools import cached_property, partial
 from itertools import pairwise
 from typing import Annotated, Any, Final, NamedTuple, TypeAlias, TypeVar
@@ -212,6 +213,9 @@ class Block(msgspec.Struct, array_like=True):
     extras: list[tuple[int, int, int, int | None]]
 
 
+Recent: TypeAlias = dict[int, Block]
+"""The block that a series of look-ups has read last in each part, by the ``id`` of the part."""
+
 _decode_directory: Final = msgspec.msgpack.Decoder(Directory).decode
 _decode_block: Final = msgspec.msgpack.Decoder(Block).decode
 _decode_keys: Final = msgspec.msgpack.Decoder(_Keys).decode
@@ -312,9 +316,19 @@ class Pieces:
         except UNREADABLE as e:
             raise Damaged(self.path, offset, f"a piece cannot be read ({e})") from None
 
-    def find(self, part: Part, key: str, hashed: int) -> Entry | None:
+    def find(self, part: Part, key: str, hashed: int, recent: Recent | None = None) -> Entry | None:
         """Look a key up in the hash table of a part. ``hashed`` is its CRC. Return ``GONE`` if the key was removed,
-        and None if the part does not have it."""
+        and None if the part does not have it. With ``recent``, neighbours share the work to read their block."""
+        if recent is not None and (block := recent.get(id(part))) and block.keys[0] <= key <= block.keys[-1]:
+            with suppress(*UNREADABLE):  # the damage is reported below
+                return _entry_in(block, key)
+
+        def decode(payload: memoryview) -> Entry | None:
+            block = _block_in(payload, self.stamp)
+            if recent is not None and block.keys:
+                recent[id(part)] = block
+            return _entry_in(block, key)
+
         size = part.bucket_bytes
         bucket = bytes(self.piece(part.buckets_at + (hashed * part.buckets >> 32) * size, size))
         wanted = hashed.to_bytes(4, "little")
@@ -322,7 +336,7 @@ class Pieces:
         while at >= 0:
             if at % 8 == 4 and bucket[at - 4 : at + 4] != EMPTY_SLOT:
                 offset = part.offset + int.from_bytes(bucket[at - 4 : at], "little")
-                entry = self.decoded(offset, lambda payload: _entry_in(payload, key, self.stamp))
+                entry = self.decoded(offset, decode)
                 if entry is not None:
                     return entry
             at = bucket.find(wanted, at + 1)
@@ -438,8 +452,7 @@ def entry_at(at: int, stamp: Stamp | None, payload: memoryview) -> Entry:
     return decode_state(_block_in(payload, stamp), at)
 
 
-def _entry_in(payload: memoryview, key: str, stamp: Stamp | None) -> Entry | None:
-    block = _block_in(payload, stamp)
+def _entry_in(block: Block, key: str) -> Entry | None:
     at = bisect_left(block.keys, key)
     if at == len(block.keys) or block.keys[at] != key:
         return None

@@ -27,6 +27,7 @@ from kvql_server.engines.hashtable.layers.file import (
     Map,
     MappedSlice,
     Part,
+    Recent,
     Run,
     Section,
     Stamp,
@@ -285,13 +286,13 @@ def why_not_named(layer: Layer, found: Manifest, at: int) -> str | None:
 # ── pairs ─────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def look_up(layers: Levels, key: str) -> Entry | None:
+def look_up(layers: Levels, key: str, recent: Recent | None = None) -> Entry | None:
     """Return the entry of a key from the newest layer that has it, or None if it does not exist. A damaged layer raises
     an error, because an older one may have an outdated entry."""
     hashed = crc32(key.encode(errors="surrogatepass"))
     for level in layers:
         one = level.slice_of(key)
-        if one is not None and (entry := one.layer.find(one.part, key, hashed)) is not None:
+        if one is not None and (entry := one.layer.find(one.part, key, hashed, recent)) is not None:
             return None if entry is GONE else entry
     return None
 
@@ -403,7 +404,8 @@ class LayerPairs:
         """Return the entries of keys in these layers, with ``GONE`` for missing ones. Any thread may call this."""
         if any(key in self.lost for key in keys):
             self.check_whole()
-        return {key: look_up(layers, key) or GONE for key in keys}
+        recent: Recent = {}
+        return {key: look_up(layers, key, recent) or GONE for key in sorted(keys)}
 
     def check_whole(self) -> None:
         """Raise :class:`Damaged` if a key is ``lost``."""
