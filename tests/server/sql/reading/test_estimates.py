@@ -5,16 +5,20 @@ import shutil
 from pathlib import Path
 
 import pytest
+from kvql_server.engines.errors import NotLoaded
 from kvql_server.engines.hashtable import frame_cache
 from kvql_server.engines.hashtable.layers.file import Pieces
 from kvql_server.engines.index_entries import Search
 from kvql_server.engines.sorted_texts import SortedTexts
 from kvql_server.sql.expressions.index_terms import part
+from kvql_server.sql.operators.tables import Table
 
 import kvql
 from tests.folders import as_server
 from tests.hash_tables import step
+from tests.rights.people import add_user
 from tests.server.busy import BusyStore
+from tests.server.timed import TimedStore
 
 ROWS = 12_000
 FILL = f"""
@@ -97,6 +101,22 @@ def test_an_index_that_finds_too_much_gives_way_to_columns(served):
 
 
 @pytest.mark.long
+def test_a_scan_in_a_transaction_waits_for_the_columns(served, monkeypatch):
+    make, refusals = frame_cache._frame_maker, [NotLoaded()] * 3
+
+    def slowly():
+        if refusals:
+            raise refusals.pop()
+        return make()
+
+    monkeypatch.setattr(frame_cache, "_frame_maker", slowly)
+    monkeypatch.setattr(Table, "read", None)
+    served.run("BEGIN")
+    assert served.rows("SELECT max(kind) FROM t WHERE id % 2 = 0") == [(48,)]
+    served.run("ROLLBACK")
+
+
+@pytest.mark.long
 def test_removed_entries_do_not_count(folder):
     query = "EXPLAIN SELECT id FROM t WHERE status = 'open'"
     with kvql.connect(folder, autocommit=True) as con:
@@ -122,6 +142,22 @@ def test_purge_erases_a_frequent_value_from_the_estimates(served):
     engine.tick()
     assert marks()
     assert not any("closed" in mark for mark in marks())
+
+
+def test_a_plan_does_not_show_which_hidden_values_are_frequent(tmp_path):
+    store = TimedStore("memory", tmp_path)
+    store("CREATE NAMESPACE t")
+    store('INSERT INTO t SELECT \'a\' || n, {"status": "secret"} FROM generate_series(1, 1100) AS g (n)')
+    store("CREATE INDEX ON t (status)")
+    ann = store.session(add_user(store.engine, "ann"))
+    store("GRANT READ ON NAMESPACE t WHERE KEY LIKE 'b%' TO ann")
+
+    def plans(session):
+        query = "EXPLAIN SELECT key FROM t WHERE status = ?"
+        return {next(iter(session(query, [value])))[1] for value in ("secret", "other")}
+
+    assert len(plans(store.first)) == 2
+    assert plans(ann) == {"index t (status)"}
 
 
 @pytest.fixture(scope="module")

@@ -30,6 +30,9 @@ SETUP = """
     INSERT INTO owners SELECT n, 'hidden' || n FROM generate_series(1, 9) AS n;
     INSERT INTO pets SELECT n, n % 10, 'hidden' || n, '2024-01-01 23:00Z' FROM generate_series(1, 30) AS n;
     CREATE INDEX by_owner ON pets (owner); CREATE INDEX ON pets (name);
+    CREATE TABLE notes (id integer PRIMARY KEY, meta jsonb);
+    INSERT INTO notes SELECT n, jsonb_build_object('pet', n % 10) FROM generate_series(1, 30) AS n;
+    CREATE INDEX ON notes USING gin (meta); CREATE INDEX ON notes ((meta -> 'pet'));
     CREATE VIEW named AS SELECT p.id, o.name FROM pets p JOIN owners o ON o.id = p.owner
 """
 QUERIES = (
@@ -45,6 +48,8 @@ QUERIES = (
     "SELECT id, rank() OVER (PARTITION BY owner ORDER BY name) FROM pets WHERE id <> $1 ORDER BY id",
     "SELECT name FROM named WHERE id = $1 EXCEPT SELECT name FROM owners WHERE id = 4",
     "SELECT id, CASE WHEN id > 20 THEN (SELECT 1 / (p.id - $1) FROM owners LIMIT 1) END FROM pets p",
+    "SELECT id FROM notes WHERE meta @> jsonb_build_object('pet', $1::int)",
+    "SELECT id FROM notes WHERE meta -> 'pet' = to_jsonb($1::int)",
     "SELECT id FROM pets WHERE id = $1 AND born < now() FOR UPDATE",
     "SELECT attname, format_type(atttypid, atttypmod), attrelid::regclass FROM pg_attribute WHERE attnum = $1"
     " AND attrelid = 'pets'::regclass",
