@@ -74,9 +74,9 @@ class Store extends EventTarget {
     return { columns, fields, constraints, naming, key, value, isView: of("view").length > 0 };
   }
 
-  /** Returns a map with the shapes of some namespaces. */
+  /** Returns a map with the shapes of those names that are tables. */
   async shapesOf(names) {
-    const unique = [...new Set(names.filter(Boolean))];
+    const unique = [...new Set(names)].filter((name) => this.noun(name) === "row");
     return new Map(await Promise.all(unique.map(async (name) => [name, await this.shapeOf(name)])));
   }
 
