@@ -13,9 +13,9 @@ from kvql_server.frontends.local.session import LocalSession
 from kvql_server.frontends.postgres import copy_formats, repeating
 from kvql_server.request import memory
 from kvql_server.sql.expressions import restrictions
-from kvql_server.sql.operators import sources, spilling, spools
+from kvql_server.sql.operators import awaited, leading, sources, spilling, spools, stopping, subqueries, tables
 from kvql_server.sql.operators.columnar import evaluation
-from kvql_server.sql.planning import access
+from kvql_server.sql.planning import access, narrowing
 from kvql_server.sql.reading import index_choice, indexed, members
 from kvql_server.sql.vectors import stored
 from kvql_server.statements.prepared import kept
@@ -27,6 +27,7 @@ from kvql.transport import single_keys
 from tests.soak import columns
 from tests.twin.roads import doors, sending
 from tests.twin.roads.members import of_members
+from tests.twin.roads.pages import of_pages
 
 Changes = dict[Any, dict[str, Any]]
 """New values for attributes of modules and classes."""
@@ -191,6 +192,28 @@ _WITH_INDEXES = (
     replace(_BY_MEMBERS, name="members, port", door=doors.Port, changes=_PREPARED),
 )
 
+_EARLY: Changes = {tables: {"ROWS_FEW": 0}, stopping: {"FIRST_PARTNERS": 1, "PARTNERS_FEW": 0}}
+_STOPPING = Road(
+    "pages",
+    (
+        (leading.Walk, "is_certain"),
+        (stopping.Enough, "_sought"),
+        (stopping.Demand, "lacking"),
+        (subqueries.Apply, "_should_ask"),
+        (awaited.Awaited, "_values"),
+        (narrowing, "_values"),
+    ),
+    changes=_EARLY,
+    adds_indexes=True,
+    reads_others=True,
+    generate=of_pages,
+)
+_STOPPING_EARLY = (
+    _STOPPING,
+    replace(_STOPPING, name="pages, columns", changes=_EARLY | _COLUMNS, door=doors.Port),
+    replace(_STOPPING, name="pages, kept plans", changes=_EARLY | _PREPARED, door=doors.Port),
+)
+
 ROADS = (
     *SENDING,
     *_STORING,
@@ -199,5 +222,6 @@ ROADS = (
         "COPY, port", ((copied_rows.Copied, "__init__"), (copy_formats.Format, "_separated")), doors.Port, changes=_COPY
     ),
     *_WITH_INDEXES,
+    *_STOPPING_EARLY,
     *[replace(road, name=f"{road.name}, port", door=doors.Port) for road in _STORING],
 )

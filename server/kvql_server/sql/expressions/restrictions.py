@@ -21,13 +21,14 @@ from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import Index, formula_in
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.constants import Known
-from kvql_server.sql.expressions.items import EVERY, HAS_ESCAPE, INSENSITIVE, NEGATED, Item
+from kvql_server.sql.expressions.items import EVERY, INSENSITIVE, NEGATED, Item
 from kvql_server.sql.expressions.library import arrays, casts, implicit, readings, twins
 from kvql_server.sql.expressions.library.environment import OWN, Rules
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, OperandType, exactly, of_type
 from kvql_server.sql.expressions.library.operators import compare
 from kvql_server.sql.expressions.library.readings import Quoted
 from kvql_server.sql.expressions.library.types import class_of
+from kvql_server.sql.expressions.plain_columns import family_of, is_cast_to_text, uncast
 from kvql_server.sql.expressions.runtime import compiled_like
 from kvql_server.sql.expressions.trees import Node, terms_of, walk
 
@@ -38,11 +39,13 @@ _COMPARISONS: Final = frozenset({*MIRRORED, pb.OP_BETWEEN, pb.OP_IN})
 _RESTRICTING: Final = _COMPARISONS | {pb.OP_ANY, pb.OP_IS_NULL, pb.OP_LIKE, pb.OP_STARTS_WITH}
 _RANGES: Final = _COMPARISONS - {pb.OP_EQ, pb.OP_IN}
 _INCLUSIVE: Final[dict[int, int]] = {pb.OP_GT: pb.OP_GE, pb.OP_GE: pb.OP_GE, pb.OP_LT: pb.OP_LE, pb.OP_LE: pb.OP_LE}
-_BRANCHES_MAX: Final = 8
+BRANCHES_MAX: Final = 32
+"""The maximum number of branches of an OR that each get their own index."""
+_ENDS_MAX: Final = 8
 _COMPARABLE: Final = frozenset({int, float, Decimal, str, bool, bytes, datetime, Json, Quoted})
 
 
-_ITEMS_MAX: Final = 1024
+_ITEMS_MAX: Final = 8192
 _NOT_SHORT_SCALAR: Final = re.compile(r"[\[{]|[-.\d]{30,}$|[-.\d]+[eE][-+]?\d+$")
 """Matches the texts of JSON values that ``twins`` may not find."""
 _CONVERTING: Final = ("float4", "float8", "bpchar")
@@ -134,6 +137,8 @@ class Condition(NamedTuple):
                 reader.place(node, node.peek())
         written = [reader.either(term) if term.op == pb.OP_OR else reader.written(term) for term in terms]
         implied = [one for term in terms if term.op == pb.OP_OR for one in reader.common_ends(term)]
+        for term, one in zip(terms, written, strict=True):
+            implied += reader.common_values(term) if term.op == pb.OP_OR and one is None else ()
         return cls(terms, written, reader.places, reader.constants, reader.computed, rules, implied)
 
     def restrictions(self) -> list[Restriction]:
@@ -161,6 +166,20 @@ class _Reader:
             if one is None or one.operator not in (pb.OP_EQ, pb.OP_IN):
                 return None
             found.append(one)
+        return self._as_list(found)
+
+    def common_values(self, term: Node) -> Iterator[Written]:
+        """Yield ``a IN (1, 3)`` for ``(a, b) IN ((1, 2), (3, 4))``, if the list is long."""
+        parts = terms_of(term, pb.OP_OR)
+        branches: list[dict[_Field, Written]] = []
+        for part in parts if len(parts) > BRANCHES_MAX else ():
+            found = filter(None, map(self.written, terms_of(part)))
+            branches.append({one.field: one for one in found if one.operator in (pb.OP_EQ, pb.OP_IN)})
+        for field in branches[0] if branches else ():
+            if all(field in one for one in branches) and (listed := self._as_list([one[field] for one in branches])):
+                yield listed
+
+    def _as_list(self, found: Sequence[Written]) -> Written | None:
         if len({(one.field, not one.casts, type(self.constants[at])) for one in found for at in one.places}) != 1:
             return None
         places, cast = [at for one in found for at in one.places], [sql for one in found for sql in one.casts]
@@ -169,7 +188,7 @@ class _Reader:
     def common_ends(self, term: Node) -> Iterator[Written]:
         """Yield ``a >= 5`` for ``a > 5 OR (a = 5 AND b > 7)``, which is how programs ask for their next page."""
         parts = terms_of(term, pb.OP_OR)
-        if len(parts) > _BRANCHES_MAX:
+        if len(parts) > _ENDS_MAX:
             return
         branches = [[*filter(None, map(self.written, terms_of(part)))] for part in parts]
         ranges = [one for branch in branches for one in branch if one.operator in _INCLUSIVE]
@@ -182,7 +201,7 @@ class _Reader:
 
     def written(self, term: Node) -> Written | None:
         step, op, children = term.step, term.op, term.children
-        if op not in _RESTRICTING or step.flags & (NEGATED | INSENSITIVE | HAS_ESCAPE):
+        if op not in _RESTRICTING or step.flags & (NEGATED | INSENSITIVE):
             return None
         if op in MIRRORED and not children[0].slots:
             op, children = MIRRORED[op], children[::-1]
@@ -214,8 +233,12 @@ class _Reader:
         return Written(op, field._replace(as_json=True), places, given, self._rules)
 
     def _field(self, node: Node) -> _Field | None:
+        if is_cast_to_text(node) and (inner := node.children[0]) in self._indexed:
+            node = inner if family_of(self._items[inner].type) == "text" else node
         if node in self._indexed:
             return _Field(self._indexed[node], self._items[node].type, not formula_in(self._indexed[node]))
+        if node.op == pb.OP_CAST and (column := uncast(node).field) is not None:
+            return _Field(column.path, of_type(named(node.name)))  # a literal gets the type of the cast
         inside: list[str] = []
         while node.op == pb.OP_FIELD:
             inside.append(node.name)
@@ -257,11 +280,17 @@ def _needs_no_conversion(item: Item, field: OperandType, rules: Rules) -> bool:
     return item.kind in (int, Decimal) and item.types <= _EXACT and bool(types & _EXACT)
 
 
+def _are_integers(inner: SqlType, outer: SqlType) -> bool:
+    """Return whether both types are integers, or arrays of them. A driver sends the smallest type that fits."""
+    first, second = (inner.element, outer.element) if inner.element and outer.element else (inner, outer)
+    return first.stored is second.stored is Type.INTEGER
+
+
 def _uncast(node: Node) -> tuple[Node, SqlType | None]:
     """Return an operand without its cast, and the type of this. Inner casts that change nothing are removed too."""
     types: list[SqlType] = []
     while node.op == pb.OP_CAST and len(node.children) == 1 and not class_of(sql := named(node.name)).names_objects:
-        if types and not (sql == types[-1] or sql.stored is types[-1].stored is Type.INTEGER or sql.category == "S"):
+        if types and not (sql == types[-1] or _are_integers(sql, types[-1]) or sql.category == "S"):
             break
         types.append(sql)
         [node] = node.children
@@ -417,7 +446,10 @@ def restricted(written: Written, constants: Sequence[Any]) -> list[Restriction]:
     if Quoted in kinds and op in _RANGES:
         return [Restriction(field.path, op, tuple(plain), written, True)]
     if op == pb.OP_LIKE and type(values[0]) is str:
-        op, values = pb.OP_STARTS_WITH, [compiled_like(values[0], "\\", False).prefix]
+        escape = values[1] if len(values) > 1 else "\\"
+        if type(escape) is not str or len(escape) > 1:
+            return []
+        op, values = pb.OP_STARTS_WITH, [compiled_like(values[0], escape, False).prefix]
         if field.type.declared is not None and field.type.declared.name == "bpchar":
             values = [values[0].rstrip(" ")]  # the spaces may be padding, which is not stored
     if op == pb.OP_EQ:

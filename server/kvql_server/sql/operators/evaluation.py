@@ -36,6 +36,8 @@ class Evaluator:
     def __init__(self, context: Context, nodes: Sequence[Node]) -> None:
         builder = self._builder = context.builder
         self._context, self._work, self._nodes = context, context.work, nodes
+        self.nodes = nodes
+        """All expressions, also those that are not used."""
         self._rules = builder.rules
         steps, extra, builder.heavy = builder.steps, builder.extra, False
         self.parts: dict[Node, Item] = {}
@@ -61,7 +63,7 @@ class Evaluator:
 
     def prepare_values(self, used: Sequence[int]) -> None:
         """Prepare ``values`` for the expressions with these indexes."""
-        items, self._nodes = [self.items[at] for at in used], [self._nodes[at] for at in used]
+        items, self._nodes = [self.items[at] for at in used], [self.nodes[at] for at in used]
         self.slots = frozenset[Slot]().union(*[node.slots for node in self._nodes])
         self.codes = [item.code for item in items]
         if self._context.row_bytes_max:

@@ -38,6 +38,7 @@ from kvql_server.sql.reading import index_choice
 if TYPE_CHECKING:
     from kvql_server.sql.operators.spilling import Spill
     from kvql_server.sql.operators.spools import Spool
+    from kvql_server.sql.operators.stopping import Demand
 
 Partners: TypeAlias = AsyncIterator[tuple[Any, Batch]]
 """A list or an array of numbers of rows in ascending order, each as often as it has partners, and a batch with these
@@ -204,14 +205,18 @@ class HashJoin(Join):
         self.indexed: tuple[Scan, dict[Scan, Probe]] | None = None
         """While indexes find the rows for the hash table: their scan, and the probe for it or for each branch."""
         self.for_few_rows: tuple[Scan, Sequence[Probe]] | None = None
-        """The arguments for ``look_up``, in case a later clause needs only the first rows."""
+        """The arguments for ``look_up``, in case the rows turn out to be few."""
         self.listed: tuple[Listed, Sequence[Equality]] | None = None
         """While a table of the catalog gives only the partners of each batch: its source, and the equalities."""
+        self.demand: Demand | None = None
+        """In a subquery that needs only its first rows: tells which outer rows need more partners."""
         self._looked_up = 0
 
     def look_up(self, scan: Scan, probes: Sequence[Probe]) -> None:
         """Let indexes find only the partners of each batch, as long as this is faster than to read all pairs. Several
         probes are the branches of an OR."""
+        if scan.is_narrowed:
+            return
         searches = {scan if len(probes) == 1 else scan.another(): probe for probe in probes}
         for one, probe in searches.items():
             one.lookup = index_choice.for_values(probe.declared, ())
@@ -219,6 +224,16 @@ class HashJoin(Join):
             scan.branches = [*searches]
         self.indexed, self.reads = (scan, searches), self.reads | {probe.values for probe in probes}
         self.detail = self.detail.replace("a hash table", "an index", 1) if self.on else "by indexes"
+
+    def _look_up_if_few(self, batch: Batch, scan: Scan, probes: Sequence[Probe]) -> None:
+        """Change to look-ups if the first input begins with fewer rows than the plan expected."""
+        self.for_few_rows = None
+        first = self.inputs[0].stream()[0]
+        goes_on = isinstance(first, Scan) and first.is_large and not first.may_stop
+        is_few = not goes_on and batch.size * _INDEX_COST <= scan.table.size
+        if is_few and scan.is_large and self._rows is None and len(probes) == 1 and probes[0].values in self.reads:
+            self.look_up(scan, probes)
+            scan.prepare()
 
     def _choose_pairs(self, batch: Batch, scan: Scan, searches: dict[Scan, Probe]) -> None:
         transaction, namespace = self.context.transaction, scan.table.namespace
@@ -254,7 +269,7 @@ class HashJoin(Join):
     def need(self, wanted: frozenset[Slot]) -> None:
         super().need(wanted if self._unmatched is None else wanted | {self._unmatched[0]})
 
-    def _keys(self, batch: Batch, side: int) -> Sequence[Hashable]:
+    def keys_of(self, batch: Batch, side: int) -> Sequence[Hashable]:
         slots: list[Any] = [one[side] for one in self.on]
         for slot in [slot for slot, one in zip(slots, self.on, strict=True) if one.reads_times]:
             batch = batch.beside({slot: [(type(v) is str and time_in(v)) or v for v in batch[slot]]})
@@ -281,7 +296,7 @@ class HashJoin(Join):
         table, start = dict[Hashable, list[int]](), 0
         if hashed:
             async for batch in rows.pieces(hashed, self.work):
-                for at, key in enumerate(self._keys(batch, 1), start):
+                for at, key in enumerate(self.keys_of(batch, 1), start):
                     if key is not None and (len(hashed) == 1 or None not in key):  # type: ignore[operator]  # a tuple
                         table.setdefault(key, []).append(at)
                 start += batch.size
@@ -294,22 +309,34 @@ class HashJoin(Join):
             self._is_matched = bytearray(rows.size)
         before, self._probed = self._probed, self._probed + batch.size
         slots = [one.left for one in self.on]
+        demand = self.demand if self.demand is not None and self.demand.is_asked else None
         async for some in (
-            self._found(batch, slots, rows)
+            self._found(batch, slots, rows, demand)
             if self._vectors is None
-            else self._vectors.partners(batch, slots, rows.columns)
+            else self._vectors.partners(batch, slots, rows.columns, demand)
         ):
             if not self.on and len(some[0]) and (before + some[0][-1]) * rows.size > _PAIRS_FREE:
                 self._check_size(rows.size)
             yield some
 
-    async def _found(self, batch: Batch, slots: Sequence[Slot], rows: Batch) -> Partners:
+    async def _found(self, batch: Batch, slots: Sequence[Slot], rows: Batch, demand: Demand | None) -> Partners:
         found: list[Sequence[int]] = [] if slots else [range(rows.size)] * batch.size
         if slots:
             async for piece in batch.pieces(slots, self.work):
-                found += map(self._table.get, self._keys(piece, 0), repeat(()))
-        for some in self._listed(found, rows):
-            yield some
+                found += map(self._table.get, self.keys_of(piece, 0), repeat(()))
+        if demand is None:
+            for some in self._listed(found, rows):
+                yield some
+            return
+        numbers, start, step = list(batch[demand.number]), 0, demand.first_step
+        waiting = list(range(batch.size))
+        while waiting:
+            for places, partners in self._listed([found[at][start : start + step] for at in waiting], rows):
+                yield [waiting[at] for at in places], partners
+            start += step
+            step *= 4
+            waiting = [at for at in waiting if len(found[at]) > start]
+            waiting = [waiting[at] for at in await demand.lacking([numbers[at] for at in waiting], self.work)]
 
     def _check_size(self, partners: int) -> None:
         left = self.inputs[0]
@@ -329,10 +356,14 @@ class HashJoin(Join):
             for at in partners[self._unmatched[0]]:
                 self._is_matched[at] = 1
 
-    def forget(self) -> None:
+    def drop_table(self) -> None:
+        """Read the second input again for the next run."""
         self._rows = self._vectors = None
         self._table = {}
         self.memory.free()
+
+    def forget(self) -> None:
+        self.drop_table()
         super().forget()
 
     async def run(self) -> Batches:
@@ -341,7 +372,13 @@ class HashJoin(Join):
             self._rows = None
         left, hashed = self.inputs[0].batches(), [one.right for one in self.on]
         async for batch in left:
-            if self.indexed is not None:
+            if self.demand is not None and (seeker := self.demand.seeker) is not None:
+                async for joined in self.joined(batch, seeker.partners(self, self.demand, batch)):
+                    yield joined
+                continue
+            if self.for_few_rows is not None and self.indexed is None:
+                self._look_up_if_few(batch, *self.for_few_rows)
+            if self.indexed is not None and not self.indexed[0].is_narrowed:
                 self._choose_pairs(batch, *self.indexed)
             elif self.listed is not None:
                 self._choose_listed(batch, *self.listed)
@@ -387,6 +424,8 @@ class HashJoin(Join):
 
     async def _spilled(self, left: Batches, right: Batches) -> Batches:
         number = None if self._unmatched is None else self._unmatched[0]
+        if self.demand is not None:
+            self.demand.is_asked = False
         with self.spill() as spill:
             others = await spill.spooled(spill.narrowed(right, [*self._kept, *[one.right for one in self.on]], number))
             self._is_matched = bytearray(0 if number is None else others.size)
@@ -415,8 +454,8 @@ class HashJoin(Join):
         keys = [one.left for one in self.on]
         rows = await spill.spooled(spill.narrowed(spill.until_error(left), self.carried.union(keys)))
         inputs = [
-            Input(spill.narrowed(rows.read(), keys, spill.number), keys, partial(self._keys, side=0)),
-            Input(others.read(), [one.right for one in self.on], partial(self._keys, side=1)),
+            Input(spill.narrowed(rows.read(), keys, spill.number), keys, partial(self.keys_of, side=0)),
+            Input(others.read(), [one.right for one in self.on], partial(self.keys_of, side=1)),
         ]
         found, start = spill.numbered(spill.partitioned(inputs, partial(self._of_partition, spill))), 0
         async for batch in rows.read():

@@ -51,6 +51,8 @@ class Sort(Operator):
         """The query whose LIMIT and OFFSET give ``count``."""
         self.received = Rows(count or 0)
         """Counts the rows of the input, for a scan that reads an index in order until there are enough."""
+        self.has_walk = False
+        """Whether there is such a scan."""
         self.leave_index: Callable[[], None] = lambda: None
         """Lets this scan read the pairs as it would without ORDER BY."""
 

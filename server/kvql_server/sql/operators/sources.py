@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
@@ -18,21 +18,24 @@ from kvql_server.sql.expressions import Item, access_path
 from kvql_server.sql.expressions.constants import EVERYWHERE, Known
 from kvql_server.sql.expressions.fields import shown
 from kvql_server.sql.expressions.library import implicit, twins
+from kvql_server.sql.expressions.plain_columns import uncast
 from kvql_server.sql.expressions.restrictions import Condition
 from kvql_server.sql.expressions.scope import Found
 from kvql_server.sql.expressions.trees import Node, Slot
+from kvql_server.sql.operators import tables
 from kvql_server.sql.operators.base import Batches, Context, Operator, chained, columnar
 from kvql_server.sql.operators.batches import ONE_ROW, Batch
 from kvql_server.sql.operators.listings import Listing
 from kvql_server.sql.operators.rows import Combine, Seen, Side
 from kvql_server.sql.operators.tables import Table
 from kvql_server.sql.reading.explain import described
-from kvql_server.sql.reading.index_choice import TERMS_MAX, Lookup, Ordering, for_values
+from kvql_server.sql.reading.index_choice import VALUES_MAX, Lookup, Ordering, for_values
 from kvql_server.sql.reading.indexed import GIVEN_UP, Rows
 from kvql_server.sql.reading.pushdown import Pushed
 
 if TYPE_CHECKING:
     from kvql_server.engines.columns.frame import Frame, View
+    from kvql_server.sql.operators.awaited import Awaited
     from kvql_server.sql.operators.spilling import Spill
     from kvql_server.sql.operators.spools import Spool
     from kvql_server.sql.operators.subqueries import Subquery
@@ -83,6 +86,12 @@ class Scan(Operator):
         """The scans for the branches of an OR. Without ``lookup``, only the pairs that they find are read."""
         self.advice = ""
         """Ends the text that EXPLAIN shows."""
+        self.awaited: Awaited | None = None
+        """Comparisons with subqueries, by which an index can still be chosen."""
+        self.found: Sequence[str] | None = None
+        """The only keys to read, if another operator has searched an index."""
+        self.is_narrowed = False
+        """Whether other scans rely on the pairs that this one reads, so that no join may choose them."""
         self._frame: Frame | None = None
         self._awaits_frame = False
         """Whether a thread was importing numpy. To wait for it is faster than to read all pairs."""
@@ -98,7 +107,7 @@ class Scan(Operator):
     def field_of(self, node: Node) -> Found | None:
         """Return the meaning of an expression, if it names the value of these pairs or one of its fields. A file's
         times do not count, because an index has them as texts."""
-        found = node.field if self.entries in node.slots else None
+        found = uncast(node).field if self.entries in node.slots else None
         return None if found is None or found.path in self.table.times else found
 
     @property
@@ -110,9 +119,21 @@ class Scan(Operator):
         """Whether something else than ``path`` chooses the pairs."""
         return bool(self.lookup or self.chosen or self.branches)
 
+    @property
+    def is_large(self) -> bool:
+        """Whether the scan reads all pairs, and these are many."""
+        return self.is_whole and self.table.size > tables.ROWS_FEW
+
     def need(self, wanted: frozenset[Slot]) -> None:
         super().need(wanted)
         self.is_read = True
+
+    async def await_values(self) -> None:
+        """Choose by ``awaited``, as soon as nothing else narrows the scan."""
+        is_open = self.lookup.search.order != "all" if self.lookup else not self.searches
+        if self.awaited is not None and is_open and self.found is None and self.path.keys is None:
+            awaited, self.awaited = self.awaited, None
+            await awaited.choose(self)
 
     def read_by(self, lookup: Lookup | None, pushed: Pushed | None) -> None:
         """Change the way to read while the plan runs."""
@@ -122,7 +143,9 @@ class Scan(Operator):
     def prepare(self) -> None:
         """Choose between pairs and columns. Call this in the engine's thread, when the plan is complete."""
         table = self.table
-        if self.is_read and not (self.is_plain or self.context.is_prepared or self.searches):
+        if self.searches:
+            self._frame = None
+        elif self.is_read and not (self.is_plain or self.context.is_prepared):
             self._frame = table.frame(self.path)
             self._awaits_frame = self._frame is None and self.context.transaction.reading.missed_columns
         is_large = self._frame is not None or (self.is_whole and table.size > FEW_PAIRS) or not table.is_current
@@ -161,10 +184,12 @@ class Scan(Operator):
     async def _pages(self, path: access_path.Path) -> AsyncIterator[Page]:
         if self.given is not None:
             return single(self.given)
+        if self.found is not None:
+            return self.table.read_found(path, self.found)
         if self.chosen is not None and self.chosen_by is not None:
-            return self.table.read(
-                path, self.order, part_for(self.chosen_by, await self.chosen.only(), self.chosen.use)
-            )
+            lookup = part_for(self.chosen_by, await self.chosen.only(), self.chosen.use)
+            pages = self.table.read(path, self.order, lookup)
+            return pages if lookup or path.keys is not None else _given_up(pages)
         values = None if self.chosen is None else keys_in(await self.chosen.only(), self.chosen.use)
         if self.branches and self.lookup is None:
             values = await self._keys_of_branches()
@@ -199,7 +224,8 @@ class Scan(Operator):
 
         async def batches() -> Batches:
             how = {"reverse": self.order == "reverse", "is_alone": not (self.work.yields or self.may_stop)}
-            for batch in columnar().batches.of_view(view, self.keys, self.entries, wishes, **how):
+            whole = columnar().batches.of_view(view, self.keys, self.entries, wishes, **how)
+            for batch in _growing(whole) if self.may_stop else whole:
                 await self.work.turn()
                 self.work.page_done()
                 yield batch
@@ -220,8 +246,11 @@ class Scan(Operator):
             self._awaits_frame = False
             self._frame = await self.table.late_frame(self.path, self.work)
         # to make the columns takes as long as to read all pairs, and the first ones may be enough
-        is_early = self.may_stop and self._frame is not None and not self._frame.is_filled
-        stream, count = None if is_early else await self.by_vectors(), 0
+        if self.awaited is not None:
+            await self.await_values()
+        frame = None if self.searches or self.found is not None else self._frame
+        is_early = self.may_stop and frame is not None and not frame.is_filled
+        stream, count = None if is_early or frame is None else await self.by_vectors(), 0
         if stream is None:
             async for page in await self._pages(self.path):
                 await self.work.turn()
@@ -242,9 +271,27 @@ class Scan(Operator):
 
 
 _EARLY_PAIRS: Final = 4096
+_BATCH_MIN, _BATCH_MAX = 64, 1 << 20
 _THEN_COLUMNS: Final = ", then columns"
 _CHOSEN_MAX: Final = 10_000
 """The maximum number of keys from a subquery that are looked up. To sort more would block other requests."""
+
+
+async def _given_up(pages: AsyncIterator[Page]) -> AsyncIterator[Page]:
+    yield GIVEN_UP
+    async for page in pages:
+        yield page
+
+
+def _growing(batches: Iterable[Batch]) -> Iterator[Batch]:
+    """Cut the first batches, so that a query which needs only their first rows does not compute the others."""
+    size = _BATCH_MIN
+    for batch in batches:
+        start = 0
+        while start < batch.size:
+            yield batch.part(start, start + size)
+            start += size
+            size = min(4 * size, _BATCH_MAX)
 
 
 def keys_in(result: Any, use: int, *also: type) -> Sequence[Any] | None:
@@ -258,7 +305,7 @@ def keys_in(result: Any, use: int, *also: type) -> Sequence[Any] | None:
 def part_for(index: Index, result: Any, use: int) -> Lookup | None:
     """Return the part of an index with the values of a subquery, or None if all pairs must be read."""
     values = keys_in(result, use, int)
-    if values is None or len(values) > TERMS_MAX:
+    if values is None or len(values) > VALUES_MAX:
         return None
     return for_values(index, [*values, *twins.doubted([one for one in values if one is not None])])
 

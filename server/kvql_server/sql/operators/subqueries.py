@@ -7,9 +7,10 @@ are read only once. A subquery that cannot keep the numbers apart, such as a UNI
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Iterator, Sequence
+from copy import copy
 from decimal import Decimal
-from typing import Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
@@ -21,12 +22,15 @@ from kvql_server.sql.expressions.library.operand_types import TRUTH_TYPE
 from kvql_server.sql.expressions.subquery_results import Failure, Members
 from kvql_server.sql.expressions.trees import Node, Slot
 from kvql_server.sql.operators.base import Batches, Operator, columnar, peeked
-from kvql_server.sql.operators.batches import ONE_ROW, Batch
+from kvql_server.sql.operators.batches import BATCH_ROWS, ONE_ROW, Batch
 from kvql_server.sql.operators.evaluation import Evaluator
 from kvql_server.sql.operators.joins import Join, Partners
 from kvql_server.sql.operators.rows import KEY_BYTES
 from kvql_server.sql.operators.sources import Given
 from kvql_server.sql.vectors.base import Constant
+
+if TYPE_CHECKING:
+    from kvql_server.sql.planning.variants import Variants
 
 LATERAL: Final = pb.OP_UNSPECIFIED
 """The use of a subquery after FROM, beside the operators for those in expressions."""
@@ -35,6 +39,15 @@ _OF_ROWS: Final = ("21", "22")
 """The classes of the errors that depend on the values in rows."""
 _KEPT_BYTES_MAX: Final = 32 * 1024 * 1024
 """The memory for the results of one subquery after which they are forgotten, and computed again if necessary."""
+_PIECE_BYTES: Final = _KEPT_BYTES_MAX // 8
+_FIRST_PIECE: Final = 4
+_OUTER_FEW: Final = 16
+"""For so few different outer values, it is faster to list the rows after IN than to ask for each value."""
+
+
+def is_of_rows(error: Error) -> bool:
+    """Return whether an error depends on the values in rows."""
+    return error.sqlstate.startswith(_OF_ROWS)
 
 
 class Subquery:
@@ -54,10 +67,31 @@ class Subquery:
         self._known: Any = None
         """Takes the place of ``_results`` for columnar batches."""
         self._kept_bytes = 0
+        self.taken_bytes = 0
+        """The memory of all results so far, also of the forgotten ones."""
+        self.variants: Variants | None = None
+        self.sought: Node | None = None
+        """After IN: the column that is looked for, if ``variants`` may ask for its values."""
         last.stream()[0].may_stop |= use == pb.OP_EXISTS
         if use in _ROWS_NEEDED:
             last.slow_down()
-        last.need(frozenset([*self.columns, *([number] if number else [])]))
+        self.replan(last)
+
+    def replan(self, last: Operator) -> None:
+        """Take the rows from another operator with the same slots."""
+        self.last = last
+        last.need(frozenset([*self.columns, *([self.number] if self.number else [])]))
+
+    def of_column(self, column: Slot) -> Subquery:
+        """Return a subquery for IN that runs this plan once more, and has the values of one of its columns."""
+        made = copy(self)
+        made.use, made.columns, made._memory = pb.OP_ROWS, [column], self.last.context.memory.part()
+        made.forget()
+        return made
+
+    @property
+    def has_results(self) -> bool:
+        return bool(self._results)
 
     def slot(self) -> Slot:
         """Return a new slot for the results."""
@@ -138,6 +172,7 @@ class Subquery:
 
     def take(self, size: int) -> None:
         self._kept_bytes += size
+        self.taken_bytes += size
         self._memory.take(size)
 
     async def _result(self, rows: list[tuple[Any, ...]]) -> Any:
@@ -175,6 +210,15 @@ def _exact(value: Any) -> Hashable:
     return kind, repr(value) if kind in (Decimal, float, SplitInterval) else value
 
 
+class Question(NamedTuple):
+    """A subquery that decides IN for single values. It reads the slots ``outer``, of which the last has these values.
+    Without other outer values, it is faster than the whole list for ``most`` rows."""
+
+    subquery: Subquery
+    outer: Sequence[Slot]
+    most: int
+
+
 class Apply(Operator):
     """Adds a column with the result of a subquery for each row.
 
@@ -191,6 +235,9 @@ class Apply(Operator):
         self.paces = source.paces
         if outer and subquery.outer.has_effects:
             self.note_effects()
+        self.question: Question | None = None
+        self._asked = 0
+        self._piece = _FIRST_PIECE
         self._guard = guard
         self._rules = self.context.builder.rules
         self._test: Evaluator | None = None
@@ -207,10 +254,12 @@ class Apply(Operator):
     def need(self, wanted: frozenset[Slot]) -> None:
         if self._guard is not None and self.added in wanted:
             self.reads |= self._guard.slots
+        if self.question is not None:
+            self.reads |= frozenset(self.question.outer)
         super().need(wanted)
 
     def shown_inputs(self) -> Sequence[Operator]:
-        return [*self.inputs, self.subquery.last]
+        return [*self.inputs, self.subquery.last, *([self.question.subquery.last] if self.question else [])]
 
     def forget(self) -> None:
         self.subquery.forget()
@@ -219,26 +268,58 @@ class Apply(Operator):
     async def run(self) -> Batches:
         if self.subquery.depends:
             self.subquery.forget()
-        async for batch in self.paced():
-            yield batch.beside({self.added: await self._results(batch)}) if self.added in self.wanted else batch
+        async for whole in self.paced():
+            if self.added not in self.wanted:
+                yield whole
+            elif self.question is not None and await self._should_ask(whole, self.question):
+                yield whole.beside({self.added: await self._results(whole, *self.question[:2])})
+            else:
+                for batch in self._pieces(whole):
+                    yield batch.beside({self.added: await self._results(batch, self.subquery, self.outer)})
 
-    async def _results(self, batch: Batch) -> Sequence[Any]:
+    async def _should_ask(self, batch: Batch, question: Question) -> bool:
+        if not self.outer:
+            self._asked += batch.size
+            return self._asked <= question.most and not self.subquery.has_results
+        if not batch.is_columnar:
+            return True
+        different: set[Hashable] = set()
+        async for piece in batch.pieces(self.outer, self.work):
+            different.update(piece.keys(self.outer))
+            if len(different) > _OUTER_FEW:
+                return True
+        return batch.size <= _OUTER_FEW
+
+    def _pieces(self, batch: Batch) -> Iterator[Batch]:
+        """Split a batch if each row gets its own list after IN, so that only some of these are in memory."""
+        subquery, start = self.subquery, 0
+        if subquery.use != pb.OP_ROWS or not self.outer:
+            yield batch
+            return
+        while start < batch.size:
+            before, piece = subquery.taken_bytes, batch.part(start, start + self._piece)
+            yield piece
+            start += piece.size
+            fitting = piece.size * _PIECE_BYTES // max(1, subquery.taken_bytes - before)
+            self._piece = max(1, min(4 * self._piece, fitting, BATCH_ROWS))
+
+    async def _results(self, batch: Batch, subquery: Subquery, outer: Sequence[Slot]) -> Sequence[Any]:
         if self._test is None:
             try:
-                return await self.subquery.results(batch, self.outer)
+                return await subquery.results(batch, outer)
             except Error as e:
-                if self._guard is None or not e.sqlstate.startswith(_OF_ROWS):
+                if self._guard is None or not is_of_rows(e):
                     raise
-            self.subquery.forget()
-            self.subquery.last.forget()
+            subquery.forget()
+            subquery.last.forget()
             self._heed_guard()
         assert self._test is not None
         rows, error = await self._test.passing(batch, None)
         if error is not None:
             raise error
-        results = [await self.subquery.without_rows()] * batch.size
+        results = [await subquery.without_rows()] * batch.size
         if len(rows):
-            found = await self.subquery.results(batch.take(rows, self.outer), self.outer)
+            found = await subquery.results(batch.take(rows, outer), outer)
             for at, result in zip(rows, found, strict=True):
                 results[at] = result
         return results

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable, Sequence
+from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Entry, Order, Page, Pause
+from kvql_server.engines.index_entries import Found, Search
 from kvql_server.sql.expressions.access_path import Path
 from kvql_server.sql.history import as_of
 from kvql_server.sql.reading import indexed, pairs
@@ -23,6 +25,8 @@ if TYPE_CHECKING:
 GUARDED_MAX: Final = 10_000
 """The maximum number of keys that a source guards one by one. If it looks up more, its transaction conflicts with every
 change of the namespace."""
+ROWS_FEW = 256
+"""So many rows are read sooner than a plan can find out which of them it needs."""
 _LOADING_S: Final = 0.01
 
 
@@ -96,13 +100,32 @@ class Table:
             return transaction.reading.matching(self.namespace, (path.start, path.end), order, pushed.tests, pushed.by)
         if not self.is_current:
             return as_of.read(self.reader, self.namespace, path, order)
-        if (
-            lookup is not None
-            and path.keys is None
-            and (not self._decided or transaction.reading.decided(self.namespace) == self._decided)
-        ):
+        if lookup is not None and path.keys is None and self.can_search:
             return indexed.read(transaction, self.namespace, path, order, lookup, rows)
         return pairs.read(self, self.namespace, path, order)
+
+    @property
+    def can_search(self) -> bool:
+        """Whether the indexes show the pairs that the statement must read, and no later writes."""
+        return not self._decided or self._transaction.reading.decided(self.namespace) == self._decided
+
+    async def search(self, search: Search, work: Work, *, is_guarded: bool = True) -> Found | None:
+        """Find keys by an index. Return None if it cannot tell, or if they are too many."""
+        transaction = self._transaction
+        if not self.can_search:
+            return None
+        for fetch in transaction.indexes.complete(self.namespace, search):
+            await (fetch or work.turn)()
+        with nullcontext() if is_guarded else transaction.looking():
+            return await transaction.indexes.find(self.namespace, search)
+
+    def read_found(self, path: Path, keys: Sequence[str]) -> AsyncIterator[Page]:
+        """Read the pairs that a guarded ``search`` has found."""
+        return indexed.pages(self._transaction, self.namespace, path, keys)
+
+    def finds_few(self, search: Search, most: int) -> bool:
+        count = self._transaction.indexes.count(self.namespace, search)
+        return count is None or count <= most
 
     def read_first(self, path: Path, order: Order, count: int) -> AsyncIterator[Page] | None:
         """Read a range of which about ``count`` pairs are needed. Return None if ``read`` does this as well."""

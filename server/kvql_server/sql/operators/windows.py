@@ -119,6 +119,10 @@ class Window(Operator):
         super().__init__(source.context, [source], reads)
         self._partition, self._order, self.calls = partition, order, calls
 
+    @property
+    def partition(self) -> Sequence[Slot]:
+        return self._partition
+
     async def run(self) -> Batches:
         self.memory.free()
         stream, slots = self.inputs[0].batches(), self.wanted | self.reads

@@ -6,7 +6,9 @@
    ``names`` finds the sources of the columns. A subquery is planned when its expression is bound.
 3. ``selects`` lists the phases of a query, from the joins to LIMIT. ``calls`` has those for aggregates and windows.
 4. ``joining`` applies the passes that make a plan fast: it pushes filters down, orders the joins by size, and lets
-   ``access`` choose keys or an index. ``narrowing`` does this for the inner query of a source, and ``extremes`` for
-   ``min`` and ``max``.
-5. ``flow`` adds operators one after the other, and turns subqueries into joins.
+   ``access`` choose keys or an index. ``narrowing`` does this for the inner query of a source, ``awaited`` for
+   comparisons with subqueries, and ``extremes`` for ``min`` and ``max``.
+5. ``leading`` and ``stopping`` let a page and a subquery stop early. ``tracing`` follows their columns to the scans,
+   and ``variants`` plans IN and EXISTS in the other direction.
+6. ``flow`` adds operators one after the other, and turns subqueries into joins.
 """

@@ -22,14 +22,16 @@ from kvql_server.sql.expressions.index_terms import sortable_terms
 from kvql_server.sql.expressions.items import EVERY, NEGATED
 from kvql_server.sql.expressions.library import implicit
 from kvql_server.sql.expressions.library.types import class_of
+from kvql_server.sql.expressions.plain_columns import compare_as_stored, uncast
 from kvql_server.sql.expressions.restrictions import Condition
 from kvql_server.sql.expressions.scope import Found, type_of_field
 from kvql_server.sql.expressions.trees import SUBQUERY, Node, walk
+from kvql_server.sql.operators import tables
 from kvql_server.sql.operators.rows import Filter
 from kvql_server.sql.operators.sorting import Sort
 from kvql_server.sql.operators.sources import Scan
 from kvql_server.sql.operators.subqueries import Subquery
-from kvql_server.sql.planning import implied
+from kvql_server.sql.planning import awaited, implied
 from kvql_server.sql.planning.flow import Flow, share
 from kvql_server.sql.reading import index_choice, pushdown
 from kvql_server.sql.reading.index_choice import FOUND_MAX, TERMS_MAX, Lookup, Ordering
@@ -119,7 +121,7 @@ def read(scan: Scan, conditions: Sequence[Node]) -> Flow:
     """Return a plan for the pairs that satisfy conditions on their namespace alone."""
     context, table, flow = scan.context, scan.table, Flow(scan)
     plain = [one for one in conditions if not one.contains & SUBQUERY]
-    scan.conditions = plain
+    scan.conditions, has_subqueries = plain, len(plain) < len(conditions)
     decided = choose_keys(scan, context.builder, plain)
     conditions = [one for one in conditions if one not in decided]
     compared_with = [found for one in conditions for found in _with_subquery(one) if _needs_no_cast(scan, *found)]
@@ -139,13 +141,34 @@ def read(scan: Scan, conditions: Sequence[Node]) -> Flow:
         left = [one for one in conditions if one in plain]
         if left and table.can_push and not scan.searches and scan.path.keys is None:
             scan.pushed = pushdown.of_condition(Condition.of(left, context.builder.rules))
-    for column, values in compared_with if scan.is_whole and scan.pushed is None and scan.given is None else ():
-        is_few = values.use == pb.OP_SUBQUERY or values.last.size * CHOSEN_COST <= table.size
-        if is_few and (index := index_for(scan, column)) is not None:
-            scan.chosen, scan.chosen_by = values, index
+    if has_subqueries:
+        choose_by_subqueries(scan, [one for one in conditions if one.contains & SUBQUERY])
     if scan.pushed is not None and scan.pushed.is_whole and flow.last.inputs == [scan]:
         scan.decides = flow.last
     return flow
+
+
+def choose_by_subqueries(scan: Scan, conditions: Sequence[Node]) -> None:
+    """Let the values of subqueries choose an index: now if they must equal a column, or else when they are known."""
+    table = scan.table
+    is_worth = table.size > tables.ROWS_FEW and may_seek(scan)
+    if scan.is_whole and scan.pushed is None and scan.given is None:
+        found = [both for one in conditions for both in _with_subquery(one) if _needs_no_cast(scan, *both)]
+        found += [both for one in conditions if is_worth for both in _with_columns(scan, one)]
+        for column, values in sorted(found, key=lambda both: distinct(scan, both[0]) or 0) if found[1:] else found:
+            is_few = values.use == pb.OP_SUBQUERY or values.last.size * CHOSEN_COST <= table.size
+            if is_few and (index := index_for(scan, column)) is not None:
+                scan.chosen, scan.chosen_by = values, index
+    if is_worth and scan.chosen is None and scan.path.keys is None and table.record.fields:
+        scan.awaited = awaited.of_conditions(scan, conditions) or scan.awaited
+
+
+def may_seek(scan: Scan) -> bool:
+    """Return whether a plan may search the indexes of a scan many times, and decide by what it finds."""
+    context, table = scan.context, scan.table
+    if context.is_prepared or context.describes or context.hides_pairs or scan.given is not None:
+        return False
+    return table.is_current and bool(table.record.indexes) and context.transaction.abilities.has_local_indexes
 
 
 def choose_keys(scan: Scan, builder: Builder, conditions: Sequence[Node]) -> set[Node]:
@@ -284,11 +307,12 @@ def index_in_order(scan: Scan, ordering: Ordering) -> Lookup | None:
     if any((field.name,) in ordering.fields and type_of_field(field).is_json for field in record.fields):
         return None  # the place of JSON's null depends on the dialect
     lookup = None if scan.branches else index_choice.for_order(record, scan.where, scan.lookup, ordering)
-    return None if lookup and lookup.tied and scan.keys_to_read is not EVERYWHERE else lookup
+    return None if lookup and lookup.tied and scan.path != FULL else lookup
 
 
 def read_in_order(scan: Scan, ordering: Ordering, lookup: Lookup, sort: Sort) -> None:
     """Let a scan read the result of ``index_in_order`` until a sort has enough rows."""
+    sort.has_walk = True
     sort.leave_index = partial(scan.read_by, scan.lookup, scan.pushed)
     scan.lookup, scan.pushed, scan.ordered_by, scan.received = lookup, None, ordering, sort.received
 
@@ -300,22 +324,31 @@ def has_one_spelling(field: Found | None) -> bool:
 
 def is_never_null(scan: Scan, node: Node) -> bool:
     """Return whether a column is declared NOT NULL, or a condition of the scan compares it."""
+    node = uncast(node)
     declared = node.reference and node.reference.found.declared
     compared = [one.children[0].identity for one in scan.conditions if one.op in COMPARISONS and not one.step.flags]
     return bool(declared and declared.not_null) or node.identity in compared
 
 
+def lacks_nulls(scan: Scan, node: Node) -> bool:
+    """Return whether ``is_never_null`` holds, or the scan has the condition IS NOT NULL."""
+    guarded = [
+        one.children[0].identity for one in scan.conditions if one.op == pb.OP_IS_NULL and one.step.flags == NEGATED
+    ]
+    return is_never_null(scan, node) or node.identity in guarded
+
+
+def is_stored_as_read(field: Found) -> bool:
+    """Return whether the term of a field follows from the value that a query reads."""
+    declared = field.declared
+    return declared is None or (field.type.stored <= _AS_STORED and not sortable_terms(declared))
+
+
 def index_for(scan: Scan, node: Node) -> Index | None:
     """Return an index that finds the pairs of a scan by their value of an expression, for a join."""
     field = scan.field_of(node)
-    if (
-        field is None
-        or not scan.table.is_current
-        or (field.declared is not None and not field.type.stored <= _AS_STORED)
-    ):
+    if field is None or not scan.table.is_current or not is_stored_as_read(field):
         return None
-    if field.declared is not None and sortable_terms(field.declared):
-        return None  # a join looks up the values as they are
     usable = [index for index in scan.table.record.indexes if index.paths[0] == field.path and not index.condition]
     usable = [index for index in usable if not member_terms.listed(index, scan.table.record.fields)]
     return min(usable, key=lambda index: len(index.paths), default=None)
@@ -334,6 +367,25 @@ def _needs_no_cast(scan: Scan, column: Node, subquery: Subquery) -> bool:
     if field is None or len(subquery.columns) != 1:
         return True
     return not implicit.differ(field.type, subquery.columns[0].type, scan.context.builder.rules)
+
+
+def _with_columns(scan: Scan, condition: Node) -> list[tuple[Node, Subquery]]:
+    """Return the columns of ``(a, b) IN (SELECT …)`` or ``a = ANY (ARRAY(SELECT …))``, each with a subquery that runs
+    the same plan for its values."""
+    step = condition.step
+    if step.op != pb.OP_ANY or step.argument != pb.OP_EQ or step.flags & EVERY or condition.contains != SUBQUERY:
+        return []
+    *columns, rows = condition.children
+    if rows.op != (pb.OP_ROWS if len(columns) > 1 else pb.OP_ARRAY_OF) or rows.children:
+        return []
+    whole: Subquery = rows.value
+    if whole.depends or whole.is_volatile or len(whole.columns) != len(columns):
+        return []
+    return [
+        (column, whole.of_column(slot))
+        for column, slot in zip(columns, whole.columns, strict=True)
+        if (field := scan.field_of(column)) and compare_as_stored(field.type, slot.type)
+    ]
 
 
 def _with_subquery(condition: Node) -> list[tuple[Node, Subquery]]:

@@ -14,7 +14,7 @@ from kvql.names import RESERVED, exact
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions.decoding import nodes_of, nodes_with
-from kvql_server.sql.expressions.items import OR_FIELD, malformed
+from kvql_server.sql.expressions.items import EVERY, OR_FIELD, malformed
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.scope import ARRAY
 from kvql_server.sql.expressions.trees import (
@@ -32,7 +32,7 @@ from kvql_server.sql.expressions.trees import (
 )
 from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.subqueries import Subquery
-from kvql_server.sql.planning import whole_rows
+from kvql_server.sql.planning import long_lists, whole_rows
 from kvql_server.sql.planning.names import Names
 
 _SIGNS: Final[dict[int, Any]] = {pb.OP_ADD: pb.OP_PLUS, pb.OP_SUBTRACT: pb.OP_NEGATE}
@@ -188,11 +188,22 @@ class Binder:
                 node.let_change(known)
         elif step.op in QUERIES:
             return self.subquery(step, node.at, names)
+        elif step.op == pb.OP_ANY and len(children) == 2 and children[1].op == pb.OP_ROWS:
+            self._note_sought(step, *node.children)
+        elif step.op == pb.OP_IN and self.parameter is None and self._builder.rules.dialect.resolves_overloads:
+            long_lists.to_array(self._nodes, node)
         elif step.op == pb.OP_CALL:
             node.kind = _kind(node, takes_numbers=self._takes_numbers)
             self.volatile += bool(node.kind & VOLATILE)
             self.effects += bool(node.kind & EFFECT)
         return self._nodes.made(node)
+
+    def _note_sought(self, step: pb.Step, column: Node, rows: Node) -> None:
+        """Tell the subquery after IN or NOT IN which column is looked for. Its rows then serve no other one."""
+        is_membership = step.argument == (pb.OP_NE if step.flags & EVERY else pb.OP_EQ)
+        if is_membership and rows.value.variants is not None and column.reference is not None and column.slots:
+            rows.value.sought = column
+            rows.identity = self._nodes.of_both(rows, column)
 
 
 def _check_places(parent: int, operands: Sequence[Node]) -> None:

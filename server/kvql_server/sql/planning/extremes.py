@@ -7,9 +7,10 @@ from typing import Final
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.expressions import own_order
-from kvql_server.sql.expressions.constants import EVERYWHERE
+from kvql_server.sql.expressions.access_path import FULL
 from kvql_server.sql.expressions.items import NEGATED
 from kvql_server.sql.expressions.scope import Found
+from kvql_server.sql.expressions.trees import walk
 from kvql_server.sql.operators.aggregation import Call
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.rows import Append, Filter, Limit, Side
@@ -30,6 +31,8 @@ def ends(source: Operator, calls: Sequence[Call]) -> Append | None:
         return None
     if isinstance(source, Filter) and source.condition.parts is not scan.items:
         return None  # it has other conditions than those of the scan
+    if any(node.contains for node in scan.conditions) and len(calls) > 1:
+        return None  # each call would get other random rows
     if not all(_has_order(scan, call, has_filter=source is not scan) for call in calls):
         return None
     return Append(scan.context, [_end(scan, call, calls) for call in calls])
@@ -47,8 +50,10 @@ def _has_order(scan: Scan, call: Call, *, has_filter: bool) -> bool:
         return False  # the call expects the sortable form
     if clauses or (field := scan.field_of(node)) is None:
         return not (clauses or has_filter) and node.plain is scan.keys and scan.context.transaction.abilities.sorts_keys
-    if scan.keys_to_read is not EVERYWHERE or (lookup := access.index_in_order(scan, _ordering(field, call))) is None:
+    if scan.path != FULL or (lookup := access.index_in_order(scan, _ordering(field, call))) is None:
         return False
+    if scan.is_large and all(node.field.declared for node in walk(scan.conditions, bool) if node.field):
+        return True  # no index narrows the condition, so its first row is probably near the end
     # a condition on fields of documents can have notices for any pair
     used = {(one.name,) for one in scan.table.record.fields}.intersection(lookup.declared.paths[: lookup.equal + 1])
     return all(one is not None and one.field.path in used for one in scan.where.written)

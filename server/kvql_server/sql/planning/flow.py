@@ -70,7 +70,10 @@ class Flow:
             if guard is not None and guard.contains & VOLATILE:
                 guard = None  # the expression would get another value
             outer = self.slots(subquery.children)
-            self.last = apply = Apply(self.last, subquery.value, outer, guard)
+            rows = subquery.value
+            question = rows.variants and rows.variants.question(self, rows, outer)
+            self.last = apply = Apply(self.last, rows, outer, guard)
+            apply.question = question
             apply.detail = f"{subquery.step.argument + 1}" + (", as a join" if outer else ", once")
             self.known[identity] = apply.added
         return self.known[identity]

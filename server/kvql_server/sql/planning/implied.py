@@ -7,13 +7,12 @@ condition as it is written, so errors and notices are about the text of the user
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
 
 from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Type
 from kvql_server.sql.expressions.items import NEGATED
+from kvql_server.sql.expressions.restrictions import BRANCHES_MAX
 from kvql_server.sql.expressions.trees import Node, Nodes, terms_of
-
-_BRANCHES_MAX: Final = 32
 
 
 def simplified(nodes: Nodes, conditions: Sequence[Node]) -> list[Node]:
@@ -22,6 +21,10 @@ def simplified(nodes: Nodes, conditions: Sequence[Node]) -> list[Node]:
 
 def _simplified(nodes: Nodes, node: Node) -> Node:
     sides, is_negated = node.children, node.step.flags & NEGATED
+    flag = (sides[0] if node.op == pb.OP_NOT else node).field
+    if flag is not None and flag.declared is not None and flag.type.only is Type.BOOLEAN:
+        truth = node.op != pb.OP_NOT
+        return nodes.operator(pb.OP_EQ, [node if truth else sides[0], nodes.constant(truth)])
     if node.op == pb.OP_NOT and sides[0].op == pb.OP_NE:
         return nodes.operator(pb.OP_EQ, sides[0].children)
     if node.op == pb.OP_DISTINCT and is_negated:
@@ -41,4 +44,4 @@ def _simplified(nodes: Nodes, node: Node) -> Node:
 def branches(nodes: Nodes, condition: Node) -> list[list[Node]]:
     """Return the branches of an OR, each as the terms that AND joins. Return none for other conditions."""
     parts = [part for one in simplified(nodes, terms_of(condition, pb.OP_OR)) for part in terms_of(one, pb.OP_OR)]
-    return [simplified(nodes, terms_of(part)) for part in parts] if 1 < len(parts) <= _BRANCHES_MAX else []
+    return [simplified(nodes, terms_of(part)) for part in parts] if 1 < len(parts) <= BRANCHES_MAX else []

@@ -92,6 +92,9 @@ class Unit:
                 self.read, self.rows = read, min(self.rows, rows)
             if self.is_stable and not any(one.is_repeated for one in start.shared):
                 self.start = start
+        if self.filters and self.source is not None and not isinstance(self.source, Scan) and self.read == self.size:
+            part = narrowing.part_read(self.source, self.filters)
+            self.read, self.rows = self.read * part, min(self.rows, self.size * part)
         self.rows = max(1, self.rows)
         if self.filters and self.size == 1:  # even the only row may fail
             self.rows = 0.5
@@ -178,6 +181,8 @@ class Joiner:
         waiting = self._pushed_down(units, [one for one in conditions if one not in late])
         (first, before), *others = _ordered(units, waiting).items()
         flow, slots = self._read(first), first.slots
+        if isinstance(first.source, Scan):
+            narrowing.by_exists(first.source, [one for one in late if one.slots <= slots])
         for at, (unit, rows) in enumerate(others):
             is_narrowest = all(before <= later for _, later in others[at:])
             flow.filter([*_taken(waiting, slots), *_taken(late if is_narrowest else [], slots)])
@@ -292,6 +297,9 @@ class Joiner:
             join, rest = self._hashed(flow, right, unit.slots, conditions, is_outer=unit.on is not None)
             if unit.listed is not None:
                 narrowing.join_listed(join, unit.listed)
+            if len(unit.sides) == 1:
+                narrowing.join_nested(join)
+            narrowing.join_unions(join, is_outer=unit.on is not None)
             if (start := unit.start) is not None and start.scan.path.keys is None and start.scan.chosen is None:
                 found = [(unit.index_for(link.own), one) for link, one in zip(links, join.on, strict=True)]
                 stored = right.slots([link.own for link in links])  # an index has the values before any cast
@@ -518,6 +526,12 @@ def _values(link: _Link, unit: Unit, joined: dict[Slot, Unit]) -> float:
     """Estimate the number of different values in an equality. As a rule, the smaller source has each of them once."""
     other = max([joined[slot] for slot in link.known.slots], key=attrgetter("size"))
     most, counts = min(unit.size, other.size), list[float]()
+    if (
+        isinstance(unit.source, Scan)
+        and not isinstance(other.source, Scan)
+        and (field := unit.source.field_of(link.own))
+    ):
+        most = max(most, unit.source.table.combinations([field.path]) or 0)  # a query returns only some of the values
     for scan, node in ((other.source, link.known), (unit.source, link.own)):
         counts.append(access.distinct(scan, node) or most if isinstance(scan, Scan) else most)
         if counts[-1] >= most:

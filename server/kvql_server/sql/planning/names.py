@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from typing import TYPE_CHECKING
 
 from kvql import errors, names
 from kvql.dialects import Dialect
@@ -35,6 +36,9 @@ from kvql_server.sql.expressions.trees import Node, Reference, Slot, WholeRow
 from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.sources import Given
 from kvql_server.sql.operators.tables import Table
+
+if TYPE_CHECKING:
+    from kvql_server.sql.planning.variants import Variants
 
 Named = tuple[str, Node]
 """A column of a result, with its name."""
@@ -334,6 +338,9 @@ class Nest:
         """The slot that tells the outer rows apart. None if the query takes only one at a time."""
         self.has_unread_list = False
         """Whether the SELECT list does not count, not even for its effects, as after EXISTS."""
+        self.use: int | None = None
+        """After EXISTS or IN: the operator that reads the rows."""
+        self.variants: Variants | None = None
         self._context = context
         self._slots: dict[int, Slot] = {}
 

@@ -31,6 +31,7 @@ from kvql_server.sql.planning.literals import casts_in_sides, casts_to_subtract
 from kvql_server.sql.planning.names import Names, Nest, Pairs
 from kvql_server.sql.planning.opening import STATEMENT, Query
 from kvql_server.sql.planning.sources import SET_OPERATIONS, Plan, renamed
+from kvql_server.sql.planning.variants import Variants
 from kvql_server.transaction import Transaction
 
 NESTED_MAX: Final = 50
@@ -119,7 +120,9 @@ class Planner:
         return ClauseBinder(self, index, query, nest, outer)
 
     def _finish(self, clauses: Clauses, index: int, nest: Nest) -> Plan:
-        plan = selects.plan(clauses, is_ordered=not nest.imports)
+        if nest.use is not None:
+            nest.variants = Variants.of(clauses, nest.use)
+        plan = selects.plan(clauses, is_ordered=not nest.imports, is_stable=not self.binder.volatile)
         self._depth -= 1
         self._planned.add(index)
         return plan
@@ -127,6 +130,8 @@ class Planner:
     def _subquery(self, step: pb.Step, at: int, names: Names) -> Planned:
         nest, volatile = self.nest_in(names.nest), self.binder.volatile
         nest.has_unread_list = step.op == pb.OP_EXISTS
+        if step.op in (pb.OP_EXISTS, pb.OP_ROWS):
+            nest.use = step.op
         self._repeats += 1
         plan = self.plan(step.argument, nest, names)
         self._repeats -= 1
@@ -137,6 +142,7 @@ class Planner:
             plan = plan._replace(slots=[flow.as_item(plan.slots[0])], last=flow.last)
         number = nest.number if nest.imports else None
         subquery = Subquery(plan.last, plan.slots, step.op, at, nest.outer, number)
+        subquery.variants = nest.variants
         is_unique = volatile != self.binder.volatile
         return Planned(subquery, nest.imports, -at if is_unique else self._shape(step.argument))
 
@@ -169,11 +175,12 @@ class Planner:
         if definition.shared is None or definition.shared[0].is_narrowed:
             definition.is_open = True
             plan = self._renamed(index, name, self.plan(index, nest, definition.outer))
+            uses = self._uses[index] - definition.is_recursive
             definition.is_open = definition.is_recursive = False
             if nest.imports or plan.last.depends:
                 return plan, nest
             definition.shared = Shared(plan.last, plan.slots), plan
-            definition.shared[0].is_private = self._uses[index] == 1
+            definition.shared[0].is_private = uses == 1
         shared, plan = definition.shared
         shared.is_repeated |= self._repeats > 0 or any(one.last for one in self._definitions.values())
         reader = Named(shared, name)

@@ -6,21 +6,23 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.sql.expressions.constants import EVERYWHERE
+from kvql_server.sql.expressions.access_path import FULL
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import EFFECT, ROWS, SUBQUERY, VOLATILE, WINDOW, Node, Slot, terms_of, walk
+from kvql_server.sql.operators import tables
+from kvql_server.sql.operators.aggregation import Aggregate
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.joins import HashJoin, Join
 from kvql_server.sql.operators.rows import Compute, Distinct, Filter, Limit, Pass
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import OneRow, Scan
 from kvql_server.sql.operators.subqueries import Apply
-from kvql_server.sql.planning import access, calls, narrowing
+from kvql_server.sql.planning import access, calls, leading, narrowing, stopping
 from kvql_server.sql.planning.clauses import Clauses, Order
 from kvql_server.sql.planning.flow import Flow
 from kvql_server.sql.planning.joining import Joiner
 from kvql_server.sql.planning.sources import Plan
-from kvql_server.sql.reading.index_choice import FOUND_MAX, Ordering
+from kvql_server.sql.reading.index_choice import FOUND_MAX, Ordering, expected
 from kvql_server.sql.reading.indexed import SPARE_MAX
 
 _SHORT_ROWS: Final = 4096
@@ -35,8 +37,9 @@ class _Projected(NamedTuple):
     distinct_on: list[Slot]
 
 
-def plan(clauses: Clauses, *, is_ordered: bool) -> Plan:
-    """Return the plan of a query. ``is_ordered`` says whether rows have their usual order even without ORDER BY."""
+def plan(clauses: Clauses, *, is_ordered: bool, is_stable: bool) -> Plan:
+    """Return the plan of a query. ``is_ordered`` says whether rows have their usual order even without ORDER BY, and
+    ``is_stable`` that it calls no function such as ``random``, so that parts of it can run again."""
     nest = clauses.names.nest
     flow = Joiner(nest.outer.context, nest).plan(clauses.sources, has_outer=bool(nest.imports))
     # a subquery computes the rows for all outer rows at once; this slot tells them apart
@@ -48,6 +51,8 @@ def plan(clauses: Clauses, *, is_ordered: bool) -> Plan:
 
         lock = row_locks.begin(flow, clauses, keeps_rows=keeps_rows)
     ties = _group(flow, clauses, is_ordered=is_ordered) if clauses.is_grouped else []
+    if each and is_stable:
+        _stop_at_extreme(flow, each[0])
     calls.add_windows(flow, [*clauses.computed, *clauses.qualify], each)
     flow.filter(clauses.qualify, "qualify")
     late = _late(flow, clauses)
@@ -60,9 +65,13 @@ def plan(clauses: Clauses, *, is_ordered: bool) -> Plan:
     if clauses.distinct_on:
         flow.distinct([*each, *projected.distinct_on])
         flow.last.detail = "on " + flow.context.text(clauses.distinct_on)
+    is_limited = flow.last.name == "top"
+    if is_stable and not clauses.bounds and not any(node.contains & ROWS for node in late):
+        _stop_early(flow, clauses, each)
     if any(node.contains & (EFFECT | ROWS) for node in late):
+        is_limited = False
         _compute(flow, clauses, late)  # as in PostgreSQL, the rows that OFFSET skips have their effects
-    _limit(flow, clauses, projected.orders, each)
+    _limit(flow, clauses, projected.orders, each, is_limited=is_limited)
     if lock is not None:
         flow.last = lock(flow.last)
     columns = flow.slots(clauses.values) if late else projected.columns
@@ -107,9 +116,15 @@ def _order_groups(flow: Flow, clauses: Clauses) -> list[SortKey]:
 
 def _late(flow: Flow, clauses: Clauses) -> list[Node]:
     """Return the result columns that are computed after ORDER BY and DISTINCT ON, and if possible after LIMIT. These
-    are the ones for which it matters: they have effects, multiply the rows, run a subquery, or can fail."""
+    are the ones for which it matters: they have effects, multiply the rows, run a subquery, or can fail. Before a short
+    LIMIT, it also pays to read the columns of tables late."""
     command = clauses.command
-    values = [node for node in clauses.values if node.contains or (node.children and node.slots)]
+    is_short = command.HasField("limit") and command.limit <= _SHORT_ROWS
+    values = [
+        node
+        for node in clauses.values
+        if node.contains or (node.slots and (node.children or (is_short and node.field)))
+    ]
     if command.distinct or not values:
         return []
     keys = [*[order.node for order in clauses.orders], *clauses.distinct_on]
@@ -204,7 +219,8 @@ def _use_index(scan: Scan, sort: Sort, nodes: Sequence[Node]) -> None:
     lookup = None
     if sort.count and sort.count <= FOUND_MAX and _may_reorder(scan, sort, nodes, between):
         lookup = access.index_in_order(scan, ordering)
-    if lookup and between and scan.lookup and scan.lookup.declared.paths[0] != lookup.declared.paths[0]:
+    is_other = lookup and scan.lookup and scan.lookup.declared.paths[0] != lookup.declared.paths[0]
+    if is_other and (between or _finds_fewer(scan, sort.count or 0)):
         lookup = None
     if lookup is not None:
         access.read_in_order(scan, ordering, lookup, sort)
@@ -214,6 +230,14 @@ def _use_index(scan: Scan, sort: Sort, nodes: Sequence[Node]) -> None:
         return
     sort.keys = [*sort.keys, SortKey(scan.keys, sort.keys[0].descending)]
     sort.reads |= {scan.keys}
+
+
+def _finds_fewer(scan: Scan, count: int) -> bool:
+    """Return whether the index of a condition reads fewer pairs than another one would until ``count`` pass it."""
+    table = scan.table
+    if scan.lookup is None or table.size <= tables.ROWS_FEW:
+        return False
+    return expected(scan.context.transaction, table.namespace, scan.lookup) ** 2 <= count * table.size
 
 
 def _ordering(scan: Scan, sort: Sort, nodes: Sequence[Node]) -> Ordering:
@@ -230,7 +254,7 @@ def _ordering(scan: Scan, sort: Sort, nodes: Sequence[Node]) -> Ordering:
 
 def _may_reorder(scan: Scan, sort: Sort, nodes: Sequence[Node], between: Sequence[Operator]) -> bool:
     """Return whether the operators between a scan and a sort can get the pairs in the order of an index."""
-    if between and scan.keys_to_read is not EVERYWHERE:
+    if between and scan.path != FULL:
         return False  # before a join, a condition may have chosen the pairs better than the order does
     decided = {key.slot for key, node in zip(sort.keys, nodes, strict=False) if access.has_one_spelling(node.field)}
     return all(
@@ -245,7 +269,34 @@ def _expect_few_rows(sort: Sort, between: Sequence[Operator]) -> None:
             join.look_up(*join.for_few_rows)
 
 
-def _limit(flow: Flow, clauses: Clauses, orders: Sequence[Slot], each: Sequence[Slot]) -> None:
+def _stop_early(flow: Flow, clauses: Clauses, each: Sequence[Slot]) -> None:
+    """Let the sources give little more than the rows that LIMIT or EXISTS needs."""
+    command, last = clauses.command, flow.last
+    count = command.offset + command.limit if command.HasField("limit") else 0
+    takes_any = clauses.names.nest.has_unread_list
+    if not each:
+        if count and not (flow.context.is_prepared or flow.context.describes):
+            flow.last = leading.first_rows(last, count)
+    elif takes_any:
+        flow.last = stopping.first_rows(last, each[0], None, command.offset + 1)
+    elif count and isinstance(last, Sort):
+        last.inputs = [stopping.first_rows(last.inputs[0], each[0], last.keys, count)]
+    elif count:
+        flow.last = stopping.first_rows(last, each[0], [], count)
+
+
+def _stop_at_extreme(flow: Flow, number: Slot) -> None:
+    """Let a subquery that has only ``min`` or ``max`` read the first row in this order."""
+    group = flow.last.stream()[0]
+    if not (isinstance(group, Aggregate) and group.is_whole and len(group.calls) == 1):
+        return
+    [call] = group.calls
+    if call.name in ("min", "max") and call.condition is None and not call.order:
+        keys = [SortKey(call.arguments[0], call.name == "max", False)]
+        group.inputs = [stopping.first_rows(group.inputs[0], number, keys, 1)]
+
+
+def _limit(flow: Flow, clauses: Clauses, orders: Sequence[Slot], each: Sequence[Slot], *, is_limited: bool) -> None:
     """Add LIMIT and OFFSET, unless the sort has done their work. WITH TIES compares the slots ``orders``."""
     command = clauses.command
     if clauses.bounds:
@@ -255,7 +306,7 @@ def _limit(flow: Flow, clauses: Clauses, orders: Sequence[Slot], each: Sequence[
         flow.last = Bounded(flow.last, counts, each, orders if command.with_ties else ())
         ties = " with ties" if command.with_ties else ""
         flow.last.detail = f"limit {flow.context.text(clauses.bounds, ' offset ')}{ties}"
-    elif command.HasField("offset") or (command.HasField("limit") and flow.last.name != "top"):
+    elif command.HasField("offset") or (command.HasField("limit") and not is_limited):
         flow.last = Limit(flow.last, command, *each)
 
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from kvql.dialects import dialect_of
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
-from kvql.values.sql_types import SqlType, named, spelling
+from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import Index, Namespace, formula_in
 from kvql_server.sql.expressions import Item, Scope, member_terms
 from kvql_server.sql.expressions.decoding import nodes_of
@@ -18,6 +18,7 @@ from kvql_server.sql.expressions.library.operand_types import ANY_TYPE
 from kvql_server.sql.expressions.library.signatures import TEXT
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.partial import decoded
+from kvql_server.sql.expressions.plain_columns import is_cast_to_text
 from kvql_server.sql.expressions.trees import Node, walk
 
 
@@ -73,9 +74,11 @@ def _steps(root: Node, scope: Scope) -> list[Node]:
 
 
 def _keeps_text(node: Node, scope: Scope) -> bool:
-    if node.op != pb.OP_CAST or spelling(node.name) != "text" or node.children[0].op != pb.OP_COLUMN:
+    if not is_cast_to_text(node):
         return False
     column = node.children[0]
+    if column.op != pb.OP_COLUMN:
+        return column.op == pb.OP_CONSTANT and column.value_type is str
     found = scope.find(column.parts) if column.reference is None else column.reference.found
     return found.declared is not None and named(found.declared.type).name in ("text", "varchar")
 

@@ -31,6 +31,8 @@ _NULLS_MAX: Final = 256
 """The same for IS NULL. It is often true for most pairs, and then other ways to read are faster."""
 TERMS_MAX: Final = 1024
 """The maximum number of combinations of values that a query looks up in an index."""
+VALUES_MAX: Final = FOUND_MAX
+"""The same for the values of one field."""
 _ROWS_FOR_PAIR: Final = 400
 """So many rows are read as columns in the time of one pair that an index has found."""
 _MEMBERS_SCORE: Final = 3
@@ -70,9 +72,13 @@ class Lookup(NamedTuple):
 
     def described(self, namespace: str) -> str:
         """Return the text that EXPLAIN shows, such as ``index orders (email)``."""
-        fields = ", ".join(["…" if formula_in(path) else shown(path) or "value" for path in self.declared.paths])
+        fields = fields_shown(self.declared)
         order = {"all": "", "first": ", in order", "last": ", in reverse order"}[self.search.order]
         return f"index {namespace} ({fields}){order}{'' if self.choice is None else ', by members'}"
+
+
+def fields_shown(index: Index) -> str:
+    return ", ".join(["…" if formula_in(path) else shown(path) or "value" for path in index.paths])
 
 
 Count = Callable[[Lookup], float]
@@ -101,6 +107,8 @@ def _for_fields(record: Namespace, where: Condition) -> Iterator[Lookup]:
     fitting = []
     for index in _ordinary(record, where, found):
         equal = _equal(index, found)
+        while len(equal) > 1 and prod(map(len, equal)) > TERMS_MAX:
+            equal.pop()
         rest = [r for r in found if r.path in index.paths[len(equal) : len(equal) + 1] and r.operator != pb.OP_EQ]
         score = (
             4 * len(equal)
@@ -108,13 +116,13 @@ def _for_fields(record: Namespace, where: Condition) -> Iterator[Lookup]:
             + 2 * bool(rest)
             + (index.unique and len(equal) == len(index.paths))
         )
-        if score > 0 and prod(map(len, equal)) <= TERMS_MAX:
+        if score > 0 and prod(map(len, equal)) <= VALUES_MAX:
             fitting.append((score, index, equal, rest))
     of_members = _of_members(record, where, found)
     for score, index, equal, rest in sorted(fitting, key=itemgetter(0), reverse=True):
         if score < _MEMBERS_SCORE:
             yield from of_members
-        doubted = _equal(index, found, with_doubted=True)
+        doubted = _equal(index, found, with_doubted=True)[: len(equal)]
         if lookup := _lookup(index, doubted if prod(map(len, doubted)) <= 4 * TERMS_MAX else equal, rest):
             yield lookup
     yield from of_members
@@ -162,6 +170,16 @@ def for_values(index: Index, values: Iterable[Any]) -> Lookup:
     return Lookup(index, Search(index, tuple(ranges), FOUND_MAX), None, 1)
 
 
+def span_of(index: Index, values: Sequence[Any], ends: Sequence[tuple[int, Any]]) -> _Range:
+    """Return the entries whose first fields equal ``values``, and whose next field is within ``ends``."""
+    term = PART.join(map(index_terms.part, values))
+    if not ends:
+        return entries_of(term) if len(values) == len(index.paths) else (term + PART, term + index_terms.UNTIL)
+    before = term + PART if values else ""
+    starts, stops = zip(*[_between(operator, value, value) for operator, value in ends], strict=True)
+    return before + max(starts), before + min(stops)
+
+
 def repeated(record: Namespace, where: Condition, lookup: Lookup, ordering: Ordering | None) -> Callable[..., Lookup]:
     """Return a fast function that reads the same index for other constants of the condition, which have the same types.
     It raises ``Unusual`` if they restrict other fields of the index."""
@@ -196,7 +214,8 @@ def repeated(record: Namespace, where: Condition, lookup: Lookup, ordering: Orde
         rest = [r for r in found if r.operator != pb.OP_EQ and r.path in index.paths[count:]] if is_ranged else []
         if len(found) < len(used) or len(equal) != count or (order != "all" and _are_unordered(equal, rest)):
             raise Unusual
-        made = _lookup(index, equal, rest) if prod(map(len, equal)) <= TERMS_MAX else None
+        most = VALUES_MAX if count == 1 else TERMS_MAX
+        made = _lookup(index, equal, rest) if prod(map(len, equal)) <= most else None
         if made is None:
             raise Unusual
         return made if order == "all" else Lookup(index, Search(*made.search[:3], order), made.others, count)

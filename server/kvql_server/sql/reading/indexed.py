@@ -15,6 +15,7 @@ from kvql_server.sql.reading.index_choice import FOUND_MAX, Lookup, is_ordered
 from kvql_server.transaction import Transaction
 
 _PAGE: Final = 256
+_RANGES_MAX: Final = 512
 _SAMPLE: Final = 100
 SPARE_MAX: Final = 1000
 """The number of needless pairs that are read by an index in about the time of a small scan."""
@@ -53,15 +54,36 @@ async def read(
         async for page in _in_order(transaction, namespace, path, lookup, rows):
             yield page
         return
-    keys = await _keys(transaction, namespace, lookup)
+    keys: list[str] | None = []
+    for piece in _pieces(lookup):
+        assert keys is not None
+        more = await _keys(transaction, namespace, piece)
+        if more is None or (keys and len(keys) + len(more) > FOUND_MAX):
+            keys = None
+            break
+        keys = [*{*keys, *more}] if keys else more
+        if piece is not lookup:
+            yield Page((), ())
     if keys is None:
         yield GIVEN_UP
         async for page in pairs.read(transaction, namespace, path, order):
             yield page
         return
     keys.sort(reverse=order == "reverse")
-    async for page in _pages(transaction, namespace, path, keys):
+    async for page in pages(transaction, namespace, path, keys):
         yield page
+
+
+def _pieces(lookup: Lookup) -> list[Lookup]:
+    """Split the look-up for a long list of values, so that other requests can run in between."""
+    search = lookup.search
+    if len(search.ranges) <= _RANGES_MAX:
+        return [lookup]
+    pieces = [search.ranges[at : at + _RANGES_MAX] for at in range(0, len(search.ranges), _RANGES_MAX)]
+    return [
+        lookup._replace(search=search._replace(ranges=ranges), others=None if at else lookup.others)
+        for at, ranges in enumerate(pieces)
+    ]
 
 
 async def _keys(transaction: Transaction, namespace: str, lookup: Lookup) -> list[str] | None:
@@ -96,7 +118,7 @@ async def _others(transaction: Transaction, namespace: str, lookup: Lookup) -> l
     return None if found is None else [*found.keys, *found.changed]
 
 
-async def _pages(transaction: Transaction, namespace: str, path: Path, keys: Sequence[str]) -> AsyncIterator[Page]:
+async def pages(transaction: Transaction, namespace: str, path: Path, keys: Sequence[str]) -> AsyncIterator[Page]:
     for at in range(0, len(keys), _PAGE):
         some = [key for key in keys[at : at + _PAGE] if path.holds(key)]
         entries = await transaction.reading.look_up(namespace, some)
@@ -110,7 +132,7 @@ async def _in_order(
     too many pairs do not satisfy the condition."""
     if (others := await _others(transaction, namespace, lookup)) is None:
         raise TooFar
-    async for page in _pages(transaction, namespace, path, [*dict.fromkeys(others)]):
+    async for page in pages(transaction, namespace, path, [*dict.fromkeys(others)]):
         yield page
     # these include the transaction's own writes, which may belong anywhere in the order, so their rows do not count
     rounds = Rounds(lookup.search, lookup.tied, rows.wanted + rows.count, lambda: rows.count)
@@ -120,7 +142,7 @@ async def _in_order(
         and (found := await transaction.indexes.find(namespace, rounds.search)) is not None
     ):
         for keys in rounds.keys(found):
-            async for page in _pages(transaction, namespace, path, keys):
+            async for page in pages(transaction, namespace, path, keys):
                 yield page
         if not rounds.advance(found.rest):
             return

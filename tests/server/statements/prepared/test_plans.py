@@ -11,6 +11,7 @@ from kvql_server.catalog.auth import LOCAL, Principal
 from kvql_server.engines.entries import Entry
 from kvql_server.executor import Lane, step
 from kvql_server.request.context import Call, Work
+from kvql_server.sql.operators import stopping, tables
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.planning import implied, queries
 from kvql_server.statements.prepared import kept
@@ -119,6 +120,22 @@ def test_a_query_is_planned_until_its_constants_have_changed(con, plannings, tex
     for number, answer in zip((1, 2, 3, 1, 4), answers, strict=True):
         executor_of(con).kept._shares.clear()
         assert answer == ask(con, text, number)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "SELECT p.id FROM pets p JOIN owners o ON o.id = p.owner WHERE p.id + 0 > $1 ORDER BY o.name, p.id LIMIT 3",
+        "SELECT (SELECT id FROM pets WHERE owner = o.id AND id + 0 > $1 LIMIT 1) FROM owners o",
+        "SELECT id FROM pets WHERE name > (SELECT name FROM pets WHERE id = $1) ORDER BY name LIMIT 2",
+        "SELECT id FROM owners WHERE id + 0 < 5 AND id IN (SELECT owner FROM pets WHERE id + 0 > 26 + $1)",
+        "SELECT id FROM named WHERE name = 'hidden' || $1",
+    ],
+)
+def test_a_plan_that_stops_early_is_kept(con, plannings, monkeypatch, text):
+    monkeypatch.setattr(tables, "ROWS_FEW", 0)
+    monkeypatch.setattr(stopping, "PARTNERS_FEW", 0)
+    test_a_query_is_planned_until_its_constants_have_changed(con, plannings, text)
 
 
 def warmed(con, text, **more):

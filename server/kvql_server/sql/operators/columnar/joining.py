@@ -17,6 +17,7 @@ from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Batches, Operator
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.operators.columnar.batches import Gathering
+from kvql_server.sql.operators.stopping import Demand
 from kvql_server.sql.vectors import documents
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.by_rows import BATCH_BYTES_MAX
@@ -115,7 +116,9 @@ class HashTable:
             self._counts = await heavy(work, numbers.size, np.bincount, numbers.array, None, keys.count + 1)
             self._starts = self._counts.cumsum() - self._counts
 
-    async def partners(self, batch: Batch, slots: Sequence[Slot], kept: Collection[Slot]) -> Partners:
+    async def partners(
+        self, batch: Batch, slots: Sequence[Slot], kept: Collection[Slot], demand: Demand | None = None
+    ) -> Partners:
         columns, size = await self._columns(batch, slots), self.rows.size
         if self._keys is None and self._reversed < _REVERSED_MAX and 4 * max(batch.size, self._probes) <= size:
             self._reversed, keys = self._reversed + 1, Keys(len(slots), self._work, size)
@@ -133,8 +136,20 @@ class HashTable:
             rows = np.flatnonzero(numbers >= 0)
             yield rows, self.rows.take(numbers.take(rows), kept)
             return
-        for places, rows in expanded(self._starts.take(numbers), self._counts.take(numbers)):
-            yield rows, self.rows.take(self._order.take(places), kept)
+        starts, counts = self._starts.take(numbers), self._counts.take(numbers)
+        if demand is None:
+            for places, rows in expanded(starts, counts):
+                yield rows, self.rows.take(self._order.take(places), kept)
+            return
+        outer = await integers(batch[demand.number], self._work)
+        waiting, step = np.arange(batch.size), demand.first_step
+        while len(waiting):
+            for places, rows in expanded(starts, np.minimum(counts, step)):
+                yield waiting.take(rows), self.rows.take(self._order.take(places), kept)
+            more = np.flatnonzero(counts > step)
+            more = more[await demand.lacking(outer.take(waiting.take(more)).tolist(), self._work)]
+            waiting, starts, counts = waiting.take(more), starts.take(more) + step, counts.take(more) - step
+            step *= 4
 
 
 async def not_texts(column: Sequence[Any], work: Work) -> Sequence[Any]:

@@ -1,0 +1,135 @@
+"""Pages, EXISTS and the spellings of ORMs read about the rows that they need, and answer as they do without indexes."""
+
+from __future__ import annotations
+
+import pytest
+from kvql_server.sql.operators import subqueries
+from kvql_server.sql.planning import access
+
+import kvql
+from tests.server.statements.prepared.test_plans import ask
+
+SETUP = """
+    CREATE TABLE users (id integer PRIMARY KEY, name varchar(20) NOT NULL UNIQUE, seen integer, staff boolean);
+    CREATE TABLE posts (id bigint PRIMARY KEY, author integer NOT NULL, at integer NOT NULL, reply bigint);
+    INSERT INTO users SELECT n, 'user' || n, nullif(n % 97, 0), n = 9 FROM generate_series(1, 400) AS n;
+    INSERT INTO posts SELECT n, CASE WHEN n % 2 = 0 THEN 1 ELSE n % 397 END, n * 7 % 1201, nullif(n - 1, 0)
+        FROM generate_series(1, 1200) AS n;
+    CREATE INDEX ON users (seen); CREATE INDEX ON users (staff);
+    CREATE INDEX ON posts (author, at); CREATE INDEX ON posts (at); CREATE INDEX ON posts (reply);
+    CREATE VIEW signed AS SELECT p.id, p.at, u.name FROM posts p JOIN users u ON u.id = p.author
+"""
+FEED = "(SELECT id, seen AS at FROM users UNION ALL SELECT id, at FROM posts) AS feed"
+FIRST_USERS = "FROM users u WHERE u.id <= 3 ORDER BY u.id"
+QUERIES = (
+    "SELECT p.id FROM posts p JOIN users u ON u.id = p.author ORDER BY u.name DESC, p.id LIMIT 5",
+    "SELECT u.id, count(p.id) FROM users u LEFT JOIN posts p ON p.author = u.id GROUP BY u.id ORDER BY 1 DESC LIMIT 5",
+    "SELECT DISTINCT u.id, u.name FROM users u JOIN posts p ON p.author = u.id ORDER BY u.name DESC LIMIT 5",
+    "SELECT DISTINCT ON (author) id FROM posts ORDER BY author DESC, at LIMIT 5",
+    "SELECT id FROM users ORDER BY seen NULLS LAST, id LIMIT 5",
+    "SELECT id FROM users ORDER BY seen DESC NULLS FIRST, id LIMIT 5",
+    "SELECT id FROM (SELECT id FROM posts ORDER BY at) AS sorted LIMIT 5",
+    "SELECT id FROM posts WHERE 1 = 1 ORDER BY at DESC, id LIMIT 5",
+    "SELECT u.id AS author, p.id FROM (SELECT id FROM users WHERE id > 395) u"
+    " LEFT JOIN (posts p JOIN posts q ON q.id = p.reply) ON p.author = u.id ORDER BY 1, 2",
+    f"SELECT id FROM {FEED} ORDER BY at DESC, id LIMIT 5",
+    f"SELECT id FROM {FEED} WHERE at = 7 ORDER BY id",
+    f"SELECT feed.id FROM users u JOIN {FEED} ON feed.at = u.id WHERE u.name = 'user7' ORDER BY 1",
+    "SELECT id FROM signed WHERE name = 'user7' ORDER BY id",
+    "SELECT id FROM signed WHERE id IN (SELECT id FROM posts WHERE at = 7)",
+    f"SELECT EXISTS (SELECT 1 FROM posts WHERE author = u.id LIMIT 1) {FIRST_USERS}",
+    f"SELECT u.id IN (SELECT author FROM posts) {FIRST_USERS}",
+    f"SELECT (SELECT id FROM posts WHERE author = u.id ORDER BY at DESC LIMIT 1) {FIRST_USERS}",
+    f"SELECT (SELECT max(at) FROM posts WHERE author = u.id) {FIRST_USERS}",
+    f"SELECT (SELECT id FROM posts WHERE at > u.seen ORDER BY at LIMIT 1) {FIRST_USERS}",
+    "SELECT id FROM posts WHERE at <= (SELECT at FROM posts WHERE id = 77) ORDER BY at DESC LIMIT 5 OFFSET 1",
+    "SELECT id FROM posts WHERE at <= (SELECT at FROM posts WHERE id = -1) ORDER BY at DESC LIMIT 5",
+    "SELECT id FROM posts WHERE (author, at) IN (SELECT id, seen FROM users WHERE id = 7)",
+    "SELECT id FROM users WHERE name::text LIKE 'user39%' ESCAPE '/' ORDER BY id LIMIT 5",
+    "SELECT id FROM users WHERE staff",
+    f"SELECT count(*) FROM posts WHERE id IN ({', '.join(map(str, range(1190, 2400)))})",
+    f"SELECT id FROM posts WHERE (reply, at) IN ({', '.join([f'({n}, {n * 7 + 7})' for n in range(1, 40)])})",
+    "WITH RECURSIVE r AS (SELECT id AS root, id FROM posts WHERE id = 7 UNION ALL SELECT root, p.id FROM r JOIN posts p"
+    " ON p.reply = r.id AND p.id < root + 3) SELECT p.at FROM posts p JOIN r ON r.id = p.id ORDER BY 1",
+)
+
+
+@pytest.fixture(scope="module")
+def con():
+    with kvql.connect(":memory:", autocommit=True) as connection:
+        connection.executescript(SETUP)
+        yield connection
+
+
+def read(con, text):
+    return sum(rows or 0 for stage, _, rows, _ in con.execute(f"EXPLAIN ANALYZE {text}") if stage.strip() == "read")
+
+
+def without_seeking(con, text, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(access, "may_seek", lambda _: False)
+        patch.setattr(access, "choose_index", lambda *_: False)
+        patch.setattr(access, "index_in_order", lambda *_: None)
+        return con.execute(f"SELECT * FROM ({text}) AS whole").fetchall()
+
+
+@pytest.mark.parametrize("text", QUERIES, ids=range(len(QUERIES)))
+def test_few_rows_are_read(con, text, monkeypatch):
+    assert read(con, text) < 150
+    assert con.execute(text).fetchall() == without_seeking(con, text, monkeypatch)
+
+
+def test_a_page_has_the_writes_of_its_transaction(con):
+    newest = f"SELECT (SELECT id FROM posts WHERE author = u.id ORDER BY at DESC LIMIT 1) {FIRST_USERS} LIMIT 1"
+    con.execute("BEGIN")
+    con.execute("UPDATE posts SET at = -1 WHERE author = 1 AND at > 1195")
+    con.execute("UPDATE users SET name = 'zoe' WHERE id = 5")
+    [(last,)] = con.execute("SELECT id FROM posts WHERE author + 0 = 1 ORDER BY at + 0 DESC LIMIT 1")
+    found = con.execute(newest).fetchall(), con.execute(QUERIES[0]).fetchall()[0]
+    con.execute("ROLLBACK")
+    assert found == ([(last,)], (5,))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("text", [QUERIES[0], QUERIES[16]], ids=["page", "subquery"])
+def test_a_row_that_enters_the_result_is_a_conflict(tmp_path, text):
+    with kvql.connect(tmp_path, autocommit=True) as first, kvql.connect(tmp_path, autocommit=True) as second:
+        first.executescript(f"{SETUP}; CREATE TABLE notes (id integer)")
+        first.execute("BEGIN")
+        first.execute(text).fetchall()
+        second.execute("INSERT INTO posts VALUES (5000, 1, 5000, NULL), (5001, 99, 5000, NULL)")
+        with pytest.raises(kvql.Error) as caught:
+            first.execute("INSERT INTO notes VALUES (1)")
+            first.execute("COMMIT")
+    assert caught.value.sqlstate == "40001"
+
+
+@pytest.mark.parametrize(("word", "count"), [("IN", 10), ("NOT IN", 1189)])
+def test_a_long_list_under_the_rules_of_postgres(con, word, count):
+    text = f"SELECT count(*) FROM posts WHERE reply {word} ({', '.join(map(str, range(1190, 2400)))})"
+    assert ask(con, text) == [(count,)]
+
+
+def test_exists_stops_at_a_partner_without_an_index(con):
+    text = "SELECT count(*) FROM posts a WHERE EXISTS (SELECT 1 FROM posts b WHERE b.id % 2 = a.id % 2 AND b.at > a.at)"
+    [pairs] = [rows for stage, _, rows, _ in con.execute(f"EXPLAIN ANALYZE {text}") if stage.strip() == "join"]
+    assert pairs < 1200 * 600 // 5
+    assert con.execute(text).fetchall() == [(1198,)]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("column", "most"), [("b.reply", 2_000_000), ("b.reply + 0", 4_000_000)])
+def test_a_correlated_not_in_keeps_few_lists(con, monkeypatch, column, most):
+    kept, take = [], subqueries.Subquery.take
+
+    def noting(self, size):
+        take(self, size)
+        kept.append(self._kept_bytes)
+
+    monkeypatch.setattr(subqueries.Subquery, "take", noting)
+    monkeypatch.setattr(subqueries, "_KEPT_BYTES_MAX", 1_000_000)
+    monkeypatch.setattr(subqueries, "_PIECE_BYTES", 500_000)
+    later = f"SELECT {column} FROM posts b WHERE b.id > a.id + 1"
+    text = f"SELECT count(*) FROM users a WHERE id <= 60 AND seen NOT IN ({later})"
+    assert con.execute(text).fetchall() == [(60,)]
+    assert max(kept) < most
