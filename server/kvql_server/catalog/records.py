@@ -349,6 +349,10 @@ class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
         return replace(self, view=query) if self.view else replace(self, materialized=query)
 
     @cached_property
+    def fields_by_name(self) -> dict[str, Field]:
+        return {field.name: field for field in self.fields}
+
+    @cached_property
     def retired_names(self) -> frozenset[str]:
         """Which of the names ``key`` and ``value`` a column has had, although none has it today."""
         earlier = [change.before for change in self.changes if change.before]
@@ -486,6 +490,7 @@ class User(msgspec.Struct, frozen=True, omit_defaults=True):
 BUILT_IN: Final = {GATEWAY: Role(id=-1)}
 """The roles that always exist, and that nobody can change. They are not stored, and no stored role has their ids."""
 
+_UNCOMMITTED_MAX: Final = 64
 _Record = TypeVar("_Record", Namespace, Dropped, Sequence, User, Role)
 _DECODERS: Final[dict[type, Callable[[str], Any]]] = {
     kind: msgspec.json.Decoder(kind).decode for kind in (Namespace, Dropped, Sequence, User, Role)
@@ -499,7 +504,7 @@ def encode(record: Namespace | Dropped | Sequence | User | Role) -> Json:
         is_computed = any(field.sequence or field.generated for field in record.fields)
         constrained = bool(record.constraints or record.children or record.view or is_computed)
         record = replace(record, constrained=constrained)
-    return Json.dump(msgspec.to_builtins(record))
+    return Json(msgspec.json.format(msgspec.json.encode(record), indent=0).decode())
 
 
 def decode(value: Any, kind: type[_Record], revision: int = 0, time: int = 0) -> _Record:
@@ -553,6 +558,8 @@ class Catalog:
         self.newest = 0
         """The revision of the newest record that was ever read. So no right that a statement has used is newer."""
         self._decoded: Recent[str, tuple[int, Any]] = Recent(self.CACHE_MAX)
+        self._uncommitted: Recent[str, tuple[object, Any]] = Recent(_UNCOMMITTED_MAX)
+        """The last values that transactions have written and read, each with its record."""
 
     def follow_options(self, name: str, record: Namespace) -> None:
         """Remember the limits of a namespace that was created, changed or restored, and whether it is public."""
@@ -661,8 +668,13 @@ class Catalog:
         if known is not None and known[0] == revision and revision > 0:
             record: _Record = known[1]
             return record
+        if not revision and (own := self._uncommitted.get(key)) is not None and own[0] is entry.value:
+            record = own[1]
+            return record
         record = decode_entry(entry, kind)
         if revision > 0:
             self.newest = max(self.newest, revision)
             self._decoded[key] = (revision, record)
+        else:
+            self._uncommitted[key] = (entry.value, record)
         return record

@@ -48,11 +48,11 @@ def table_name(journal: str) -> str:
 
 
 class Purge(NamedTuple):
-    """The permanent removal of a storage, and its records that have left the history in memory."""
+    """The permanent removal of storages, and their records that have left the history in memory."""
 
     revision: int
     names: set[str]
-    """The storage, and the counters of the sequences that belonged to it."""
+    """The storages, and the counters of the sequences that belonged to them."""
     states: States
 
 
@@ -97,6 +97,8 @@ class SystemJournal(Journal):
         self.purges = [purge for purge in self.purges if purge.revision > revision]
 
     def _purge(self, storage: str, revision: int) -> None:
+        if self.purges and self.purges[-1].revision == revision and storage in self.purges[-1].names:
+            return
         records = self.definitions.between(0, revision)
         self.purges.append(purge := purge_of(records, storage, revision))
         self.definitions.replace(without(records, purge.states))
@@ -123,10 +125,12 @@ def _storage_of(key: str, value: object) -> str:
 
 
 def purge_of(records: Sequence[Record], storage: str, revision: int) -> Purge:
-    """Find the states of a storage in changes that end with its permanent removal."""
+    """Find the states of a storage in changes that end with its permanent removal, and those of the others that this
+    commit removes."""
     names = {storage}
     for step in records:
         if type(step) is Step and step.revision == revision and step.key.startswith("dropped/") and step.previous:
+            names.add(_storage_of(step.key, step.previous.value))
             sequences = _decode(step.previous.value.text).sequences
             names.update(sequence.counter.removeprefix(_COUNTER) for sequence in sequences.values())
     return Purge(revision, names, states_of(records, names))

@@ -96,6 +96,10 @@ class Journal:
         """The revision after which every change has a record."""
         return max(self.floor, self.archived, self.implied_until)
 
+    @property
+    def has_records(self) -> bool:
+        return self._start < len(self._records)
+
     def figures(self, now: int, revision: int) -> dict[str, int | None]:
         """Return the size and age of the history, for operators. A bulk load of many pairs counts as one change."""
         self.trim(now)

@@ -219,9 +219,12 @@ class KeyOrder:
         self._chunks[at : at + 1] = parts
         self._lows[at + 1 : at + 1] = [part[0] for part in parts[1:]]
 
+    def is_untidy(self, live_keys: int) -> bool:
+        return bool(self._runs) or self._dead > max(CHUNK_KEYS, live_keys // 2)
+
     def tidy(self, live_keys: int) -> bool:
         """Move new keys into one sorted chunk, for about a millisecond. Return whether there may be more to do."""
-        if not self._runs and self._dead <= max(CHUNK_KEYS, live_keys // 2):
+        if not self.is_untidy(live_keys):
             return False
         at = self._sweep if self._sweep < len(self._chunks) else 0
         at = self._settle(at, self._lows[at], clean=True)

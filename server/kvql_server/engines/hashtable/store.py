@@ -707,11 +707,12 @@ class Store:
         steps = FEW_STEPS if self.readers else UPKEEP_STEPS
         for journal in list(self.journals.values()):
             self._end_scrubbed(journal, now)
-            yield from self.in_steps(partial(journal.trim, now, FORGET_STEP), steps)
+            if journal.has_records:
+                yield from self.in_steps(partial(journal.trim, now, FORGET_STEP), steps)
         yield from self.in_steps(self._free_unused)
         yield from self.frames.tidy(now)
         yield from self.in_steps(self.indexes.free_some)
-        for table in list(self.tables.values()):
+        for table in [one for one in self.tables.values() if one.order.is_untidy(one.live)]:
             if (yield from self.in_steps(partial(table.order.tidy, table.live), FEW_STEPS)):
                 break
 

@@ -36,6 +36,8 @@ from kvql_server.transaction import Transaction
 
 _LOG: Final = logging.getLogger("kvql.server")
 _BEARER: Final = "Bearer "
+_TABLES_PER_TICK: Final = 250
+_QUIET_TICKS_MAX: Final = 10
 _COLLECT_TICKS: Final = 6_000
 """The interval between full garbage collections, in tenths of a second: ten minutes. Each closed session leaves some
 kilobytes of garbage."""
@@ -180,12 +182,15 @@ class Service(Backend, kvql_pb2_grpc.KvqlServicer):
                     gc.collect()
                 with contextlib.closing(self.engine.snapshot()) as newest:
                     state = newest.revision, self.engine.pair_bytes
+                # upkeep looks at each table, so a quiet store with very many of them gets it less often
+                interval = min(1 + len(self.executor.catalog.owners) // _TABLES_PER_TICK, _QUIET_TICKS_MAX)
+                is_due = state != settled or turn % interval == 0
                 if state != settled:
                     await self.scheduler.pause()
                     garbage.settle()
                     settled = state
                 await self.scheduler.pause()
-                for _ in self.engine.upkeep():
+                for _ in self.engine.upkeep() if is_due else ():
                     await self.scheduler.pause()
                 while await self.executor.tick() or self.engine.expire_due():
                     await self.scheduler.pause()

@@ -49,6 +49,8 @@ from kvql_server.sql.history import retention
 from kvql_server.transaction import Transaction
 
 _LOG: Final = logging.getLogger("kvql.server")
+_REMOVED_MAX: Final = 256
+"""The number of namespaces that one commit removes. Each such commit passes over the history of all definitions."""
 _LISTED_MAX: Final = 10
 """The maximum number of dropped namespaces that SHOW NAMESPACES lists in its notice."""
 
@@ -230,54 +232,62 @@ async def finish_purge(call: Call) -> None:
 
 
 async def remove_due(engine: ManagedEngine, catalog: Catalog) -> bool:
-    """Permanently remove one dropped namespace that can no longer be restored: the one whose time for RESTORE ended
+    """Permanently remove some dropped namespaces that can no longer be restored: those whose time for RESTORE ended
     first. Return whether there may be more to remove now."""
     if not catalog.ends:
         return False
     transaction = Transaction(engine, "")
-    until, key = end = heappop(catalog.ends)
+    due: list[tuple[int, str]] = []
+    while catalog.ends and catalog.ends[0][0] <= transaction.time and len(due) < _REMOVED_MAX:
+        due.append(heappop(catalog.ends))
     done = False
     try:
-        if until > transaction.time:
+        if not due:
             return False
         # delete expired pairs in small batches before the commit below, which would otherwise delete all of them at
         # once
         if engine.expire_due():
             return True
-        done = await _remove(transaction, engine, catalog, key)
+        done = await _remove(transaction, engine, catalog, [key for _, key in due])
         return done
     except base.StoreFull as e:
         _LOG.warning("a dropped namespace cannot be removed yet: %s", e)
         return False
     finally:
         transaction.close()
-        if not done:
+        for end in () if done else due:
             heappush(catalog.ends, end)
 
 
-async def _remove(transaction: Transaction, engine: ManagedEngine, catalog: Catalog, key: str) -> bool:
-    """Remove a dropped namespace and its pairs permanently. Return False if this commit conflicts with another one."""
-    entry = await transaction.get(SYSTEM_NAMESPACE, key)
-    if entry is None:
-        return True  # the namespace was restored meanwhile, so there is nothing to remove
-    record = decode_entry(entry, Dropped)
-    storage = record.namespace.storage
-    engine.forget(storage)
-    transaction.clear(storage)
-    transaction.delete(SYSTEM_NAMESPACE, key)
-    transaction.delete(SYSTEM_NAMESPACE, SEQUENCE + storage)
-    if record.namespace.fields:
-        transaction.delete(SYSTEM_NAMESPACE, ADDED_COLUMNS + storage)
-    for sequence in record.sequences.values():
-        transaction.delete(SYSTEM_NAMESPACE, sequence.counter)
-    for layout in record.namespace.layouts:
-        transaction.delete(SYSTEM_NAMESPACE, layout.marker)
-    # After a restart, the server may read the removed pairs from the log again. This record tells it to ignore them.
-    transaction.put(SYSTEM_NAMESPACE, STORAGE + storage, Json.dump({}), transaction.time + base.HISTORY_US)
-    if isinstance(await transaction.commit(), Conflict):
+async def _remove(transaction: Transaction, engine: ManagedEngine, catalog: Catalog, keys: list[str]) -> bool:
+    """Remove dropped namespaces and their pairs permanently. Return False if this commit conflicts with another one."""
+    storages = []
+    for key in keys:
+        entry = await transaction.get(SYSTEM_NAMESPACE, key)
+        if entry is None:
+            continue  # the namespace was restored meanwhile, so there is nothing to remove
+        record = decode_entry(entry, Dropped)
+        storage = record.namespace.storage
+        storages.append(storage)
+        engine.forget(storage)
+        transaction.clear(storage)
+        transaction.delete(SYSTEM_NAMESPACE, key)
+        transaction.delete(SYSTEM_NAMESPACE, SEQUENCE + storage)
+        if record.namespace.fields:
+            transaction.delete(SYSTEM_NAMESPACE, ADDED_COLUMNS + storage)
+        for sequence in record.sequences.values():
+            transaction.delete(SYSTEM_NAMESPACE, sequence.counter)
+        for layout in record.namespace.layouts:
+            transaction.delete(SYSTEM_NAMESPACE, layout.marker)
+    # After a restart, the server may read the removed pairs from the log again. These records tell it to ignore them.
+    # They come last, because the first one takes all these namespaces out of the history (``engines.definitions``).
+    for storage in storages:
+        transaction.put(SYSTEM_NAMESPACE, STORAGE + storage, Json.dump({}), transaction.time + base.HISTORY_US)
+    if storages and isinstance(await transaction.commit(), Conflict):
         return False
-    catalog.owners.pop(storage, None)
-    catalog.records.pop(storage, None)
-    catalog.dropped_storages.pop(storage, None)
-    catalog.quotas.pop(storage, None)
+    for storage in storages:
+        catalog.owners.pop(storage, None)
+        catalog.records.pop(storage, None)
+        catalog.dropped_storages.pop(storage, None)
+        catalog.quotas.pop(storage, None)
     return True

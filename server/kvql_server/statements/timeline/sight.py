@@ -4,17 +4,20 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from itertools import pairwise
-from typing import NamedTuple, Self
+from typing import Final, NamedTuple, Self
 
 from kvql.full_names import is_temporary
 from kvql_server.catalog import schemas
 from kvql_server.catalog.auth import Subject, rights_on
 from kvql_server.catalog.records import NAMESPACE, SCHEMA, Namespace, decode
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Removed
-from kvql_server.model.key_ranges import Reach
+from kvql_server.model.key_ranges import Reach, prefix_end
 from kvql_server.request.context import Call
 from kvql_server.sql.history import retention
 from kvql_server.transaction import Transaction
+
+_SINGLE_MAX: Final = 32
+"""A search for the states of one key passes over the whole recent history. After so many, all keys are read at once."""
 
 
 class Table(NamedTuple):
@@ -43,6 +46,8 @@ class Sight:
         self.existing: list[tuple[str, Namespace]] = []
         self._records: dict[str, list[Entry]] = {}
         """The states of the catalog's record for a key, oldest first."""
+        self._whole: set[str] = set()
+        """The prefixes all of whose keys were read into ``_records``."""
         self._transaction = transaction
         self._usable: dict[str, bool] = {}
         """Whether the user may use a schema."""
@@ -112,10 +117,22 @@ class Sight:
 
     async def _states(self, name: str, prefix: str = NAMESPACE) -> list[Entry]:
         key = prefix + name
-        if key not in self._records:
-            pages = self.snapshot.history(SYSTEM_NAMESPACE, key, key + "\0")
-            self._records[key] = [entry async for page in pages for entry in page.entries]
-        return self._records[key]
+        if key not in self._records and prefix not in self._whole:
+            if len(self._records) < _SINGLE_MAX:
+                self._records[key] = []
+                await self._read_states(key, key + "\0")
+            else:
+                await self._read_states(prefix, prefix_end(prefix))
+                self._whole.add(prefix)
+        return self._records.get(key, [])
+
+    async def _read_states(self, start: str, end: str | None) -> None:
+        found: dict[str, list[Entry]] = {}
+        async for page in self.snapshot.history(SYSTEM_NAMESPACE, start, end):
+            await self.call.work.turn()
+            for key, entry in page:
+                found.setdefault(key, []).append(entry)
+        self._records |= found
 
     def shows_text(self, table: Table | None, time: int) -> bool:
         """Return whether the user may read a text from this time that names the namespace."""

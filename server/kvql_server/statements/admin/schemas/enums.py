@@ -6,7 +6,6 @@ Each table has its own copies of the enums that it uses (``sql.enum_uses``). A c
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import count
 from typing import Final
 from zlib import crc32
 
@@ -17,15 +16,17 @@ from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values.enum_types import EnumType
 from kvql_server.catalog import schemas
-from kvql_server.catalog.records import TYPE
+from kvql_server.catalog.records import NAMESPACE, TYPE, Namespace, decode
 from kvql_server.catalog.schemas import EnumRecord
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.model import rules
+from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.sql import enum_uses
 from kvql_server.statements import formats
 from kvql_server.statements.admin.schemas import labels, owning
 from kvql_server.statements.admin.tables import column_changes, columns, constraints, views
+from kvql_server.statements.admin.tables.directory import Directory
 from kvql_server.statements.admin.tables.schema import Schema, new_name, token
 from kvql_server.transaction import Transaction
 
@@ -35,6 +36,8 @@ _FIRST_OID: Final = 2_001_000_000
 """Enums have the OIDs above those that ``sql.schemas`` computes."""
 _DUPLICATE: Final = "42710"
 _DO: Final = pb.Alteration
+_BY_OID: Final = Directory(TYPE, lambda _, value: [schemas.decode(value, EnumRecord).oid])
+_BY_ENUM: Final = Directory(NAMESPACE, lambda _, value: enum_uses.of_record(decode(value, Namespace)))
 
 
 async def create(transaction: Transaction, call: Call) -> Result:
@@ -46,13 +49,20 @@ async def create(transaction: Transaction, call: Call) -> Result:
 
 async def add(changes: Schema, name: str, own: tuple[str, ...]) -> EnumRecord:
     await _check_new(changes, name)
-    with changes.transaction.looking():
-        used = {one.oid for one in (await schemas.enums(changes.transaction)).values()}
-    oid = next(one for one in count(_FIRST_OID + crc32(name.encode()) % 70_000_000 * 2, 2) if one not in used)
+    oid = _FIRST_OID + crc32(name.encode()) % 70_000_000 * 2
+    while await _is_used(changes, oid):
+        oid += 2
     subject = await changes.subject()
     record = EnumRecord(subject.name, subject.id, oid=oid, labels=own)
     schemas.put(changes.transaction, name, record)
     return record
+
+
+async def _is_used(changes: Schema, oid: int) -> bool:
+    names = await _BY_OID.candidates(changes.transaction, changes.call, oid)
+    with changes.transaction.looking():
+        records = [await schemas.enum(changes.transaction, name) for name in names]
+    return any(record is not None and record.oid == oid for record in records)
 
 
 async def _check_new(changes: Schema, name: str) -> None:
@@ -128,7 +138,8 @@ async def rename(changes: Schema, name: str, new: str) -> None:
 async def users(changes: Schema, oid: int) -> dict[str, EnumType]:
     """Return the tables and views that use an enum, each with its copy. A new one causes a conflict."""
     found = {}
-    for table, record in await changes.catalog.namespaces(changes.transaction):
+    changes.transaction.guard(SYSTEM_NAMESPACE, NAMESPACE, prefix_end(NAMESPACE))
+    for table, record in await changes.found(_BY_ENUM, oid):
         await changes.call.work.turn()
         if copy := enum_uses.of_record(record).get(oid):
             found[table] = copy

@@ -29,7 +29,17 @@ from kvql_server.catalog.records import (
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.request.context import Call
 from kvql_server.statements.admin import roles
-from kvql_server.statements.admin.tables import columns, constraints, fields, retyping, rows, sequences, tuning, views
+from kvql_server.statements.admin.tables import (
+    columns,
+    constraints,
+    fields,
+    many_columns,
+    retyping,
+    rows,
+    sequences,
+    tuning,
+    views,
+)
 from kvql_server.statements.admin.tables.schema import (
     INDEX,
     INVALID_DEFINITION,
@@ -71,9 +81,17 @@ async def alter(transaction: Transaction, call: Call) -> Result:
             await (enums.alter if command.kind == TYPE else statements.alter)(schema, name, action)
         return schema.result()
     kind = await schema.kind_of(name, command.kind, if_exists=command.if_exists, is_loose=True)
-    for actions in retyping.in_order(command.actions, schema.dialect) if kind else ():
+    steps = retyping.in_order(command.actions, schema.dialect) if kind else []
+    firsts = [actions[0] for actions in steps]
+    done = 0
+    for at, actions in enumerate(steps):
         await call.work.turn()
         action = actions[0]
+        if at >= done and kind == TABLE:
+            done = at + await many_columns.carry_out(schema, name, firsts[at:])
+        if at < done:
+            added += action.constraints
+            continue
         if action.action in (_DO.RENAME, _DO.SET_SCHEMA):
             if len(command.actions) > 1:
                 words = "RENAME TO" if action.action == _DO.RENAME else "SET SCHEMA"

@@ -145,7 +145,9 @@ def indexes_on(table: str, record: Namespace, column: str) -> list[Index]:
 
 def generated_from(table: str, record: Namespace, column: str) -> list[Field]:
     scope = Scope(table, record.fields)
-    return [field for field in record.fields if column in formulas.columns_in(field.generated, scope)]
+    return [
+        field for field in record.fields if field.generated and column in formulas.columns_in(field.generated, scope)
+    ]
 
 
 async def drop(schema: Schema, table: str, column: str, *, cascade: bool) -> None:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.full_names import is_temporary, own_name, schema_of
+from kvql.full_names import is_temporary
 from kvql.names import short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, sql_types
@@ -58,9 +58,6 @@ async def add_all(schema: Schema, table: str, given: Sequence[pb.ConstraintDefin
     if any(one.kind not in _ENDINGS or not {one.on_delete, one.on_update} <= _ACTIONS for one in given):
         raise errors.error(errors.INVALID, "unknown kind of constraint or action")
     used = {one.name for one in given}
-    for name, other in await schema.visible():
-        if schema_of(name) == schema_of(table):
-            used.update([own_name(name)], [one.name for one in other.constraints], [one.name for one in other.indexes])
     keys = set[tuple[str, ...]]()
     for one in sorted(given, key=lambda one: list(_ENDINGS).index(one.kind)):
         await schema.call.work.turn()
@@ -76,9 +73,17 @@ async def add_all(schema: Schema, table: str, given: Sequence[pb.ConstraintDefin
             await check_free(schema, table, new.name, is_index=new.kind in (PRIMARY_KEY, UNIQUE))
         else:
             is_bare = new.kind == PRIMARY_KEY or (new.kind == CHECK and len(new.columns) > 1)
-            new = replace(new, name=default_name(table, () if is_bare else new.columns, _ENDINGS[new.kind], used))
-            used.add(new.name)
+            name = await _free_name(schema, table, () if is_bare else new.columns, _ENDINGS[new.kind], used)
+            new = replace(new, name=name)
         await _add(schema, table, new)
+
+
+async def _free_name(schema: Schema, table: str, columns: Sequence[str], ending: str, used: set[str]) -> str:
+    """Return a default name for a constraint, and add it to the ``used`` ones."""
+    while True:
+        used.add(name := default_name(table, columns, ending, used))
+        if not await schema.is_used(beside(table, name)):
+            return name
 
 
 async def _read(schema: Schema, table: str, given: pb.ConstraintDefinition) -> Constraint:

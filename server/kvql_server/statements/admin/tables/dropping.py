@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from heapq import heappop, heappush
 
 from msgspec.structs import replace
 
@@ -65,10 +66,9 @@ async def drop(transaction: Transaction, call: Call) -> Result:
 async def namespaces(schema: Schema, names: Sequence[str], *, cascade: bool, purge: bool) -> None:
     """Drop tables or views. Children go before their parents, so that they keep their foreign keys for RESTORE."""
     left = {name: await schema.get(name) for name in names}
-    while left:
+    for name in _dependents_first(left):
         await schema.call.work.turn()
-        free = (name for name, one in left.items() if left.keys() & {*one.children, *one.readers} <= {name})
-        del left[name := next(free, next(iter(left)))]
+        del left[name]
         if (record := await schema.catalog.namespace(schema.transaction, name)) is None:
             continue  # CASCADE has dropped this view
         if record.query is not None:
@@ -84,6 +84,29 @@ async def namespaces(schema: Schema, names: Sequence[str], *, cascade: bool, pur
         for sequence in (owned := await sequences.owned(schema, name)):
             await sequences.drop(schema, sequence, cascade=cascade, with_table=name)
         schema.notices += await dropped.put_away(schema.transaction, schema.call, name, owned, purge=purge)
+
+
+def _dependents_first(tables: Mapping[str, records.Namespace]) -> list[str]:
+    """Sort tables so that each comes after its children and views. Otherwise, and in a circle, keep their order."""
+    names = list(tables)
+    waits_for = [0] * len(names)
+    awaited: dict[str, list[int]] = {}
+    for at, (name, record) in enumerate(tables.items()):
+        for other in {*record.children, *record.readers} - {name}:
+            if other in tables:
+                waits_for[at] += 1
+                awaited.setdefault(other, []).append(at)
+    free = [at for at, count in enumerate(waits_for) if not count]
+    ordered: dict[str, None] = {}
+    rest = (name for name in names if name not in ordered)
+    while len(ordered) < len(names):
+        name = names[heappop(free)] if free else next(rest)
+        ordered[name] = None
+        for at in awaited.pop(name, ()):
+            waits_for[at] -= 1
+            if not waits_for[at]:
+                heappush(free, at)
+    return list(ordered)
 
 
 async def restored(schema: Schema, old: str, name: str, kept: records.Dropped) -> None:
@@ -147,17 +170,19 @@ async def _adopt(schema: Schema, table: str, key: records.Constraint) -> None:
 async def truncated(schema: Schema, first: str, command: pb.TruncateCommand) -> list[str]:
     """Return all tables that a TRUNCATE empties. Raise 0A000 if it would leave rows without their parents."""
     names = list(dict.fromkeys([first, *command.others]))
+    listed = set(names)
     for name in names:  # the list grows
         await schema.call.work.turn()
         if (record := await schema.own(name)).query is not None:
             raise wrong_kind(name, TABLE, kind_of(record))
-        for child in [child for child in record.children if child not in names]:
+        for child in [child for child in record.children if child not in listed]:
             if not command.cascade:
                 message = "cannot truncate a table referenced in a foreign key constraint"
                 hint = f'table "{child}" references "{name}"; truncate both in one statement, or add CASCADE'
                 raise errors.error(errors.NOT_SUPPORTED, message, hint=hint)
             schema.notices.append(Notice(f'truncate cascades to table "{child}"'))
             names.append(child)
+            listed.add(child)
         if command.restart_identity and schema.call.request.mode != pb.MODE_EXPLAIN:
             for sequence in await sequences.owned(schema, name):
                 await sequences.alter(schema, sequence, pb.SequenceOptions(restart=True))

@@ -64,6 +64,15 @@ async def require(schema: Schema, table: str, column: str) -> None:
     await schema.change_field(table, column, not_null=True)
 
 
+async def with_nulls(schema: Schema, table: str, columns: set[str]) -> set[str]:
+    """Return those of some columns for which a row has no value."""
+    found = set[str]()
+    async for _, entry in _each(schema, table):
+        members = members_of(entry.value.text)
+        found.update([name for name in columns if bytes(members.get(name, b"null")) == b"null"])
+    return found
+
+
 def member(piece: Any) -> msgspec.Raw:
     """Return a result of ``assigning.assigned`` as one of ``Members``."""
     if (type(piece) is int and abs(piece) < 2**63) or (type(piece) is str and piece.isascii() and piece.isprintable()):

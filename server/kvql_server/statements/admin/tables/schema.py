@@ -6,7 +6,7 @@ Each step of a statement writes its record at once. So read a record again after
 from __future__ import annotations
 
 import os
-from collections.abc import Container, Iterable
+from collections.abc import Container, Hashable, Iterable
 from itertools import count
 from typing import Any, Final, TypeVar
 
@@ -19,11 +19,12 @@ from kvql.names import NAME_LENGTH_MAX, exact, listed, nearest, quoted, short
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import ADMIN, READ, Subject, is_of_catalog, rights_on
-from kvql_server.catalog.records import BY_MEMBERS, NAMESPACE, Constraint, Field, Index, Namespace, encode
+from kvql_server.catalog.records import BY_MEMBERS, NAMESPACE, Constraint, Field, Index, Namespace, decode, encode
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.statements import formats
+from kvql_server.statements.admin.tables.directory import Directory
 from kvql_server.transaction import Transaction
 
 TABLE, VIEW, SEQUENCE, INDEX = "TABLE", "VIEW", "SEQUENCE", "INDEX"
@@ -35,6 +36,15 @@ INVALID_DEFINITION: Final = "42P16"
 WRONG_STATE: Final = "55000"
 _RESERVED: Final = "42939"
 _Part = TypeVar("_Part", Field, Index, Constraint)
+
+
+def _names_in(table: str, record: Namespace) -> set[str]:
+    """Return the full names of a table, its constraints and its indexes."""
+    own = [one.name for one in record.constraints] + [one.name for one in record.indexes]
+    return {table, *[beside(table, name) for name in own]}
+
+
+_BY_NAME: Final = Directory(NAMESPACE, lambda table, value: _names_in(table, decode(value, Namespace)))
 
 
 class Schema:
@@ -93,6 +103,13 @@ class Schema:
         with self.transaction.looking():
             return await self.catalog.namespaces(self.transaction)
 
+    async def found(self, directory: Directory, tag: Hashable) -> list[tuple[str, Namespace]]:
+        """Return those of ``every`` that may have a tag."""
+        names = await directory.candidates(self.transaction, self.call, tag)
+        with self.transaction.looking():
+            records = [await self.catalog.namespace(self.transaction, name) for name in names]
+        return [(name, record) for name, record in zip(names, records, strict=True) if record is not None]
+
     async def subject(self) -> Subject:
         return await self.call.access.subject(self.transaction, self.call.principal)
 
@@ -135,13 +152,22 @@ class Schema:
             self.skip(missing(written, name), allowed=if_exists)
         return kind
 
-    async def with_index(self, name: str) -> list[str]:
-        """Return the namespaces that the user may read, and that have an index of this full name."""
-        return [table for table, record in await self.visible() if index_named(table, record, name)]
+    async def _with_name(self, name: str, right: int) -> list[tuple[str, Namespace]]:
+        subject = await self.subject()
+        found = [one for one in await self.found(_BY_NAME, name) if name in _names_in(*one)]
+        return [one for one in found if rights_on(subject, one[1]).right >= right]
+
+    async def is_used(self, name: str) -> bool:
+        """Return whether the user sees a table, a constraint or an index of this full name."""
+        return bool(await self._with_name(name, READ))
+
+    async def with_index(self, name: str, right: int = READ) -> list[str]:
+        """Return the namespaces on which the user has a right, and that have an index of this full name."""
+        return [table for table, record in await self._with_name(name, right) if index_named(table, record, name)]
 
     async def table_of_index(self, name: str) -> str:
         """Return the namespace of an index that exists. Raise 42501 unless the user may change it."""
-        tables, own = await self.with_index(name), dict(await self.visible(ADMIN))
+        tables, own = await self.with_index(name), await self.with_index(name, ADMIN)
         table, *others = [table for table in tables if table in own] or tables[:1]
         if others:
             hint = f"{listed([table, *others])} have such an index; drop one with DROP INDEX … ON {quoted(table)}"
@@ -215,7 +241,7 @@ def without(parts: Iterable[_Part], name: str) -> tuple[_Part, ...]:
 
 def field_of(table: str, record: Namespace, name: str, *, is_exact: bool = False) -> Field:
     """Return the column with this name, or else one in another case unless ``is_exact``. Raise 42703 for none."""
-    if (found := named(record.fields, name) or named(record.fields, exact(name))) is not None:
+    if (found := record.fields_by_name.get(name) or record.fields_by_name.get(exact(name))) is not None:
         return found
     for field in () if is_exact else record.fields:
         if field.name.lower() in (name.lower(), exact(name).lower()):

@@ -12,14 +12,19 @@ from kvql.full_names import own_name, written_name
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import sql_types
 from kvql_server.catalog import records
-from kvql_server.catalog.records import SEQUENCES, Field, Namespace, Sequence, encode
+from kvql_server.catalog.records import NAMESPACE, SEQUENCES, Field, Namespace, Sequence, decode, encode
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.trees import without_casts
 from kvql_server.statements import formats
+from kvql_server.statements.admin.tables.directory import Directory
 from kvql_server.statements.admin.tables.schema import SEQUENCE, Schema, beside, default_name, field_of, missing, token
 
 BITS: Final = {"smallint": 15, "integer": 31, "bigint": 63}
+_BY_TABLE: Final = Directory(SEQUENCES, lambda _, value: [decode(value, Sequence).table])
+_BY_SEQUENCE: Final = Directory(
+    NAMESPACE, lambda _, value: [field.sequence for field in decode(value, Namespace).fields if field.sequence]
+)
 
 
 def put(schema: Schema, name: str, sequence: Sequence) -> None:
@@ -41,9 +46,10 @@ async def own(schema: Schema, name: str) -> Sequence:
 
 async def owned(schema: Schema, table: str, column: str = "") -> dict[str, Sequence]:
     """Return the sequences of a table, or of one column. A change of them also changes the record of the table."""
+    names = await _BY_TABLE.candidates(schema.transaction, schema.call, table)
     with schema.transaction.looking():
-        every = await schema.catalog.sequences(schema.transaction)
-    return {name: one for name, one in every if one.table == table and column in ("", one.column)}
+        found = [(name, await schema.catalog.sequence(schema.transaction, name)) for name in names]
+    return {name: one for name, one in found if one and one.table == table and column in ("", one.column)}
 
 
 async def create(schema: Schema, name: str, owner: Namespace, options: pb.SequenceOptions) -> None:
@@ -159,7 +165,8 @@ def _counter(schema: Schema) -> str:
 
 
 async def _users(schema: Schema, name: str) -> list[tuple[str, Field]]:
-    return [(table, one) for table, record in await schema.every() for one in record.fields if one.sequence == name]
+    tables = await schema.found(_BY_SEQUENCE, name)
+    return [(table, one) for table, record in tables for one in record.fields if one.sequence == name]
 
 
 async def rename(schema: Schema, name: str, new: str) -> None:
