@@ -236,17 +236,23 @@ class Index:
                 self.duplicates += 1
                 self.twice = term
 
-    def add_new(self, terms: Sequence[str | None], keys: Sequence[str], revision: int) -> int:
-        """Add the new pairs of the newest commit, or of a run that ends at ``revision``: no transaction begins inside a
-        run. Return by how many bytes the index has grown."""
-        size, recent = self.bytes, self._recent
-        entries = self.definition.entries(terms, keys)
+    def add_many(self, entries: Sequence[str]) -> int:
+        """Add those of some different entries that are missing. Return by how many bytes the index has grown."""
+        size = self.bytes
         if self.unique and not self.enforced:
             for entry in entries:
                 self.add(term_of(entry), key_of(entry))
         else:
             added = self.entries.add_many(entries)
             self.bytes += ENTRY_BYTES * len(added) + sum(map(len, added))
+        return self.bytes - size
+
+    def add_new(self, terms: Sequence[str | None], keys: Sequence[str], revision: int) -> int:
+        """Add the new pairs of the newest commit, or of a run that ends at ``revision``: no transaction begins inside a
+        run. Return by how many bytes the index has grown."""
+        size, recent = self.bytes, self._recent
+        entries = self.definition.entries(terms, keys)
+        self.add_many(entries)
         self._noted = revision
         if len(entries) > RECENT_MAX:
             recent.clear()

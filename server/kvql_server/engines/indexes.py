@@ -123,22 +123,36 @@ class Indexes:
         if index.complete or self.pairs.use_stored(index):
             return
         entries = index.entries
+        live = self.pairs.live
+        page: dict[str, base.Entry | None] = {}
         for key in self.pairs.live_keys(namespace):
             if index.complete:
                 return  # the namespace was emptied meanwhile, or another session has completed the same index
+            if isinstance(key, str):
+                page[key] = live(namespace, key)
+                if len(page) < BUILD_PAIRS:
+                    continue
+            # commits can come at each ``yield``, so no pair of the page may wait for the next step
+            yield from self._add_page(index, page)
+            page = {}
             if not isinstance(key, str):
                 yield key
-                continue
-            entry = self.pairs.live(namespace, key)
-            term = None if entry is None else index.term_at(key, entry)
-            if term is not None:
-                size = index.bytes
-                index.add(term, key)
-                self.pairs.add_bytes(namespace, index.bytes - size)
-            yield None
+        yield from self._add_page(index, page)
         if index.entries is not entries:  # a bulk commit has replaced the pairs meanwhile
             yield from self._fill(namespace, index)
         index.complete = True
+
+    def _add_page(self, index: Index, page: Mapping[str, base.Entry | None]) -> list[None]:
+        """Add pairs to an index. Return a step of ``_fill`` for each."""
+        found = {key: entry for key, entry in page.items() if entry is not None}
+        keys = list(found)
+        if index.conversion is None:
+            terms = index.definition.terms(keys, [entry.value for entry in found.values()])
+        else:
+            terms = list(map(index.term_at, keys, found.values()))
+        if size := index.add_many(index.definition.entries(terms, keys)):
+            self.pairs.add_bytes(index.namespace, size)
+        return [None] * len(page)
 
     def release(self, index: Index) -> None:
         """End the use of an index by a transaction that wanted to create it. If the catalog does not contain the index,

@@ -133,7 +133,8 @@ async def set_all(schema: Schema, table: str, columns: Sequence[Computed]) -> bo
 
 
 def indexes_on(table: str, record: Namespace, column: str) -> list[Index]:
-    scope = Scope(table, record.fields)
+    has_formulas = any(index.condition or any(map(formula_in, index.paths)) for index in record.indexes)
+    scope = Scope(table, record.fields if has_formulas else ())
     return [
         index
         for index in record.indexes
@@ -144,10 +145,9 @@ def indexes_on(table: str, record: Namespace, column: str) -> list[Index]:
 
 
 def generated_from(table: str, record: Namespace, column: str) -> list[Field]:
-    scope = Scope(table, record.fields)
-    return [
-        field for field in record.fields if field.generated and column in formulas.columns_in(field.generated, scope)
-    ]
+    generated = [field for field in record.fields if field.generated]
+    scope = Scope(table, record.fields if generated else ())
+    return [field for field in generated if column in formulas.columns_in(field.generated, scope)]
 
 
 async def drop(schema: Schema, table: str, column: str, *, cascade: bool) -> None:

@@ -7,11 +7,12 @@ but it also names records that do not match, or do not exist. The caller must re
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable
+from contextlib import suppress
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from kvql_server.catalog.records import Catalog
-from kvql_server.engines.base import SYSTEM_NAMESPACE, Put
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted, Entry, Put
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.transaction import Transaction
@@ -19,6 +20,8 @@ from kvql_server.transaction import Transaction
 _STALE_MAX: Final = 4
 """A directory begins again when it has seen so many states for each record."""
 _FEW: Final = 256
+SCANNED_MAX = 64
+"""With more records, a directory reads the changes since its last snapshot from the history."""
 
 
 class _Seen:
@@ -30,7 +33,7 @@ class _Seen:
         """The keys and revisions of the committed states that ``names`` has."""
         self.added = 0
         self.records = 0
-        """The number of records in the snapshot that was read last. ``revision`` is that of this snapshot."""
+        """About the number of records in the snapshot that was read last. ``revision`` is that of this snapshot."""
         self.revision: int | None = None
         self.written: list[str] = []
         """The keys that the last transaction has written. ``names`` has those before ``position``."""
@@ -58,16 +61,28 @@ class Directory:
 
     async def _add_committed(self, seen: _Seen, transaction: Transaction, call: Call) -> None:
         snapshot = transaction.snapshot
+        if seen.records > SCANNED_MAX and seen.revision is not None and seen.revision < snapshot.revision:
+            with suppress(Compacted):
+                async for changes in snapshot.changes(SYSTEM_NAMESPACE, seen.revision, snapshot.revision):
+                    await call.work.turn()
+                    for change in [one for one in changes if one.key.startswith(self._prefix)]:
+                        self._add_entry(seen, change.key, change.entry)
+                        seen.records += (change.previous is None) - (change.entry is None)
+                seen.revision = snapshot.revision
+                return
         records = 0
         async for page in snapshot.scan(SYSTEM_NAMESPACE, self._prefix, prefix_end(self._prefix)):
             await call.work.turn()
             records += len(page)
             for key, entry in page:
-                if (key, entry.revision) not in seen.committed:
-                    self._add(seen, key, entry.value)
-                    seen.committed.add((key, entry.revision))
+                self._add_entry(seen, key, entry)
         seen.records = records
         seen.revision = snapshot.revision
+
+    def _add_entry(self, seen: _Seen, key: str, entry: Entry | None) -> None:
+        if entry is not None and (key, entry.revision) not in seen.committed:
+            self._add(seen, key, entry.value)
+            seen.committed.add((key, entry.revision))
 
     def _add_written(self, seen: _Seen, transaction: Transaction) -> None:
         written = transaction.writes.follow(SYSTEM_NAMESPACE)

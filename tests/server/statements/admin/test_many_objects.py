@@ -1,0 +1,125 @@
+"""Work on many tables or columns grows with their number, and has the results of work on few."""
+
+import random
+
+import pytest
+from kvql_server.catalog import records
+from kvql_server.engines import definitions
+from kvql_server.engines.hashtable import history
+from kvql_server.statements.admin.tables import directory, many_columns
+
+import kvql
+
+
+def each(text: str, count: int, separator: str = ";") -> str:
+    return separator.join([text.format(n=n, before=max(n - 1, 0)) for n in range(count)])
+
+
+def changes(count: int) -> list[str]:
+    table = "CREATE TABLE s.t{n} (id serial PRIMARY KEY, p int REFERENCES s.t{before}, e s.e{n})"
+    return [
+        "CREATE SCHEMA s; BEGIN;" + each("CREATE TYPE s.e{n} AS ENUM ('a');" + table, count) + "; COMMIT",
+        each("CREATE INDEX i{n} ON s.t{n} (p, id); COMMENT ON INDEX s.i{n} IS 'x'", count),
+        "ALTER SCHEMA s RENAME TO z",
+        "TRUNCATE z.t0 RESTART IDENTITY CASCADE",
+        "DROP INDEX " + each("z.i{n}", count, ","),
+        "DROP SCHEMA z CASCADE PURGE",
+        "CREATE TABLE w (id int); ALTER TABLE w " + each("ADD c{n} int", count, ","),
+        "ALTER TABLE w " + each("ALTER c{n} SET DEFAULT 1, ALTER c{n} SET NOT NULL", count, ","),
+        "ALTER TABLE w " + each("DROP c{n}", count, ","),
+    ]
+
+
+@pytest.mark.long
+def test_five_times_as_many_objects_need_five_times_as_much_decoding(monkeypatch):
+    read = []
+
+    def counting(decode):
+        return lambda text: read.append(len(text)) or decode(text)
+
+    monkeypatch.setattr(records, "_DECODERS", {kind: counting(one) for kind, one in records._DECODERS.items()})
+    monkeypatch.setattr(definitions, "_decode", counting(definitions._decode))
+
+    def decoded_bytes(count):
+        with kvql.connect(":memory:", autocommit=True) as connection:
+            for script in changes(count):
+                read.clear()
+                connection.executescript(script)
+                yield sum(read)
+
+    for script, small, large in zip(changes(1), decoded_bytes(10), decoded_bytes(50), strict=True):
+        assert 0 < large <= 8 * small, script
+
+
+def test_show_history_searches_for_few_names_singly(monkeypatch):
+    searches = []
+    states = history.states
+    monkeypatch.setattr(history, "states", lambda *given: searches.append(given) or states(*given))
+    with kvql.connect(":memory:", autocommit=True) as connection:
+        connection.executescript(each("CREATE TABLE t{n} (a int)", 50))
+        shown = [row[5] for row in connection.execute("SHOW HISTORY LIMIT 50").fetchall()]
+    assert [text.split()[2] for text in reversed(shown)] == each("t{n}", 50).split(";")
+    assert len(searches) < 40
+
+
+@pytest.mark.long
+def test_tables_that_are_purged_together_all_leave_the_files(tmp_path):
+    def has_secret():
+        return any(b"secret" in path.read_bytes() for path in tmp_path.rglob("*") if path.is_file())
+
+    with kvql.connect(tmp_path, autocommit=True) as connection:
+        table = "CREATE TABLE t{n} (id serial, secret_column text); INSERT INTO t{n} VALUES (1, 'secret')"
+        connection.executescript(each(table, 3) + "; CREATE TABLE kept (shown int); VACUUM")
+        assert has_secret()
+        connection.executescript("DROP TABLE t0, t1, t2 PURGE; VACUUM")
+        assert [row[3] for row in connection.execute("SHOW HISTORY")] == [{"kept": {"definition": "created"}}]
+    assert not has_secret()
+
+
+@pytest.mark.parametrize("scanned_max", [-1, 64])
+def test_a_sequence_is_found_after_a_rollback_and_after_the_commit_of_another(monkeypatch, tmp_path, scanned_max):
+    monkeypatch.setattr(directory, "SCANNED_MAX", scanned_max)
+    with kvql.connect(tmp_path, autocommit=True) as one, kvql.connect(tmp_path, autocommit=True) as other:
+        one.executescript("CREATE TABLE a (id serial); CREATE TABLE b (id serial); DROP TABLE b")
+        one.executescript("BEGIN; SAVEPOINT s; ALTER SEQUENCE a_id_seq OWNED BY NONE; ALTER TABLE a RENAME TO c")
+        one.executescript("ROLLBACK TO s; ALTER TABLE a RENAME TO d; COMMIT")
+        other.executescript("CREATE SEQUENCE more OWNED BY d.id; CREATE SEQUENCE free; VACUUM")
+        one.execute("DROP TABLE d")
+        assert one.execute("SELECT relname FROM pg_class WHERE relkind = 'S'").fetchall() == [("free",)]
+
+
+_TABLE = """CREATE TABLE t (c0 int PRIMARY KEY, c1 serial, c2 int CHECK (c2 > 0), c3 int, c4 int, c5 int DEFAULT 5,
+    c6 int, c7 int GENERATED ALWAYS AS (c6 + 1) STORED, c8 int, c9 int NOT NULL, c10 int, c11 int, c12 int);
+    CREATE INDEX ON t ((c3 + 1)) INCLUDE (c4);
+    INSERT INTO t (c0, c2, c6, c8, c9, c10, c11) VALUES (0, 2, 6, 8, 9, 1, 1)"""
+_ACTIONS = (
+    "DROP IF EXISTS c{} CASCADE", "ALTER c{} SET DEFAULT 3", "ALTER c{} DROP DEFAULT", "ALTER c{} SET NOT NULL",
+    "ALTER c{} DROP NOT NULL",
+)  # fmt: skip
+_ADDED = ("ADD n{} int", "ADD n{} int DEFAULT 4 NOT NULL", "ADD n{} serial", "ADD IF NOT EXISTS c{} int UNIQUE")
+
+
+def _after(statement: str) -> list[object]:
+    with kvql.connect(":memory:", autocommit=True) as connection:
+        connection.executescript(_TABLE)
+        try:
+            connection.execute(statement)
+        except kvql.Error as e:
+            return [e.sqlstate, e.message]
+        looks = ("SHOW CREATE TABLE t", "SELECT * FROM t")
+        seen = [connection.execute(text).fetchall() for text in looks]
+        if (last := connection.execute("SHOW HISTORY LIMIT 1").fetchone())[5].startswith("ALTER"):
+            connection.execute(f"RESTORE REVISION {last[0]}")
+        return seen + [connection.execute(text).fetchall() for text in looks]
+
+
+@pytest.mark.quick(3)
+@pytest.mark.parametrize("seed", range(30))
+def test_a_series_of_actions_has_the_result_of_single_ones(monkeypatch, seed):
+    rng = random.Random(seed)
+    actions = [rng.choice(_ACTIONS).format(n) for n in rng.sample(range(13), 4)]
+    actions += [rng.choice(_ADDED).format(n) for n in rng.sample(range(9, 18), 3)]
+    statement = "ALTER TABLE t " + ", ".join(actions)
+    expected = _after(statement)
+    monkeypatch.setattr(many_columns, "MANY", 1)
+    assert _after(statement) == expected, statement
