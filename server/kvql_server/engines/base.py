@@ -436,6 +436,10 @@ class Snapshot(Protocol):
         one first, as far as they are kept. A page may be empty. In the system namespace, only ``definitions`` count."""
         raise Compacted("the store keeps no history", self.revision)
 
+    def commits_until(self, namespace: str) -> int:
+        """Return a revision after which ``commits`` finds none. This reads no file."""
+        return self.revision
+
     def changes(self, namespace: str, after: int, until: int) -> AsyncIterator[list[Change]]:
         """Return the pairs that differ between the revisions ``after`` and ``until``, in the order of their keys, with
         their entries at both. A page may be empty. Raises :class:`Compacted` if ``after`` is not kept."""

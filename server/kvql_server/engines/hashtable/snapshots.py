@@ -234,6 +234,12 @@ class Snapshot(base.Snapshot):
         async for page in history.commits(self._store, namespace, after, min(until, self.revision)):
             yield page
 
+    def commits_until(self, namespace: str) -> int:
+        journal, archive = self._store.history_of(namespace), self._store.archive
+        volumes = () if archive is None else archive.of(journal.namespace).volumes
+        saved = [journal.archived if volume.is_stamped else volume.last for volume in volumes]
+        return min(self.revision, max([journal.newest, journal.implied_until, *saved]))
+
     async def changes(self, namespace: str, after: int, until: int) -> AsyncIterator[list[base.Change]]:
         from kvql_server.engines.hashtable import history
         from kvql_server.engines.hashtable.past import PastSnapshot

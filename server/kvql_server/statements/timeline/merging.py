@@ -18,21 +18,23 @@ class Merged:
         self._after = after
         self._turn = turn
         self._pages = {storage: deque[Summary]() for storage in after}
-        self._heap = [(-snapshot.revision - 1, storage) for storage in sorted(after)]
-        """The storages that have more commits, each with the negated revision of the first one in its page."""
+        limits = {storage: snapshot.commits_until(storage) for storage in after}
+        self._heap = sorted([(-last, False, storage) for storage, last in limits.items() if last > after[storage]])
+        """The storages that have more commits, each with the negated revision of the first one in its page, and True.
+        Until a storage is read, it has an upper limit for this revision, and False."""
 
     async def newest(self, until: int) -> int:
         """Return the revision of the newest commit up to ``until``, or 0."""
         heap = self._heap
-        while heap and -heap[0][0] > until:
-            _, storage = heappop(heap)
+        while heap and (-heap[0][0] > until or not heap[0][1]):
+            *_, storage = heappop(heap)
             page = self._pages[storage]
             while page and page[0].revision > until:
                 page.popleft()
             if not page:
                 page.extend(await self._read(storage, until))
             if page:
-                heappush(heap, (-page[0].revision, storage))
+                heappush(heap, (-page[0].revision, True, storage))
         return -heap[0][0] if heap else 0
 
     async def at(self, revision: int) -> dict[str, Summary]:
@@ -40,10 +42,10 @@ class Merged:
         await self.newest(revision)
         found = {}
         while self._heap and -self._heap[0][0] == revision:
-            _, storage = heappop(self._heap)
+            *_, storage = heappop(self._heap)
             found[storage] = self._pages[storage][0]
         for storage in found:
-            heappush(self._heap, (-revision, storage))
+            heappush(self._heap, (-revision, True, storage))
         return found
 
     async def _read(self, storage: str, until: int) -> list[Summary]:

@@ -123,3 +123,14 @@ def test_a_series_of_actions_has_the_result_of_single_ones(monkeypatch, seed):
     expected = _after(statement)
     monkeypatch.setattr(many_columns, "MANY", 1)
     assert _after(statement) == expected, statement
+
+
+def test_show_history_does_not_read_tables_whose_commits_are_older(monkeypatch):
+    read = []
+    commits = history.commits
+    monkeypatch.setattr(history, "commits", lambda store, name, *rest: read.append(name) or commits(store, name, *rest))
+    with kvql.connect(":memory:", autocommit=True) as connection:
+        connection.executescript(each("CREATE TABLE t{n} (a int); INSERT INTO t{n} VALUES (1)", 9))
+        shown = [row[3] for row in connection.execute("SHOW HISTORY LIMIT 1").fetchall()]
+    assert shown == [{"t8": {"inserted": 1}}]
+    assert {name for name in read if name.startswith("t")} <= {"t7", "t8"}
