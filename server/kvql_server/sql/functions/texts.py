@@ -487,13 +487,17 @@ _QUOTED_WORDS: Final = frozenset(
 
 
 _LETTERS: Final = r"A-Za-z_\x80-\U0010ffff"
-_IDENTIFIER: Final = re.compile(rf'\s*(?:"((?:[^"]++|"")++)"|([{_LETTERS}][{_LETTERS}0-9$]*))\s*(\.?)', re.ASCII)
+_SPACE: Final = r"[ \t\n\r\f]*"
+_QUOTED: Final = r'"([^"]*(?:""[^"]*)*)"(?!")'
+_IDENTIFIER: Final = re.compile(rf"{_SPACE}(?:{_QUOTED}|([{_LETTERS}][{_LETTERS}0-9$]*)){_SPACE}(\.?)")
 
 
 def parse_ident(text: str, is_strict: bool = True) -> Json:
     parts, at = [], 0
     while found := _IDENTIFIER.match(text, at):
         inside, bare, dot = found.groups()
+        if inside == "":
+            break
         parts.append(inside.replace('""', '"') if inside else bare.encode().lower().decode())  # only ASCII is folded
         at = found.end()
         if not dot:
