@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from kvql import errors
 from kvql.changes import of_table
+from kvql.dialects import copy_rules, dialect_of
 from kvql.full_names import is_temporary
 from kvql.names import quoted
 from kvql.result import Result
@@ -123,8 +124,9 @@ async def _as_owner(schema: Schema, name: str, record: Namespace) -> Call:
     if owner is not None and (record.owner, record.owner_id) != (principal.name, principal.id):
         principal = Principal(record.owner, generation=owner.generation, id=owner.id)
     stored = view_names.request_of(record.materialized)
-    request = pb.Request(language=stored.language, postgres=stored.postgres)
-    if stored.postgres:
+    request = pb.Request(language=stored.language)
+    copy_rules(stored, request)
+    if dialect_of(stored).has_time_zones:
         request.time_zone = call.request.time_zone
     request.insert.namespace = name
     request.insert.select.CopyFrom(pb.SelectCommand(namespace=name, projections=[STAR]))
