@@ -172,7 +172,9 @@ async def _call(
     while result is None and is_shared and await _fetch_wanted(transaction, io):
         transaction.guards.forget_since(reads)
         result = run()
-    if is_shared and took_s > SLOW_S:
+    # operators read all that they miss in the files together
+    misses_many = result is None and command == "select" and len(getattr(io.direct, "fetched", ())) >= _FETCHES_MAX
+    if is_shared and (took_s > SLOW_S or misses_many):
         statement.wasted()
     if result is not None and not notes and (last := statement.last) and await _has_rights(transaction, call, last):
         if not COMMANDS[command].writes:

@@ -61,7 +61,7 @@ def of_indexes(
 
 
 def _pin(expressions: Iterable[Node], items: Mapping[Node, Item]) -> None:
-    for known in filter(None, [items[one].known for one in walk(expressions, bool)]):
+    for known in filter(None, [own for one in walk(expressions, bool) for own in (one.known, items[one].known)]):
         known.is_read = True  # with another constant, a prepared statement has another expression
 
 
@@ -130,4 +130,4 @@ def _meaning(node: Node, scope: Scope) -> Hashable:
     if node.op == pb.OP_COLUMN:
         found = scope.find(node.parts) if node.reference is None else node.reference.found
         return found.column, found.path
-    return node.op, node.step.flags, len(node.children), node.name, repr(node.value)
+    return node.op, node.step.flags, len(node.children), node.name, repr(node.peek())  # see ``_pin``

@@ -30,7 +30,7 @@ SETUP = """
     CREATE TABLE pets (id integer PRIMARY KEY, owner integer, name text, born timestamptz);
     INSERT INTO owners SELECT n, 'hidden' || n FROM generate_series(1, 9) AS n;
     INSERT INTO pets SELECT n, n % 10, 'hidden' || n, '2024-01-01 23:00Z' FROM generate_series(1, 30) AS n;
-    CREATE INDEX by_owner ON pets (owner); CREATE INDEX ON pets (name);
+    CREATE INDEX by_owner ON pets (owner); CREATE INDEX ON pets (name); CREATE INDEX ON pets (upper(name));
     CREATE TABLE notes (id integer PRIMARY KEY, meta jsonb);
     INSERT INTO notes SELECT n, jsonb_build_object('pet', n % 10) FROM generate_series(1, 30) AS n;
     CREATE INDEX ON notes USING gin (meta); CREATE INDEX ON notes ((meta -> 'pet'));
@@ -39,6 +39,7 @@ SETUP = """
 QUERIES = (
     "SELECT p.name, o.name FROM pets p JOIN owners o ON o.id = p.owner WHERE p.id > $1 ORDER BY 1 LIMIT 3",
     "SELECT o.id, p.id FROM owners o FULL JOIN pets p ON p.owner = o.id AND p.id > $1 ORDER BY 1, 2",
+    "SELECT id FROM pets WHERE upper(name) = upper('hidden' || $1)",
     "SELECT name FROM pets WHERE owner = $1 ORDER BY name DESC LIMIT 2",
     "SELECT id, (SELECT max(name) FROM pets WHERE owner = o.id + $1) FROM owners o",
     "SELECT id FROM owners o WHERE EXISTS (SELECT 1 FROM pets WHERE owner = o.id AND id = $1)",
