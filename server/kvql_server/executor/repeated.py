@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from time import monotonic
+from time import monotonic, thread_time
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql.compiler.templates import Template
@@ -140,8 +140,12 @@ class Repeated:
         self, principal: Principal, io: Reader, values: list[Any], begun_s: float
     ) -> tuple[Result | None, Statement]:
         statement = self._executor.kept.statement(principal, self._shape)
-        result = statement.run(io, self._filled(values)) if statement.variants else None
-        if monotonic() - begun_s > SLOW_S:
+        if not statement.variants:
+            return None, statement
+        computed_s = thread_time()
+        result = statement.run(io, self._filled(values))
+        # on a busy machine, the clock alone would drop good functions
+        if monotonic() - begun_s > SLOW_S and thread_time() - computed_s > SLOW_S:
             statement.wasted()
         return result, statement
 

@@ -51,6 +51,8 @@ _LOG: Final = logging.getLogger("kvql.server")
 
 async def serve(reloader: Reloader, *, print_port: bool) -> int:
     """Run the server until a signal or a failure. Returns the exit code."""
+    # The event loop would list each generator, only to close it at the end. A query has dozens of them.
+    sys.set_asyncgen_hooks(firstiter=None)
     settings = reloader.settings
     host, port = address(settings.listen)
     if settings.advertise:

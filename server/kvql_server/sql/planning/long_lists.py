@@ -38,7 +38,8 @@ def _integer(item: Node) -> int | None:
         sql = SQL_TYPES.get(spelling(item.name))
         bits = min(bits, _BITS.get(sql.name, -1) if sql else -1)
         [item] = item.children
-    if item.op != pb.OP_CONSTANT or item.value_type is not int:
+    # a kept plan pays only once for each constant, and an array would tie it to their values
+    if item.op != pb.OP_CONSTANT or item.value_type is not int or item.known is not None:
         return None
     value: int = item.value
     return value if value.bit_length() <= bits else None

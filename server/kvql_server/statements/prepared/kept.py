@@ -43,8 +43,8 @@ _PLAN_PAUSE_MAX: Final = 64
 _CREDIT_MAX, _WASTE = 64, 8
 PAIRS_MAX: Final = 1_024
 """The number of pairs that a function may read in the user's own process. For more, columns are faster."""
-_WORK_MAX: Final = 20_000
-"""On a server: the product of pairs and operators that a function may handle. This takes about a millisecond."""
+_WORK_MAX: Final = 30_000
+"""On a server: the product of pairs and operators that a function may handle. This takes one or two milliseconds."""
 _OWN_RECORDS_MAX: Final = 1_024
 SLOW_S: Final = 0.005
 BYTES_MAX: Final = 8_192
@@ -211,7 +211,8 @@ class Statement:
     def prepare(self, call: Call, changing: Sequence[int], *, is_shared: bool, is_lenient: bool = False) -> bool:
         """Make a function for ``call.request`` and others that differ in the holes ``changing``. Return whether this is
         possible. ``is_shared`` says that other requests wait while it runs."""
-        self._wait = self._pause = min(2 * self._pause, _AFTER_MAX)
+        growth = 8 if self.plans.idle and not self.variants else 2  # with a plan, there is less to gain
+        self._wait = self._pause = min(growth * self._pause, _AFTER_MAX)
         for ties in (False, True):  # GROUP BY n % 10 is valid only beside the same constant
             try:
                 made = _prepared(call, changing, ties, is_shared, is_lenient)
@@ -244,9 +245,9 @@ class _CatalogReading(Reading):
         return {key: state_of(step(self.get(SYSTEM_NAMESPACE, key))) for key in keys}
 
 
-def pairs_max(builders: Iterable[Builder], *, is_shared: bool) -> int:
-    """Return the number of pairs that a function with these expressions may read."""
-    cost = 20 + sum([builder.steps + builder.extra for builder in builders])
+def pairs_max(builders: Iterable[Builder], tables: int, *, is_shared: bool) -> int:
+    """Return the number of pairs that a function may read. Each passes through the expressions of its own table."""
+    cost = 20 + sum([builder.steps + builder.extra for builder in builders]) // max(1, tables)
     return _WORK_MAX // cost if is_shared else PAIRS_MAX
 
 
@@ -294,7 +295,7 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
                 (name, transaction.storage(name), reach, transaction.conversion(name))
                 for name, reach in transaction.names.opened.items()
             ],
-            pairs_max(builders, is_shared=is_shared),
+            pairs_max(builders, len(transaction.names.opened), is_shared=is_shared),
             frozenset[str]().union(*[builder.columns for builder in builders]),
             bool(builders) and any(column.type in (None, Type.INTERVAL) for column in code.columns or ()),
             statements.table,

@@ -151,7 +151,7 @@ class KeptPlan:
         """Return whether a new plan reads whole tables with more pairs than a function may."""
         context = self._ready.context
         sizes = [scan.table.size for scan in context.scans if scan.is_read and scan.is_whole and not scan.may_stop]
-        return sum(sizes) > pairs_max([context.builder], is_shared=is_shared)
+        return sum(sizes) > pairs_max([context.builder], len(self._ready.tables), is_shared=is_shared)
 
     async def _keep(self, transaction: Transaction, planner: Planner) -> None:
         context, constants, call = planner.context, self._constants, self._call

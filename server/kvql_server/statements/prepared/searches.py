@@ -52,7 +52,10 @@ class Searches:
         if scan.is_read and scan.table.record.indexes and scan.where.terms:
             count = partial(index_choice.expected, transaction, scan.table.namespace)
             best = index_choice.for_condition(scan.table.record, where, count)
-            self._best = (best and self._again(best)) or self._any_best
+            if best and scan.lookup and self._lookup and best.search == scan.lookup.search:
+                self._best = lambda *_: scan.lookup
+            else:
+                self._best = (best and self._again(best)) or self._any_best
             self._expected = self._count(transaction, self._best(*self._values()))
 
     def _values(self) -> list[Any]:
