@@ -50,6 +50,8 @@ _WORDS = {
         "@.s::text LIKE {text} || '%' ESCAPE '/'", "{not}@.ok", "@.{column} IS {not}NULL",
         "@.{number} IN ({int}, {int})",
         "@.{number} IN (SELECT id FROM a WHERE id = {int})",
+        "(@.up, @.m) {sign} ({int}, {int})", "(@.up, @.n, @.s) {sign} (1, {int}, {text})",
+        "(@.m {sign} {int} OR (@.m = {int} AND @.n {sign} {int}))", "(@.s, @.m) {sign} ({text}, {int})",
         "@.n + {int} > 6", "@.at {sign} (SELECT at FROM {table} WHERE id = {int})",
         "@.{number} {sign} (SELECT max(m) - {int} FROM a)",
         "@.{number} = ANY (ARRAY(SELECT m FROM a WHERE id < {int}))",

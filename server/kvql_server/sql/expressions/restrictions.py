@@ -65,6 +65,8 @@ class Written(NamedTuple):
     rules: Rules = OWN
     is_of_branches: bool = False
     """Whether it has one constant from each branch of an OR. It holds only if these are equal."""
+    then: Written | None = None
+    """For ``a <= 5`` from ``(a, b) < (5, 7)``: the comparison ``b <= 7``, which holds where ``a`` equals its end."""
 
 
 class Restriction(NamedTuple):
@@ -81,6 +83,8 @@ class Restriction(NamedTuple):
     doubted: tuple[Any, ...] = ()
     """Values that do not satisfy it, but for which the statement has a notice (``library.twins``). For a range, these
     are its ends if they must be further apart."""
+    then: Restriction | None = None
+    """See ``Written.then``."""
 
 
 class _Field(NamedTuple):
@@ -136,7 +140,8 @@ class Condition(NamedTuple):
             if node.op == pb.OP_CONSTANT:
                 reader.place(node, node.peek())
         written = [reader.either(term) if term.op == pb.OP_OR else reader.written(term) for term in terms]
-        implied = [one for term in terms if term.op == pb.OP_OR for one in reader.common_ends(term)]
+        ends = [one for one in written if one is not None and one.operator in (pb.OP_LE, pb.OP_GE)]
+        implied = [one for term in terms if term.op == pb.OP_OR for one in reader.common_ends(term, ends)]
         for term, one in zip(terms, written, strict=True):
             implied += reader.common_values(term) if term.op == pb.OP_OR and one is None else ()
         return cls(terms, written, reader.places, reader.constants, reader.computed, rules, implied)
@@ -185,19 +190,18 @@ class _Reader:
         places, cast = [at for one in found for at in one.places], [sql for one in found for sql in one.casts]
         return found[0]._replace(operator=pb.OP_IN, places=places, casts=cast)
 
-    def common_ends(self, term: Node) -> Iterator[Written]:
-        """Yield ``a >= 5`` for ``a > 5 OR (a = 5 AND b > 7)``, which is how programs ask for their next page."""
+    def common_ends(self, term: Node, ends: Sequence[Written]) -> Iterator[Written]:
+        """Yield ``a >= 5`` for ``a > 5 OR (a = 5 AND b > 7)``, which is how programs ask for their next page. ``ends``
+        hold beside the term, as in ``a >= 5 AND (a > 5 OR b > 7)``, which is a comparison of rows."""
         parts = terms_of(term, pb.OP_OR)
         if len(parts) > _ENDS_MAX:
             return
         branches = [[*filter(None, map(self.written, terms_of(part)))] for part in parts]
-        ranges = [one for branch in branches for one in branch if one.operator in _INCLUSIVE]
-        for field, end in dict.fromkeys([(one.field, _INCLUSIVE[one.operator]) for one in ranges]):
-            found = [one for branch in branches if (one := _ending(branch, field, end))]
-            if len(found) == len(branches) and len({tuple(one.casts) for one in found}) == 1:
-                places = [one.places[0] for one in found]
-                cast = [sql for one in found for sql in one.casts]
-                yield found[0]._replace(operator=end, places=places, casts=cast, is_of_branches=True)
+        yield from _row_ends(branches)
+        for end in ends[:_ENDS_MAX]:
+            if any(one.field == end.field for branch in branches for one in branch):
+                found = _row_ends([[*branch, end] for branch in branches])
+                yield from [one for one in found if one.then is not None and one.field == end.field]
 
     def written(self, term: Node) -> Written | None:
         step, op, children = term.step, term.op, term.children
@@ -257,6 +261,26 @@ class _Reader:
         self.computed[result] = item.known
         self.place(result, item.known.peek())
         return result, None
+
+
+def _row_ends(branches: Sequence[Sequence[Written]]) -> Iterator[Written]:
+    """Yield the ends that all branches have, each with that of a second column in the branches that reach it."""
+    for first in _common_ends(branches):
+        strict = pb.OP_LT if first.operator == pb.OP_LE else pb.OP_GT
+        endings = [_ending(branch, first.field, first.operator) for branch in branches]
+        tied = [branch for branch, one in zip(branches, endings, strict=True) if one and one.operator != strict]
+        others = [one for one in _common_ends(tied) if one.field != first.field and one.operator == first.operator]
+        yield first._replace(then=next((one for one in others if len(one.field.type.stored) == 1), None))
+
+
+def _common_ends(branches: Sequence[Sequence[Written]]) -> Iterator[Written]:
+    ranges = [one for branch in branches for one in branch if one.operator in _INCLUSIVE]
+    for field, end in dict.fromkeys([(one.field, _INCLUSIVE[one.operator]) for one in ranges]):
+        found = [one for branch in branches if (one := _ending(branch, field, end))]
+        if len(found) == len(branches) and len({tuple(one.casts) for one in found}) == 1:
+            places = [one.places[0] for one in found]
+            cast = [sql for one in found for sql in one.casts]
+            yield found[0]._replace(operator=end, places=places, casts=cast, is_of_branches=True)
 
 
 def _ending(branch: Sequence[Written], field: _Field, end: int) -> Written | None:
@@ -459,6 +483,9 @@ def restricted(written: Written, constants: Sequence[Any]) -> list[Restriction]:
         low, high = [one[:10] if twins.time_of(one) else None for one in (values[0], values[-1])]
         ends = low or values[0], high + "U" if high else values[-1]  # these include all texts of the day
         return [Restriction(field.path, op, tuple(values), written, doubted=ends)]
+    if written.then is not None and not has_twins:
+        then = next(iter(restricted(written.then, constants)), None)
+        return [Restriction(field.path, op, tuple(values), written, then=then)]
     if op in _RANGES or (op == pb.OP_STARTS_WITH and values[0] and type(values[0]) is str):
         return [Restriction(field.path, op, tuple(values), written)]
     return []

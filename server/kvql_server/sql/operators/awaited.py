@@ -36,7 +36,7 @@ class Awaited:
             scan.found = []
             return
         own, start = scan.where, len(scan.where.constants)
-        moved = [one._replace(places=[start + at for at in one.places]) for one in self._comparisons]
+        moved = [_moved(one, start) for one in self._comparisons]
         where = own._replace(constants=[*own.constants, *values], implied=[*own.implied, *moved])
         record, namespace, transaction = scan.table.record, scan.table.namespace, scan.context.transaction
         if scan.lookup is not None and scan.ordered_by is not None:
@@ -57,6 +57,11 @@ class Awaited:
                 return None
             raise
         return row
+
+
+def _moved(comparison: Written, start: int) -> Written:
+    then = comparison.then and _moved(comparison.then, start)
+    return comparison._replace(places=[start + at for at in comparison.places], then=then)
 
 
 def _is_never_true(comparison: Written, values: Sequence[Any]) -> bool:

@@ -55,9 +55,10 @@ class Walk:
         assert whole is not None
         [(start, end)] = ranges = list(whole.search.ranges)
         nulls = []
-        if self._nulls != "in order" and whole.others is None:  # otherwise a comparison has left out NULL
-            nulls = [(start, start + AFTER_NULL)] if self._nulls == "first" else []
-            start += AFTER_NULL
+        after_nulls = PART.join([*start.split(PART)[: whole.equal], AFTER_NULL])
+        if self._nulls != "in order" and start < after_nulls:  # otherwise a comparison has left out NULL
+            nulls = [(start, after_nulls)] if self._nulls == "first" else []
+            start = after_nulls
             ranges = [(start, end)] if self._nulls == "unwanted" else ranges
         order = whole.search.order
         found = await table.search(Search(whole.declared, ((start, end),), count, order), scan.work, is_guarded=False)

@@ -68,9 +68,9 @@ class Variants:
     def question(self, flow: Flow, rows: Subquery, outer: Sequence[Slot]) -> Question | None:
         """Return a subquery with only those of ``rows`` that decide IN for each row of ``flow``."""
         context, nodes = self._context, self._context.nodes
-        column = self._values[0]
         if rows.sought is None or not (outer or rows.last.size > tables.ROWS_FEW):
             return None
+        column = self._values[0]
         [value] = flow.slots([rows.sought])
         found = rows.sought.field
         may_be_null = flow.group_slots is not None or not (found and found.declared and found.declared.not_null)

@@ -218,7 +218,9 @@ def repeated(record: Namespace, where: Condition, lookup: Lookup, ordering: Orde
         made = _lookup(index, equal, rest) if prod(map(len, equal)) <= most else None
         if made is None:
             raise Unusual
-        return made if order == "all" else Lookup(index, Search(*made.search[:3], order), made.others, count)
+        return (
+            made if order == "all" else Lookup(index, Search(*made.search[:3], order), made.others, count, lookup.tied)
+        )
 
     return _for_plain(lookup, used, record, again)
 
@@ -256,7 +258,7 @@ def _for_plain(
             before += index_terms.part(constants[at]) + PART
         if not ends:
             span = entries_of(before[:-1]) if count == len(index.paths) else (before, before[:-1] + until)
-            return Lookup(index, Search(index, (span,), FOUND_MAX, order), None, count)
+            return Lookup(index, Search(index, (span,), FOUND_MAX, order), None, count, lookup.tied)
         start, end = kinds = _PLAIN_KINDS[kind := type(constants[ends[0][1]])]
         for operator, low, high in ends:
             if not type(constants[low]) is type(constants[high]) is kind:
@@ -264,7 +266,9 @@ def _for_plain(
             span = _between(operator, constants[low], constants[high])
             start, end = max(start, span[0]), min(end, span[1])
         others = _others(index, (before,), *kinds) if has_others else None
-        return Lookup(index, Search(index, ((before + start, before + end),), FOUND_MAX, order), others, count)
+        return Lookup(
+            index, Search(index, ((before + start, before + end),), FOUND_MAX, order), others, count, lookup.tied
+        )
 
     return plain
 
@@ -347,6 +351,7 @@ def _lookup(index: Index, equal: Sequence[Sequence[str]], rest: Sequence[Restric
     first = type(rest[0].constants[0])
     rest = [r for r in rest if not r.allows_others] or [r for r in rest if type(r.constants[0]) is first]
     bounds = [_bounds(one) for one in rest]
+    bounds += [_row_bounds(one) for one in rest if one.then and one.then.path in index.paths[len(equal) + 1 :][:1]]
     start, end = max([low for low, _ in bounds]), min([high for _, high in bounds])
     kinds = _kinds(index_terms.part(rest[0].constants[0])[0])
     if kinds is None:
@@ -384,6 +389,21 @@ def _bounds(restriction: Restriction) -> tuple[str, str]:
     if operator == pb.OP_STARTS_WITH:
         return index_terms.prefix_range(constants[0])
     return _between(operator, constants[0], constants[-1])
+
+
+def _row_bounds(restriction: Restriction) -> tuple[str, str]:
+    """Return the range for a comparison of rows, whose second field is the next one in the index."""
+    (start, end), then = _bounds(restriction), restriction.then
+    first = index_terms.part(restriction.constants[0])
+    if (
+        then is None
+        or then.allows_others
+        or not is_ordered(first)
+        or not is_ordered(index_terms.part(then.constants[0]))
+    ):
+        return start, end
+    low, high = _bounds(then)
+    return (start, first + PART + high) if restriction.operator == pb.OP_LE else (first + PART + low, end)
 
 
 def _between(operator: int, first: Any, last: Any) -> tuple[str, str]:

@@ -47,6 +47,8 @@ QUERIES = (
     "SELECT id FROM posts WHERE (author, at) IN (SELECT id, seen FROM users WHERE id = 7)",
     "SELECT id FROM users WHERE name::text LIKE 'user39%' ESCAPE '/' ORDER BY id LIMIT 5",
     "SELECT id FROM users WHERE staff",
+    "SELECT id FROM posts WHERE (author, at) < (1, 300) ORDER BY author DESC, at DESC LIMIT 5",
+    "SELECT id FROM posts WHERE author > 1 OR (author = 1 AND at >= 900) ORDER BY author, at LIMIT 5",
     f"SELECT count(*) FROM posts WHERE id IN ({', '.join(map(str, range(1190, 2400)))})",
     f"SELECT id FROM posts WHERE (reply, at) IN ({', '.join([f'({n}, {n * 7 + 7})' for n in range(1, 40)])})",
     "WITH RECURSIVE r AS (SELECT id AS root, id FROM posts WHERE id = 7 UNION ALL SELECT root, p.id FROM r JOIN posts p"

@@ -131,6 +131,8 @@ def test_a_query_is_planned_until_its_constants_have_changed(con, plannings, tex
         "SELECT id FROM pets WHERE name > (SELECT name FROM pets WHERE id = $1) ORDER BY name LIMIT 2",
         "SELECT id FROM owners WHERE id + 0 < 5 AND id IN (SELECT owner FROM pets WHERE id + 0 > 26 + $1)",
         "SELECT id FROM named WHERE name = 'hidden' || $1",
+        "SELECT owner, count(*) FROM pets WHERE owner >= $1 GROUP BY owner ORDER BY owner LIMIT 2",
+        "SELECT id FROM owners o WHERE EXISTS (SELECT FROM pets WHERE owner = o.id AND id + 0 > 26 + $1)",
     ],
 )
 def test_a_plan_that_stops_early_is_kept(con, plannings, monkeypatch, text):
