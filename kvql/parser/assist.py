@@ -37,6 +37,7 @@ _KINDS: Final = {
     "QUALIFIED_TYPE": "name",
     "DOLLAR_STRING": "text", "QUALIFIED": "name", "BRACKETED": "name", "_SCHEMA": "name", "SIGNED_INT": "number",
     "TILDE": "operator", "_ARROW": "operator", "OPERATOR_SIGNS": "operator", "LOOSE_SIGNS": "punctuation",
+    "COMPRESSOR": "keyword",
 }  # fmt: skip
 _WORDS: Final = {"pattern": "text", "target": "name"}
 """The kinds of the words without quotes that are not keys, by their rules."""

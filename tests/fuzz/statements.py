@@ -49,6 +49,7 @@ SAMPLES: dict[str, list[str]] = {
     "CONCAT": ["||", "->", "->>", "#>", "#>>", "#-", "@>", "<@", "?", "?|", "&&", "&", "<<"],
     "MATCH_OP": ["~", "!~*", "^=", "~~", "!~~*"],
     "OPERATOR_SIGNS": ["~", "=", "+", "||", "<->"],
+    "COMPRESSOR": ["pglz", "lz4", "DEFAULT"],
     "LOOSE_SIGNS": ["(", ")", ",", ".", "10", "="],
     "_SCHEMA": ["pg_catalog."],
     "QUALIFIED_TYPE": ["pg_catalog.int4", 'shop."Mood"'],

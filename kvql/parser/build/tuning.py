@@ -24,7 +24,7 @@ _OF_INDEXES: Final = (
 )  # fmt: skip
 _OF_VIEWS: Final = ("check_option", "security_barrier", "security_invoker")
 _OF_COLUMNS: Final = ("n_distinct", "n_distinct_inherited")
-_STORAGES: Final = ("PLAIN", "EXTERNAL", "EXTENDED", "MAIN", "PGLZ", "LZ4", "DEFAULT")
+_STORAGES: Final = ("PLAIN", "EXTERNAL", "EXTENDED", "MAIN")
 
 
 class Options(NamedTuple):
@@ -177,15 +177,16 @@ def set_statistics(target: int, *, span: Span) -> Alteration:
     return _tune(f"SET STATISTICS {target}", span=span)
 
 
-def set_storage(word: str, value: Name, *, span: Span) -> Alteration:
+def set_storage(value: Name, *, span: Span) -> Alteration:
     if value.text.upper() not in _STORAGES:
         raise errors.error(errors.INVALID, f'invalid storage type "{value.text[:40]}"', span=value.span)
-    return _tune(f"SET {word.upper()} {value.text.upper()}", span=span)
+    return _tune(f"SET STORAGE {value.text.upper()}", span=span)
 
 
 BUILDERS: Final[dict[str, Any]] = {
     "trait_compression": _no_trait,
     "trait_tablespace": _no_trait,
+    "set_compression": partial(_tune_with, "SET COMPRESSION"),
     "set_without": partial(_tune_with, "SET WITHOUT"),
     "replica_identity": partial(_tune_with, "REPLICA IDENTITY"),
     "cluster_on": partial(_by_index, "CLUSTER ON"),

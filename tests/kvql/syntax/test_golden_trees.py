@@ -101,6 +101,7 @@ def differences(tree, request):
         yield "usage", used, seen
     command = request.WhichOneof("command")
     is_other = isinstance(tree, WITHOUT_TABLES) or getattr(tree, "kind", "") in ("SCHEMA", "TYPE")
+    is_other |= bool(getattr(tree, "absent", ""))
     if COMMANDS[command].writes and not used.writes and not is_other:
         yield "writes nothing", command
 
