@@ -1,6 +1,9 @@
 -- What applications send when they connect, migrate and read the catalog. Each line is one statement.
 CREATE EXTENSION IF NOT EXISTS "uuid-ossp" WITH SCHEMA public
 CREATE EXTENSION pgcrypto CASCADE
+CREATE EXTENSION pg_trgm
+CREATE EXTENSION btree_gin
+CREATE EXTENSION btree_gist
 CREATE EXTENSION IF NOT EXISTS "plpgsql"
 COMMENT ON EXTENSION pgcrypto IS 'hashes'
 CREATE EXTENSION absent
