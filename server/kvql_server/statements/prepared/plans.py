@@ -43,6 +43,8 @@ _HANDLED: Final = Handled(
 )
 _PLAN_BYTES, _STEP_BYTES, _KNOWN_BYTES = 16_384, 2_560, 320
 """The estimated memory of a plan, of each step that it has translated, and of each value that it computes again."""
+_ROW_PAIRS: Final = 4
+"""On a server, a usual row counts as so many pairs, because of its length."""
 _SIZE_SLACK: Final = 32
 """The number of rows by which a source may grow or shrink, besides a factor of two."""
 _KNOWNS_PER_STEP: Final = 8
@@ -151,7 +153,8 @@ class KeptPlan:
         """Return whether a new plan reads whole tables with more pairs than a function may."""
         context = self._ready.context
         sizes = [scan.table.size for scan in context.scans if scan.is_read and scan.is_whole and not scan.may_stop]
-        return sum(sizes) > pairs_max([context.builder], len(self._ready.tables), is_shared=is_shared)
+        weight = _ROW_PAIRS if is_shared else 1
+        return weight * sum(sizes) > pairs_max([context.builder], len(self._ready.tables), is_shared=is_shared)
 
     async def _keep(self, transaction: Transaction, planner: Planner) -> None:
         context, constants, call = planner.context, self._constants, self._call
