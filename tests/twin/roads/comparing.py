@@ -130,7 +130,7 @@ def _contents(door, after: int) -> dict[str, Outcome]:
         table = ".".join([f'"{part}"' for part in name.split(".")])
         found[f"the pairs of {name}"] = door.look(Sent(f"{_PAIRS} {table}"))
         found[f"the history of {name}"] = door.look(
-            Sent(f"{_PAIRS} HISTORY OF {table} WHERE key.event <> 'expire' ORDER BY key.revision, 1")
+            Sent(f"{_PAIRS} HISTORY OF {table} WHERE key.event <> 'EXPIRE' ORDER BY key.revision, 1")
         )
     commits = door.connection.execute("SHOW HISTORY WHERE revision > ? LIMIT 100000", [after]).fetchall()
     found["SHOW HISTORY"] = {"rows": [repr((*row[3:5], _texts(row[5]))) for row in reversed(commits) if row[5]]}
