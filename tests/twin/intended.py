@@ -94,7 +94,12 @@ def _name_of_type(case: Case, difference: Difference) -> bool:
 
 
 def _zero_in_array(case: Case, difference: Difference) -> bool:
+    """The zero is an item of an array, or the statement has an array of floats from which it can be taken."""
+    has_array = any(node.type in ("float4[]", "float8[]") for node in tree.walk(case.sql))
+
     def change(cell: str, type: str) -> str:
+        if has_array and type in ("float4", "float8") and cell == "-0":
+            return "0"
         return re.sub(r"(?<=[{,])-0(?=[,}])", "0", cell) if type in ("float4[]", "float8[]") else cell
 
     return _same_after(case, difference, change)

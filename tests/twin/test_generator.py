@@ -154,6 +154,12 @@ def test_the_other_intended_differences_are_narrow(label, expected, excused, wro
         assert bool(intended.entry_for(case, made)) == (found is excused)
 
 
+def test_a_zero_may_lose_its_sign_only_through_an_array():
+    answers = answer("float8", "-0"), answer("float8", "0")
+    assert intended.entry_for(*difference(*answers, inner_type="float8[]"))
+    assert not intended.entry_for(*difference(*answers, inner_type="float8"))
+
+
 @pytest.mark.parametrize("entry", intended.ENTRIES, ids=lambda entry: entry.words)
 def test_each_intended_difference_has_its_rule_in_the_manual(entry):
     manual = "".join(path.read_text(encoding="utf-8") for path in (ROOT / "docs/reference").glob("*.md"))

@@ -13,6 +13,8 @@ from kvql.parser import build
 from kvql.parser.build import Builder, expressions, literals, queries, sessions
 from kvql.span import Span
 
+_INTERVAL_FIELDS: Final = ("year", "month", "day", "hour", "minute", "second")
+
 
 def _lower(word: str) -> str:
     """Fold a name as PostgreSQL does: only the letters of ASCII."""
@@ -108,6 +110,19 @@ def interval_in(string: str, unit: str, digits: str = "", *, span: Span) -> ast.
         )
     cast = literals.typed_text("interval", f"{string[:-1]} {unit.lower()}'", span=span)
     return changed(cast, type=changed(cast.type, arguments=(int(digits),))) if digits else cast
+
+
+def labelled(expression: ast.Expression, label: ast.Name, *, span: Span) -> ast.Item:
+    """Refuse ``x::interval hour``. In PostgreSQL, the last word belongs to the type, and changes the value."""
+    is_bare = label.span is not None and label.span.end - label.span.start == len(label.text)
+    whole = expression.span
+    if is_bare and label.text in _INTERVAL_FIELDS and whole is not None and whole.start == span.start:
+        last = queries.last_type(expression, whole.end)
+        if last == ast.TypeName("interval") and last.span and last.span.end - last.span.start == len(last.name):
+            message = f"the type interval {label.text} is not supported"
+            hint = f"write date_trunc('{label.text}', …) to drop the smaller fields, or AS {label.text} for a name"
+            raise errors.error(errors.NOT_SUPPORTED, message, hint=hint, span=label.span)
+    return queries.labelled(expression, label, span=span)
 
 
 def zoned_timestamp(zone: bool, string: str, *, span: Span) -> ast.Cast:

@@ -74,14 +74,14 @@ _MISTAKES: Final = {
 
 def unlabelled(expression: Expression, *, span: Span) -> Item:
     """Make an item from an expression alone. In ``x::int array``, the last word is a label after all."""
-    last = _last_type(expression, span.end)
+    last = last_type(expression, span.end)
     if last is None or not isinstance(name := last.name, ArrayOrLabel):
         return _item(expression, None, span)
     label = Name(name.word, span=Span(span.end - len(name.word), span.end))
     return _item(replaced(expression, ast.TypeName, lambda one: name.item if one is last else one), label, span)
 
 
-def _last_type(expression: Expression, end: int) -> ast.TypeName | None:
+def last_type(expression: Expression, end: int) -> ast.TypeName | None:
     """Return the type of the cast that ends at ``end``, if there is one."""
     waiting: list[Any] = [] if type(expression) is ast.Column else [expression]
     for one in waiting:  # the list grows

@@ -23,6 +23,8 @@ AS_WRITTEN, OR_FIELD = 1 << 13, 1 << 14
 QUOTED: Final = 1 << 16
 OF_ROW: Final = 1 << 15
 """The planner sets this flag on the JSON object that stands for a whole row."""
+AS_NAME: Final = 1 << 17
+"""The planner sets this flag on a call of ``to_jsonb`` whose result is the name of a member."""
 
 DEPTH_MAX: Final = 40
 """The maximum number of nested brackets in generated Python code. An operand that reaches it becomes a function of its

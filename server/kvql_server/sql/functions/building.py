@@ -40,7 +40,7 @@ from kvql_server.sql.expressions.library.signatures import (
     or_null,
 )
 from kvql_server.sql.expressions.postgres.calls import Plain
-from kvql_server.sql.expressions.postgres.conversions import JSONB, computed, for_json, marked, sql_of
+from kvql_server.sql.expressions.postgres.conversions import JSONB, as_text, computed, for_json, marked, sql_of
 from kvql_server.sql.expressions.postgres.jsons import as_item
 from kvql_server.sql.functions.documents import JSONB_RESULT, define_json, items_in, to_json
 
@@ -110,6 +110,13 @@ def build_object(*values: Any) -> Json:
     return arrays.object_of(pieces)
 
 
+def _of_members(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    """Translate ``jsonb_build_object``. A float that is a name is spelt as in a cast to a text."""
+    operands = [*operands]
+    operands[::2] = [as_text(builder, item) if item.types == {Type.FLOAT} else item for item in operands[::2]]
+    return _of_json(builder, name, operands, plain)
+
+
 _JSONB_BUILD_OBJECT: Final = define(
     "jsonb_build_object",
     [Signature([or_null(VALUE)], JSONB_RESULT, build_object, optional=1, repeats=True)],
@@ -120,7 +127,7 @@ _JSONB_BUILD_OBJECT: Final = define(
     ),
     growth=2,
     takes_source=True,
-    postgres=_of_json,
+    postgres=_of_members,
 )
 define_json(_JSONB_BUILD_OBJECT)
 

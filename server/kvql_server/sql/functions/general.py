@@ -11,7 +11,7 @@ from kvql.values import Type, type_of
 from kvql.values.sql_types import OF_STORED, SQL_TYPES
 from kvql_server.sql.expressions import branches, calls, comparands, conditions, own_order
 from kvql_server.sql.expressions.items import PIECE, WIDE, Item, deepest
-from kvql_server.sql.expressions.library import implicit
+from kvql_server.sql.expressions.library import casts, implicit
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
 from kvql_server.sql.expressions.library.operand_types import united
 from kvql_server.sql.expressions.library.operators import equal
@@ -81,6 +81,14 @@ def _unless_equal(builder: Builder, name: str, operands: list[Item], plain: Plai
     if own.stored is not sql.stored:  # there is no operator for an exact number and a wider kind
         sql = conversions.FLOAT8 if sql.stored is Type.FLOAT else sql
         return marked(plain([conversions.cast(builder, value, sql), other_value]), sql)
+    if own.category == "D" and value is not operands[0]:
+        # a cast back from the moment would move a time that the clocks skip
+        to_moment = casts.between(own, conversions.MOMENT, builder.rules)
+
+        def compute(time: Any, moment: Any) -> Any:
+            return None if time is None or equal(to_moment(time), moment) else time
+
+        return conversions.computed_with_null(builder, compute, own, operands[0], other_value)
     result = marked(plain([value, other_value]), sql_of(value))
     return result if value is operands[0] else conversions.cast(builder, result, own)
 

@@ -193,6 +193,27 @@ def width_bucket(number: Any, low: Any, high: Any, count: int) -> int:
     return _integer(max(0, min(count + 1, math.floor((at - start) / (end - start) * count) + 1)))
 
 
+def _bucket_of_floats(number: float, low: float, high: float, count: int) -> int:
+    """Round each step, as PostgreSQL does. So 0.29 lies in bucket 29 of 100, because the float is a little less."""
+    exact = width_bucket(number, low, high, count)
+    if not 0 < exact <= count:
+        return exact
+    scaled = count * (number - low)
+    width = high - low
+    return int(scaled / width + 1) if math.isfinite(scaled) and math.isfinite(width) else exact
+
+
+def _buckets(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    """Translate ``width_bucket``. PostgreSQL takes integers as floats, too, but only bounds of 64 bits show that."""
+    number, low, high, count = map(sql_of, operands)
+    stored = {number.stored, low.stored, high.stored}
+    is_wide = stored == {Type.INTEGER} and "int8" in (low.name, high.name)
+    if not (is_wide or Type.FLOAT in stored) or not stored.issubset(NUMBERS) or count.stored is not Type.INTEGER:
+        return marked(plain(operands), INT4)
+    floats = [cast(builder, item, FLOAT8) for item in operands[:3]]
+    return computed(builder, _bucket_of_floats, INT4, *floats, operands[3])
+
+
 define(
     "width_bucket",
     [Signature([NUMBER, NUMBER, NUMBER, INTEGER], Type.INTEGER, width_bucket)],
@@ -203,6 +224,7 @@ define(
         ["width_bucket(35, 0, 100, 10)"],
     ),
     kernel="WIDTH_BUCKET",
+    postgres=_buckets,
 )
 
 
@@ -239,7 +261,7 @@ def _whole(of_float: Callable[[float], int], rounding: str, parameter: Parameter
 
 define(
     "round",
-    [_whole(round, ROUND_HALF_UP), Signature([_AS_DECIMAL, INTEGER], Type.DECIMAL, _rounded)],
+    [_whole(round, ROUND_HALF_UP, _ANY_NUMBER), Signature([_AS_DECIMAL, INTEGER], Type.DECIMAL, _rounded)],
     _help(
         "round(x [, digits])",
         "Rounds to a whole number, or to this many digits after the point. Halves are rounded away from zero, and "

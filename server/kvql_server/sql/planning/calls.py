@@ -19,6 +19,7 @@ from kvql_server.engines.peers import Grouping
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.calls import unknown
 from kvql_server.sql.expressions.items import (
+    AS_NAME,
     DESCENDING,
     DISTINCT,
     FILTER,
@@ -318,7 +319,9 @@ def _parts(flow: Flow, node: Node) -> tuple[list[Node], Node | None, list[Node]]
         arguments[0], arguments[2] = _of_one_type(flow, arguments[0], arguments[2])
     if flow.context.dialect.resolves_overloads and isinstance(function, functions.Aggregate) and function.makes_json:
         # this gives times their spelling in JSON
-        arguments = [nodes.operator(pb.OP_CALL, [one], "to_jsonb") for one in arguments]
+        *names, value = arguments
+        arguments = [nodes.operator(pb.OP_CALL, [one], "to_jsonb", flags=AS_NAME) for one in names]
+        arguments.append(nodes.operator(pb.OP_CALL, [value], "to_jsonb"))
     if condition is not None:  # an argument must not be computed, and fail, in a row that the condition leaves out
         if condition.contains & VOLATILE:
             flow.slots([condition])  # it is read several times
@@ -448,7 +451,7 @@ def _with_equal_form(flow: Flow, node: Node, argument: Slot) -> functions.Aggreg
         return None
     convert = implicit.equal_form(argument.type, builder.rules)
     if function.makes_json:  # the argument is JSON already, and has the value as an array would
-        sql = builder.translate(flow.lowered(node.children[0])).type.sql
+        sql = builder.translate(flow.lowered(node.children[0])).type.compared_as
         convert = None if sql is None else record_of(sql, builder.rules).equal_item
     if convert is None:
         return None

@@ -85,3 +85,7 @@ def test_an_escaped_quote_marks_a_part_only_on_this_port(con):
     assert con.execute(text).fetchone() == (True, True, None, None)
     with kvql.connect(":memory:") as own:
         assert own.execute(text).fetchone() == (False, True, None, None)
+
+
+def test_round_takes_a_parameter_as_a_float(con):
+    assert con.execute("SELECT round(%s)::text", ["2.5"]).fetchone() == ("2",)

@@ -84,7 +84,7 @@ def equal_form(operand: OperandType, rules: Rules) -> Conversion | None:
 
     A ``char`` can carry its padding. Inside an array or a row, an interval is a text, and PostgreSQL's rules spell one
     day and 24 hours differently."""
-    sql = operand.sql
+    sql = operand.compared_as
     if sql is None or sql.stored not in (Type.JSON, Type.TEXT) or rules.dialect.folds_intervals:
         return None
     return types.of(sql, rules).equal_item

@@ -67,6 +67,8 @@ class OperandType:
     """For a constant: the type of its value, if its expression allows others too."""
     times: tuple[str, str, str] | None = None
     """For a column of a file whose texts are times: the fields of its ``date_texts.TimeForm``."""
+    fields: tuple[SqlType, ...] = ()
+    """For the whole row of a source: the types of its columns, if equal rows can have different texts."""
 
     @property
     def has_labels(self) -> bool:
@@ -95,6 +97,11 @@ class OperandType:
             return SQL_TYPES["date" if self.origin is Origin.DATE else "timestamp"]
         is_number = bool(stored) and stored - FRACTIONS <= {Type.INTEGER}
         return OF_STORED[max(stored)] if len(stored) == 1 or is_number else None
+
+    @property
+    def compared_as(self) -> SqlType | None:
+        """The type that decides which values are equal. That of a whole row is ``record``, although it is JSON."""
+        return SQL_TYPES["record"]._replace(fields=self.fields) if self.fields else self.sql
 
     def column(self, name: str) -> ResultColumn:
         """Return the column of a result that has this type."""
@@ -200,4 +207,5 @@ def united(each: Iterable[OperandType]) -> OperandType:
         origin = Origin.PLAIN
     declared = common(distinct) if any(one.declared is not None for one in distinct) else None
     actual = distinct[0].actual if len(distinct) == 1 else None
-    return OperandType(stored, origin, declared, actual, times.pop() if len(times) == 1 else None)
+    fields = distinct[0].fields if len(distinct) == 1 else ()
+    return OperandType(stored, origin, declared, actual, times.pop() if len(times) == 1 else None, fields)

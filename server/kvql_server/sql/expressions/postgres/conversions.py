@@ -140,8 +140,8 @@ def _has_open_type(item: Item, sql: SqlType) -> bool:
     return is_quoted(item) or (item.is_given and bool(sql.element_oid) and sql_of(item).name == "_text")
 
 
-def comparable(builder: Builder, operands: Sequence[Item], *, is_list: bool = False) -> list[Item]:
-    """Convert the operands of an operator that compares its first one with each other. ``is_list`` is true for IN."""
+def with_typed_constants(builder: Builder, operands: Sequence[Item], *, is_list: bool = False) -> list[Item]:
+    """Give the constants among the operands of ``comparable`` the types of their places."""
     sql = common(operands)
     if sql.category == "D" and not is_quoted(operands[0]):
         sql = sql_of(operands[0])
@@ -149,7 +149,19 @@ def comparable(builder: Builder, operands: Sequence[Item], *, is_list: bool = Fa
     constants = [item for item in others if item.is_constant]
     if is_list and len(constants) > 1:  # PostgreSQL makes them an array of one type
         sql = common([subject, *constants])
-        others = [placed(builder, item, sql) if item.is_constant else item for item in others]
+        others = [_listed(builder, item, sql) if item.is_constant else item for item in others]
+    return [subject, *others]
+
+
+def _listed(builder: Builder, constant: Item, sql: SqlType) -> Item:
+    item = placed(builder, constant, sql)
+    return marked(item, sql) if (sql_of(item).name, sql.name) == ("bpchar", "varchar") else item
+
+
+def comparable(builder: Builder, operands: Sequence[Item], *, is_list: bool = False) -> list[Item]:
+    """Convert the operands of an operator that compares its first one with each other. ``is_list`` is true for IN."""
+    subject, *others = with_typed_constants(builder, operands, is_list=is_list)
+    constants = [item for item in others if item.is_constant]
     if sql_of(subject).name == implicit.REAL.name and not subject.is_constant and len(constants) == len(others):
         return [subject, *[_beside_real(builder, item) for item in others]]
     if len(others) == 1 and sql_of(others[0]).name == implicit.REAL.name and subject.is_constant and not constants:

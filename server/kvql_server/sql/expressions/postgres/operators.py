@@ -17,7 +17,16 @@ from kvql.values.sql_types import SQL_TYPES, VECTORS, SqlType, find, named, spel
 from kvql.values.times import difference
 from kvql_server.sql.expressions import comparands, conditions
 from kvql_server.sql.expressions.calls import call
-from kvql_server.sql.expressions.items import AS_WRITTEN, HAS_ELSE, HAS_OPERAND, NEGATED, OF_ROW, OR_FIELD, Item
+from kvql_server.sql.expressions.items import (
+    AS_NAME,
+    AS_WRITTEN,
+    HAS_ELSE,
+    HAS_OPERAND,
+    NEGATED,
+    OF_ROW,
+    OR_FIELD,
+    Item,
+)
 from kvql_server.sql.expressions.library import (
     arrays,
     functions,
@@ -65,6 +74,7 @@ from kvql_server.sql.expressions.postgres.conversions import (
     sql_of,
     trimmed,
     typed_null,
+    with_typed_constants,
 )
 
 if TYPE_CHECKING:
@@ -105,6 +115,8 @@ def translated(builder: Builder, step: pb.Step, name: str, operands: list[Item],
     elif step.op == pb.OP_CALL and name == "array_slice" and len(operands) == 3 and subscripts.is_array(operands[0]):
         array, first, last = operands
         item = subscripts.translated(builder, array, first, last, continues=bool(step.flags & AS_WRITTEN))
+    elif step.op == pb.OP_CALL and step.flags & AS_NAME and operands and operands[0].types == {Type.FLOAT}:
+        item = as_text(builder, operands[0])
     elif step.op == pb.OP_CALL:
         item = calls.translated(builder, name.lower(), operands, own)
     elif step.op == pb.OP_CAST and all(one.kind is int for one in operands[1:]):
@@ -168,7 +180,50 @@ def _compared(builder: Builder, operands: list[Item], sign: str = "=", *, is_lis
 
 
 def _comparison(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
-    return plain(_compared(builder, operands, _COMPARISONS[step.op], is_list=step.op == pb.OP_IN))
+    is_list = step.op == pb.OP_IN
+    if not _needs_two_forms(builder, operands, is_list=is_list):
+        return plain(_compared(builder, operands, _COMPARISONS[step.op], is_list=is_list))
+    subject, *others = with_typed_constants(builder, operands, is_list=is_list)
+    is_negated = bool(step.flags & NEGATED)
+    if is_list:
+        groups: dict[SqlType | None, list[Item]] = {}
+        for item in others:
+            groups.setdefault(implicit.to_compare(subject.type, item.type, builder.rules), []).append(item)
+        parts = [plain(comparable(builder, [subject, *items])) for items in groups.values()]
+    else:
+        signs = (pb.OP_LT, pb.OP_GT) if is_negated else (pb.OP_GE, pb.OP_LE)
+        parts = [_pair(builder, op, subject, bound) for op, bound in zip(signs, others, strict=True)]
+    return computed_with_null(builder, partial(_decided_by, is_list is not is_negated), BOOL, *parts)
+
+
+def _needs_two_forms(builder: Builder, operands: list[Item], *, is_list: bool = False) -> bool:
+    """Return whether the first operand is cast for some of the others, and must stay as it is for the rest. So a
+    ``varchar`` loses its last spaces beside a ``char``, but not beside a ``text``."""
+    if len(operands) < 3 or (is_list and all(item.is_constant for item in operands[1:])):
+        return False
+    own = sql_of(operands[0])
+    if own.category not in "DNS" or own.stored is Type.FLOAT:
+        return False
+    typed = [item for item in operands[1:] if item.types and not is_quoted(item)]
+    if any(sql_of(item).category != own.category for item in typed):
+        return False
+    if not any(implicit.to_compare(operands[0].type, item.type, builder.rules) for item in typed):
+        return False
+    subject, *others = with_typed_constants(builder, operands, is_list=is_list)
+    return len({compared_with(builder, subject, item) is subject for item in others if item.types}) > 1
+
+
+def _pair(builder: Builder, op: pb.Op.ValueType, left: Item, right: Item) -> Item:
+    """Translate one of the comparisons that an operator consists of."""
+    builder.is_special = True
+    return conditions.HANDLERS[op](builder, pb.Step(op=op), comparable(builder, [left, right]))
+
+
+def _decided_by(deciding: bool, *truths: bool | None) -> bool | None:
+    """Compute OR if TRUE decides, and AND if FALSE does."""
+    if deciding in truths:
+        return deciding
+    return None if None in truths else not deciding
 
 
 def _quantified(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
@@ -249,9 +304,23 @@ def _case(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -
     results, sql = alike(builder, [*operands[end:], *operands[start + 1 : end : 2]], "CASE")
     results = [*results[len(operands) - end :], *results[: len(operands) - end]]  # ELSE counts first for the type
     tests = [*operands[:start], *operands[start:end:2]]
-    tests = _compared(builder, tests) if start else [placed(builder, item, BOOL) for item in tests]
+    if start and _is_column(tests[0]) and _needs_two_forms(builder, tests):
+        subject, *others = with_typed_constants(builder, tests)
+        tests = [builder.constant(True), *[_pair(builder, pb.OP_EQ, subject, item) for item in others]]
+    else:
+        tests = _compared(builder, tests) if start else [placed(builder, item, BOOL) for item in tests]
     branches = [item for both in zip(tests[start:], results, strict=False) for item in both]
-    return marked(plain([*tests[:start], *branches, *results[step.arity :]]), sql)
+    item = marked(plain([*tests[:start], *branches, *results[step.arity :]]), sql)
+    return _as_row(item, results[0].type.fields) if len(results) == 1 else item  # the row of an outer join
+
+
+def _is_column(item: Item) -> bool:
+    """Return whether an operand is only read, so that doing this twice has no effect."""
+    return item.location is not None or (bool(item.code) and "(" not in item.code)
+
+
+def _as_row(item: Item, fields: tuple[SqlType, ...]) -> Item:
+    return replace(item, type=replace(item.type, fields=fields)) if fields else item
 
 
 # ── arithmetic ────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -427,11 +496,15 @@ def _array(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) 
 
 
 def _object(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
+    fields: tuple[SqlType, ...] = ()
     if step.flags & OF_ROW:
+        columns = tuple(map(sql_of, operands[1::2]))
+        if any(sql.stored is not Type.NULL and record_of(sql, builder.rules).equal_item for sql in columns):
+            fields = columns
         operands = [
             computed(builder, _as_json_number, JSONB, item) if item.types == {Type.FLOAT} else item for item in operands
         ]
-    return plain([for_json(builder, item) for item in operands])
+    return _as_row(plain([for_json(builder, item) for item in operands]), fields)
 
 
 def _as_json_number(number: float) -> int | float:

@@ -11,6 +11,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.full_names import is_temporary
 from kvql.names import short
+from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, sql_types
 from kvql_server.catalog import records
@@ -192,6 +193,7 @@ async def _add(schema: Schema, table: str, new: Constraint, like: Index | None =
             checks.unvalidated.add((table, new.name))
             return
         await link(schema, table, new)
+        await _check_casts(schema, table, new.name)
     if not is_empty:
         schema.transaction.writing.constrain(table)  # errors may show its values
         if new.kind in (CHECK, FOREIGN_KEY) or not _index_has_all_rows(schema, table):
@@ -266,6 +268,7 @@ async def link_waiting(schema: Schema, parent: str) -> None:
         child = await schema.catalog.namespace(schema.transaction, table)
         if child is not None and (key := named(child.foreign_keys, name)) and key.parent == parent:
             await link(schema, table, key)
+            await _check_casts(schema, table, key.name)
 
 
 async def check_types(schema: Schema, table: str, key: Constraint) -> None:
@@ -281,6 +284,29 @@ async def check_types(schema: Schema, table: str, key: Constraint) -> None:
             hint = f'columns "{own}" and "{other}" are of incompatible types: {types[0].title} and {types[1].title}'
             message = f'foreign key constraint "{key.name}" cannot be implemented'
             raise errors.error(errors.TYPE_MISMATCH, message, hint=hint)
+
+
+async def _check_casts(schema: Schema, table: str, name: str) -> None:
+    """Refuse a new foreign key for which PostgreSQL would cast the values, because keys compare them as they are
+    stored. If only a few values or other sessions can show a difference, add a notice instead."""
+    if not schema.has_zone:  # imports and copies bring stored keys, and do not use the PostgreSQL port
+        return
+    child = await schema.get(table)
+    key = named(child.foreign_keys, name)
+    assert key is not None
+    parent = await schema.get(key.parent)
+    for own, other in zip(key.columns, key.parent_columns, strict=True):
+        first, second = [sql_types.named(field_of(table, *one).type) for one in ((child, own), (parent, other))]
+        both = {first.name, second.name}
+        is_zoned = "timestamptz" in both and len(both) > 1
+        subject = f'foreign key "{name}" from {first.title} to {second.title}'
+        hint = f'give the columns "{own}" and "{other}" the same type'
+        if both == {"float4", "float8"} or (is_zoned and schema.zone):
+            raise errors.error(errors.NOT_SUPPORTED, f"{subject} is not supported", hint=hint)
+        if is_zoned:
+            schema.notices.append(Notice(f"{subject} compares in UTC, whatever zone a session has", hint))
+        elif second.name == "bpchar" and len(both) > 1:
+            schema.notices.append(Notice(f"{subject} refuses values that end with a space", hint))
 
 
 async def referencing(schema: Schema, table: str) -> list[tuple[str, Constraint]]:

@@ -28,3 +28,17 @@ SELECT mode() WITHIN GROUP (ORDER BY x) = '{1 day}' FROM (VALUES ('{1 day}'::int
 SELECT length(max(x)), length(greatest(min(x), E'a\t')) FROM (VALUES ('a'::char(3)), (E'a\t'::char(2))) v (x) -- 2|2
 SELECT x LIKE ANY ('{a}'), x ~ ANY ('{" $"}'), x::bytea::text, '{"a": 1}'::jsonb ?| ARRAY[x], (ARRAY[[x]])[1][1] = x FROM w WHERE id = 1 -- f|t|\x612020|t|t
 SELECT octet_length(greatest('a '::text, x)), octet_length(least('a '::text, x)) FROM w WHERE id = 1 -- 2|1
+
+SELECT count(DISTINCT s), cardinality(array_agg(DISTINCT s)), jsonb_array_length(jsonb_agg(DISTINCT s)) FROM (SELECT x FROM w) s -- 3|3|3
+SELECT count(*) FROM (SELECT DISTINCT s FROM (SELECT x FROM w) s) q -- 3
+SELECT count(*) FROM (VALUES ('1 day'::interval), ('24:00')) s GROUP BY s -- 2
+SELECT count(DISTINCT s) FROM p LEFT JOIN (SELECT x FROM w) s ON s.x = p.b -- 2
+
+CREATE TABLE m (id int PRIMARY KEY, v varchar(3), c char(3), t text); CREATE INDEX ON m (v)
+INSERT INTO m VALUES (1, 'a ', 'a', 'z'), (2, 'b ', 'a', 'b '), (3, 'c ', 'a', 'c'), (4, 'd ', NULL, 'd')
+SELECT v IN (c, t), v NOT IN (t, c), CASE v WHEN c THEN 1 WHEN t THEN 2 END FROM m ORDER BY id -- t|f|1;t|f|2;f|t|;||
+SELECT v BETWEEN c AND t, v NOT BETWEEN c AND t FROM m ORDER BY id -- t|f;t|f;f|t;f|t
+SELECT id FROM m WHERE v IN ('a'::char(2), 'b '::text) -- 2
+SELECT x IN (f, n), x BETWEEN f AND n FROM (VALUES (9007199254740993, 1::float8, 9007199254740992)) v (x, f, n) -- f|f
+SELECT x IN (z, y), nullif(x, z)::text FROM (VALUES (timestamp '2024-03-31 02:30', timestamptz '2020-01-01', timestamp '2024-03-31 03:30')) v (x, z, y) -- f|2024-03-31 02:30:00
+SELECT nullif(x, x::timestamptz) IS NULL, nullif(x::date, x::date::timestamptz) IS NULL FROM (VALUES (timestamp '2024-03-31 02:30'), (NULL)) v (x) -- t|t;t|t

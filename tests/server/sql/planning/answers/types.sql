@@ -69,3 +69,6 @@ SELECT '-1.56 s'::interval(0)::text, (interval '1.56' second(1))::text, 'a b' ~ 
 SELECT 'a b' ~ ANY (SELECT 'a\b'), ROW(NULL::int) = ROW(1), ROW(1) < ROW(2) -- f||t
 SELECT scale(0.000001 ^ 2.5), scale(100.0 ^ 1.5), scale(0.01 ^ 0.5), scale(10000.0 ^ 0.5) -- 31|13|17|14
 SELECT pg_typeof(json '1' || NULL)::text, pg_typeof(jsonb '1' || NULL)::text, json 'null' || json 'null'::text -- text|jsonb|nullnull
+SELECT width_bucket(x, 0, 1, 100), width_bucket(x::numeric, 0, 1, 100), width_bucket(x / 1e300, 1, -1.5, 100) FROM (VALUES (0.29::float8)) v (x) -- 29|30|41
+SELECT width_bucket(9007199254740992, 0, 9007199254740993, 10) -- 11
+SELECT jsonb_object_agg(x, x)::text, jsonb_build_object(1e7::real, 1)::text FROM (VALUES ('-0'::float8), (1e-7)) v (x) -- {"-0": 0, "1e-07": 0.0000001}|{"1e+07": 1}
