@@ -112,7 +112,7 @@ def test_a_scan_in_a_transaction_waits_for_the_columns(served, monkeypatch):
     monkeypatch.setattr(frame_cache, "_frame_maker", slowly)
     monkeypatch.setattr(Table, "read", None)
     served.run("BEGIN")
-    assert served.rows("SELECT max(kind) FROM t WHERE id % 2 = 0") == [(48,)]
+    assert served.rows("SELECT max(kind + 0) FROM t WHERE id % 2 = 0") == [(48,)]
     served.run("ROLLBACK")
 
 
