@@ -110,6 +110,8 @@ class KeptPlan:
         """One for each parameter, and then for each derived value."""
         self._searches: list[Searches] = []
         self._state: State | None = None
+        self._closing = ExitStack()
+        """Closes what was opened for the next ``run``, such as the snapshots of earlier states."""
         self.is_outdated = False
         """Whether a source or a setting had changed at the last ``begin``."""
         self.size = 0
@@ -127,22 +129,23 @@ class KeptPlan:
             own = call.other(pb.Request(), call.lane, call.principal, call.work)
             own.request.CopyFrom(request)
             command = own.request.select
-            try:
-                numbers = _tag(own.request, values, changing, ties=ties)
-                known = {number: Known(f"p{number}", values[at], is_fixed=False) for at, number in numbers.items()}
-                own.constants = Constants(transaction.time, [*known.values()], is_for_function=False)
-                # only a plan that runs or reads earlier states has anything to close
-                planner, plan = await planned.unprepared(
-                    transaction, own, command, range(steps_of(command)), ExitStack(), planned.of_select
-                )
-            except (Error, Unusual):
+            with ExitStack() as closing:
+                try:
+                    numbers = _tag(own.request, values, changing, ties=ties)
+                    known = {n: Known(f"p{n}", values[at], is_fixed=False) for at, n in numbers.items()}
+                    own.constants = Constants(transaction.time, [*known.values()], is_for_function=False)
+                    planner, plan = await planned.unprepared(
+                        transaction, own, command, range(steps_of(command)), closing, planned.of_select
+                    )
+                except (Error, Unusual):
+                    call.work.check()
+                    continue
+                made = cls(own, select.Ready.of(planner, plan, own), values, numbers)
+                with suppress(Unusual, Error):  # it can still run once
+                    await made._keep(transaction, planner)
                 call.work.check()
-                continue
-            made = cls(own, select.Ready.of(planner, plan, own), values, numbers)
-            with suppress(Unusual, Error):  # it can still run once
-                await made._keep(transaction, planner)
-            call.work.check()
-            return made
+                made._closing = closing.pop_all()
+                return made
         return None
 
     @property
@@ -246,6 +249,7 @@ class KeptPlan:
             return False
         context.memory.lend(call.work.held)
         transaction.will_read(context.builder.columns, context.builder.notes)
+        self._closing.callback(context.release)
         return True
 
     async def _open(self, transaction: Transaction) -> dict[Hashable, object]:
@@ -302,8 +306,7 @@ class KeptPlan:
             if self.is_kept and not context.files:
                 context.on_release = end
 
-        with ExitStack() as closing:
-            closing.callback(context.release)
+        with self._closing.pop_all():
             context.prepare()
             return await select.result_of(transaction, call, self._ready, after_last_row)
 

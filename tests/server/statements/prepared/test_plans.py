@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import sys
+from contextlib import suppress
 from types import BuiltinFunctionType, ModuleType
 
 import pytest
@@ -275,3 +276,13 @@ def test_each_constant_after_each_other(dialect, plannings, monkeypatch):
                     made = [*plans.idle]
     assert not wrong, "\n".join(wrong)
     assert len(answered) > len(constants.STATEMENTS) // 2
+
+
+@pytest.mark.parametrize("source", ["HISTORY OF pets", "HISTORY OF pets, missing", "earlier"])
+def test_a_repeated_query_on_earlier_states_leaves_no_snapshot_open(con, source):
+    [(revision,)] = con.execute("SELECT max(key.revision) FROM pets")
+    con.execute(f"CREATE VIEW earlier AS SELECT id FROM pets AS OF REVISION {revision}")
+    for _ in range(4):
+        with suppress(kvql.ProgrammingError):
+            assert con.execute(f"SELECT count(*) FROM {source}").fetchall() == [(30,)]
+        assert not executor_of(con).engine._store.readers
