@@ -217,8 +217,9 @@ class Resident:
 
     def saved_entries(self, table: Table, index: Index) -> StoredEntries | None:
         """Return only the entries that the layers have of an index, for an estimate."""
-        stack = self._stack_with(table, index)
-        return stack and StoredEntries(stack, table, index, [], may_read=not self._store.threads.is_on)
+        if (stack := self._stack_with(table, index)) is None:
+            return None
+        return StoredEntries(stack, table, index, [], may_read=not self._store.threads.is_on)
 
     def _stack_with(self, table: Table, index: Index) -> Stack | None:
         stack = self._ahead.get(table.name, self.stack)

@@ -195,7 +195,9 @@ class _Load:
     async def _insert(self, transaction: Transaction, call: Call) -> Result:
         count = 0
         insert: Callable[..., Awaitable[Result]] = function_of("insert")
-        for piece in filter(None, self._pieces):
+        for piece in self._pieces:
+            if not piece:
+                continue
             request = pb.Request()
             request.CopyFrom(call.request)
             if isinstance(piece, Piece):

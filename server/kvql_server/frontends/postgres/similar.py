@@ -113,8 +113,10 @@ class Similar:
             statement = await statement.renewed(session) if statement.is_described_late else statement
             general = statement.with_parameters(text, node)
             work = await session.new_work()
-            if general and await computed(work, len(text), self._stands_for, general, literals, statement):
-                return general
+            if general is None:
+                return None
+            is_alike = await computed(work, len(text), self._stands_for, general, literals, statement)
+            return general if is_alike else None
         return None
 
     def _stands_for(self, general: Prepared, literals: list[Any], statement: Prepared) -> bool:

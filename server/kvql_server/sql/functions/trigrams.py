@@ -7,6 +7,7 @@ All results equal PostgreSQL's, so a trigram beyond ASCII is a hash of three byt
 from __future__ import annotations
 
 import re
+import struct
 import unicodedata
 from collections.abc import Callable, Iterator
 from functools import cache, lru_cache, partial
@@ -170,12 +171,12 @@ def _best_start(
 # ── records ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
 _Measure = Callable[[str, str], float]
-_single: Final = types.of(named("real"), Rules(POSTGRES)).form
+_SINGLE: Final = struct.Struct("f")
 
 
 def _rounded(number: float) -> float:
     """Return the nearest number of 32 bits, with all its digits."""
-    return float(_single.unpack(_single.pack(number))[0])
+    return float(_SINGLE.unpack(_SINGLE.pack(number))[0])
 
 
 def _swapped(measure: _Measure) -> _Measure:

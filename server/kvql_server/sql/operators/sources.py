@@ -197,8 +197,8 @@ class Scan(Operator):
             keys = [key for key in values if key is not None and len(key) <= KEY_BYTES_MAX and path.holds(key)]
             path = access_path.point(*keys)
         is_partial = self.may_stop and self.lookup is None and self.pushed is None
-        pages = self.table.read_first(path, self.order, self.most or 1) if is_partial else None
-        return pages or self.table.read(path, self.order, self.lookup, self.pushed, self.received)
+        first = self.table.read_first(path, self.order, self.most or 1) if is_partial else None
+        return first or self.table.read(path, self.order, self.lookup, self.pushed, self.received)
 
     async def _keys_of_branches(self) -> list[str] | None:
         keys: list[str] = []

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -71,7 +72,8 @@ class Demand:
         return [at for at, number in enumerate(numbers) if self.counts[number] < self.wanted]
 
 
-class Part(NamedTuple):
+@dataclass(frozen=True)
+class Part:
     """The part of an index with the partners of a row: its first fields equal the slots ``equal``, and the next one is
     compared with those in ``ends``. For ``tied``, see ``Lookup``."""
 

@@ -101,10 +101,10 @@ def counted(scan: Scan, conditions: Sequence[Node]) -> tuple[float, float]:
     scan.context.scans.remove(trial)
     choose_unchecked(trial, plain)
     lookup = trial.lookup or index_choice.for_condition(table.record, trial.where)
-    count = lookup and transaction.indexes.count(table.namespace, lookup.search)
-    if count is None:
+    entries = lookup and transaction.indexes.count(table.namespace, lookup.search)
+    if entries is None:
         return read, rows
-    count = max(count, min(read, _UNCOUNTED))
+    count = max(entries, min(read, _UNCOUNTED))
     rows = min(rows, count) if read == table.size else rows * count / read
     return table.size if trial.lookup is None else count, rows
 

@@ -75,7 +75,7 @@ class Variants:
         found = rows.sought.field
         may_be_null = flow.group_slots is not None or not (found and found.declared and found.declared.not_null)
         scan = next((one for one in self._scans if one.field_of(column)), None)
-        field = scan and scan.field_of(column)
+        field = None if scan is None else scan.field_of(column)
         if len(self._values) > 1 or scan is None or field is None or family_of(field.type) not in _EXACT:
             return None
         if not compare_as_stored(field.type, value.type) or not (self._outer or access.index_for(scan, column)):

@@ -19,7 +19,7 @@ PRIVILEGES: Final = {
 }  # fmt: skip
 """By their letters, in PostgreSQL's order. A star after a letter means WITH GRANT OPTION."""
 _OF_OWNER: Final = "arwdDxt"
-_LETTERS: Final = {READ: "r", WRITE: "arwdD", ADMIN: "".join([f"{letter}*" for letter in _OF_OWNER])}
+_LETTERS: Final[dict[int, str]] = {READ: "r", WRITE: "arwdD", ADMIN: "".join([f"{letter}*" for letter in _OF_OWNER])}
 _NAME: Final = r'(?:"[^"]*")+|[^"=/]*'
 _ITEM: Final = rf"({_NAME})=([{''.join(PRIVILEGES)}*]*)/({_NAME})"
 _ITEM_MAX: Final = 1024

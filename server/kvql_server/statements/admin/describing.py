@@ -78,7 +78,8 @@ async def describe(transaction: Transaction, call: Call) -> Result:
     rows += [("default", one.name, printer.default(one) or "") for one in record.fields if one.default]
     if record.view is not None:
         rows.append(("view", None, printer.view(tables)))
-        rows += [("view option", *one.split("=", 1)) for one in record.tuning]
+        options = [one.partition("=") for one in record.tuning]
+        rows += [("view option", option, value) for option, _, value in options]
     if record.materialized is not None:
         rows.append(("materialized view", None if record.refresh else "no data", printer.view(tables)))
     if record.constrained or record.readers:

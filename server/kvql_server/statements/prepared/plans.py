@@ -96,7 +96,7 @@ class KeptPlan:
         self._ready = ready
         self._constants: Constants = call.constants
         self._fixed = [(at, value) for at, value in enumerate(values) if at not in numbers]
-        first = {number: at for at, number in reversed(numbers.items())}
+        first = {number: at for at, number in reversed([*numbers.items()])}
         self._holes = [first[number] for number in range(len(first))]
         """The first hole of each parameter."""
         self._ties = [(at, first[number]) for at, number in numbers.items() if at != first[number]]
@@ -155,7 +155,9 @@ class KeptPlan:
     def is_large(self, *, is_shared: bool) -> bool:
         """Return whether a new plan reads whole tables with more pairs than a function may."""
         context = self._ready.context
-        sizes = [scan.table.size for scan in context.scans if scan.is_read and scan.is_whole and not scan.may_stop]
+        sizes: list[int] = [
+            scan.table.size for scan in context.scans if scan.is_read and scan.is_whole and not scan.may_stop
+        ]
         weight = _ROW_PAIRS if is_shared else 1
         return weight * sum(sizes) > pairs_max([context.builder], len(self._ready.tables), is_shared=is_shared)
 
@@ -336,7 +338,7 @@ def _test_of(known: Known[Any]) -> Callable[[Any], bool]:
     """Return the function that checks whether a value is like the one for which a plan was made."""
     first, kind = known.peek(), known.kind
     is_text = issubclass(kind, str | bytes)
-    if known.is_read or (is_text and len(first) > LENGTH_MAX):
+    if known.is_read or (isinstance(first, str | bytes) and len(first) > LENGTH_MAX):
         return partial(is_same, first)
     if kind is Path:  # the planner decides by whether it allows all keys, or only listed ones
         form = allows_all(first), first.keys is None
