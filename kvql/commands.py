@@ -74,7 +74,7 @@ COMMANDS: Final[dict[str, Command]] = {
         {"Count": "", "ShowKeys": "", "ShowData": ""}, query=True, long=True, large=True, explain="read", right="READ"
     ),
     "namespaces": Command({"ShowNamespaces": "", "ShowTables": ""}, query=True, long=True, explain="read"),
-    "use": Command({"Use": "using namespace {name}"}),
+    "use": Command({"Use": "using {kind} {name}"}),
     "select": Command({"Select": ""}, query=True, long=True, large=True, explain="plan", as_of=True, right="READ"),
     "transaction": Command(
         {

@@ -71,8 +71,8 @@ class Result(Struct):
     can be read only once. ``row_count`` is the number of changed pairs or of returned rows, or -1 if it is unknown.
     ``revision`` is the number of the newest commit that the statement made or read. ``namespace`` is set by USE.
     ``changes`` counts the changed pairs in each table, cascades included. ``committed`` is the revision of the last
-    commit that the statement made, or 0. ``of_tables`` means that a write in SQL form concerned only tables, so that
-    its pairs are rows.
+    commit that the statement made, or 0. ``of_tables`` means that USE or a write in SQL form concerned only tables,
+    so that its pairs are rows.
 
     For several statements in one message, ``completed`` and ``failed`` count them, and ``errors`` contains their
     errors. ``revisions`` are the numbers of the commits that they made, in order, if these are known.

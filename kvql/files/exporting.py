@@ -296,7 +296,7 @@ class _Export:
             )
         # IMPORT finds out by itself whether the keys need keys = 'text'
         lost = {"options": [name for name in self._definition.options if name != "keys"]}
-        lost["declared fields"] = [short(name) for name in self._definition.fields]
+        lost["declared columns"] = [short(name) for name in self._definition.fields]
         lost["constraints"] = [short(name) for name in self._definition.table.constraints]
         lost["indexes"] = [short(name) for name in self._definition.indexes]
         if parts := [f"{what} ({listed(names)})" for what, names in lost.items() if names]:

@@ -24,7 +24,7 @@ from kvql.files.target import GENERATED_DIGITS, Target
 from kvql.files.writes import Statement, Writer
 from kvql.names import KEY, counted, listed, quoted
 from kvql.result import Result, ResultColumn
-from kvql.values import Json, Type, display, literal, type_of
+from kvql.values import Json, Type, display, literal, quote, type_of
 
 _PREVIEW: Final = tuple([ResultColumn(name, Type.TEXT) for name in ("kind", "name", "value")])
 _ROWS_SHOWN: Final = 5
@@ -140,7 +140,8 @@ class _Import:
                         self._target.prepare(())  # an export without pairs
                     self._target.finish()
             except Error as e:
-                e.hint = "; ".join(filter(None, [e.hint, self._findings.hint_for(e), self._state(writer, e)])) or None
+                hints = [e.hint, self._findings.hint_for(e), self._by_position(e), self._state(writer, e)]
+                e.hint = "; ".join(filter(None, hints)) or None
                 raise
         if not writer.accepted:
             rejected.check_any_left(self._findings)
@@ -168,6 +169,15 @@ class _Import:
                 session.run(ast.Rollback(None if is_own else _SAVEPOINT))
             raise
         session.run(ast.Commit() if is_own else ast.Release(_SAVEPOINT))
+
+    def _by_position(self, error: Error) -> str | None:
+        """Return the hint for a file whose columns have other names than those of the table."""
+        if error.sqlstate != errors.UNKNOWN_COLUMN or self._statement.key is not None or self._source.is_pipe:
+            return None
+        if not self._target.declared or len(self._findings.types) != len(self._target.declared):
+            return None
+        insert = f"INSERT INTO {self._target.name} SELECT * FROM {quote(self._source.name)}"
+        return f"to fill the columns by their positions, write {insert}"
 
     def _state(self, writer: Writer, error: Error) -> str:
         """Say what an IMPORT that has failed leaves behind, and how to go on."""

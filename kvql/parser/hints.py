@@ -298,6 +298,8 @@ def _word_after_word(m: Mistake) -> str | None:
         return "separate pairs with a comma"
     if first in ("GET", "HAS", "DELETE") and m.word.upper() == "FROM":
         return f"choose the namespace with USE first, then write {first} with the keys only"
+    if first == "RESTORE" and len(m.seen.tokens) == 2 and m.last()[1].upper() == "TABLE":
+        return f"for a dropped table, write RESTORE NAMESPACE {m.piece}; for its rows, RESTORE FROM {m.piece} AS OF …"
     if first in ("GET", "HAS", "DELETE", "RESTORE") and _mark(",") in m.can.others:
         return "separate keys with a comma, or put a key with spaces in single quotes"
     return None

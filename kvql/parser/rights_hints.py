@@ -49,13 +49,14 @@ def _grant(m: re.Match[str]) -> str | None:
     if m["more"]:
         return "write one statement for each user, or create a role for them"
     verb = m["verb"].upper()
+    write = "write one statement for each table:" if m["others"] else "write"
     namespace = "*" if m["all"] else m["namespace"]
     where = m["where"] or m["late"]
     rights = sorted({_RIGHTS[name] for name in names})
     if verb == "REVOKE" and "ALL" in names:
         rights = ["READ", "WRITE"] if where else ["READ", "WRITE", "ADMIN"]
     return (
-        f"write {verb} {', '.join(rights)} ON NAMESPACE {namespace}{f' {where}' if where else ''}"
+        f"{write} {verb} {', '.join(rights)} ON NAMESPACE {namespace}{f' {where}' if where else ''}"
         f" {'TO' if verb == 'GRANT' else 'FROM'} {_named(m['who'])}"
     )
 
@@ -72,6 +73,7 @@ _MISTAKES: Final[tuple[tuple[re.Pattern[str], Callable[[re.Match[str]], str | No
         (
             r"(?P<verb>GRANT|REVOKE)\s+(?P<rights>\w[\w\s,]*?)\s+ON\s+"
             r"(?:(?P<all>ALL\s+\w+)|(?:(?:NAMESPACE|TABLE|DATABASE|SCHEMA)\s+)?(?P<namespace>\*|\w+))"
+            r"(?P<others>(?:\s*,\s*\w+)*)"
             r"(?:\s+(?P<where>LIKE_))?\s+(?:TO|FROM)\s+(?:(?:USER|ROLE|GROUP)\s+(?=[^\s;]))?(?P<who>NAME_)"
             r"(?P<more>\s*,)?(?:\s+(?P<late>LIKE_))?",
             _grant,

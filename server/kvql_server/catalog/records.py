@@ -393,6 +393,11 @@ class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
         return "view" if self.view else "table" if self.fields else "namespace"
 
     @property
+    def item_noun(self) -> str:
+        """The word by which messages call one of its pairs."""
+        return "row" if self.fields else "pair"
+
+    @property
     def primary_key(self) -> Constraint | None:
         return next((one for one in self.constraints if one.kind == PRIMARY_KEY), None)
 
@@ -436,6 +441,7 @@ class Quota(NamedTuple):
     name: str
     max_keys: int | None
     max_bytes: int | None
+    is_table: bool
 
 
 class Dropped(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -566,7 +572,7 @@ class Catalog:
         storage, options = record.storage_of(name), record.options
         self.quotas.pop(storage, None)
         if MAX_KEYS in options or MAX_BYTES in options:
-            self.quotas[storage] = Quota(name, options.get(MAX_KEYS), options.get(MAX_BYTES))
+            self.quotas[storage] = Quota(name, options.get(MAX_KEYS), options.get(MAX_BYTES), bool(record.fields))
         self.public.discard(name)
         if PUBLIC in options:
             self.public.add(name)

@@ -89,7 +89,7 @@ def _interrupted(error: Error, batches: Batches, command: str) -> Error:
     if not batches.commits:
         return error
     commits = "1 commit" if batches.commits == 1 else f"{batches.commits:,} commits"
-    pairs = "1 pair was" if batches.pairs == 1 else f"{batches.pairs:,} pairs were"
+    pairs = f"1 {batches.noun} was" if batches.pairs == 1 else f"{batches.pairs:,} {batches.noun}s were"
     if command == "delete_rows":
         changed, rest = "deleted", "to delete the rest, run the statement again"
     elif command == "restore":

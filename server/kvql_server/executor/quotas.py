@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from kvql import errors
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.catalog.records import Catalog
+from kvql_server.catalog.records import Catalog, Quota
 from kvql_server.engines.base import Write
 from kvql_server.engines.management import ManagedEngine
 
@@ -97,19 +97,21 @@ class Quotas:
     def _error(self, growth: Growth) -> Error | None:
         """Return the error for the first quota that a commit of this size would exceed, or None."""
         for storage in growth.pairs.keys() & self._catalog.quotas.keys():
-            name, max_keys, max_bytes = self._catalog.quotas[storage]
+            quota = self._catalog.quotas[storage]
+            max_keys, max_bytes = quota.max_keys, quota.max_bytes
             pairs, size = self._expected.get(storage) or self._engine.size(storage)
             if growth.pairs[storage] > 0 and max_keys is not None and pairs + growth.pairs[storage] > max_keys:
-                return _full(name, pairs, max_keys, "keys", "max_keys")
+                return _full(quota, pairs, max_keys, "rows" if quota.is_table else "keys", "max_keys")
             if growth.bytes[storage] > 0 and max_bytes is not None and size + growth.bytes[storage] > max_bytes:
-                return _full(name, size, max_bytes, "bytes", "max_bytes")
+                return _full(quota, size, max_bytes, "bytes", "max_bytes")
         return None
 
 
-def _full(name: str, used: int, most: int, what: str, option: str) -> Error:
+def _full(quota: Quota, used: int, most: int, what: str, option: str) -> Error:
+    noun, items = ("table", "rows") if quota.is_table else ("namespace", "pairs")
     return errors.error(
         errors.LIMIT,
-        f"namespace {name} has {used:,} of {most:,} {what}",
-        hint=f"delete some pairs, or raise the limit: ALTER NAMESPACE {name} SET ({option} = …)",
+        f"{noun} {quota.name} has {used:,} of {most:,} {what}",
+        hint=f"delete some {items}, or raise the limit: ALTER NAMESPACE {quota.name} SET ({option} = …)",
         part=pb.PART_NAMESPACE,
     )

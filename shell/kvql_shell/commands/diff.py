@@ -28,7 +28,7 @@ _USAGE: Final = "write the namespace and a time, such as \\diff orders 30m or \\
 
 
 def show(client: Client, output: Output, argument: str) -> None:
-    """Carry out ``\\diff [NAMESPACE] TIME``. The time is written as after ``AS OF TIMESTAMP``."""
+    """Carry out ``\\diff [NAME] TIME``. The time is written as after ``AS OF TIMESTAMP``."""
     assert output.results is not None, "a prompt always has this object"
     # use other connections, because reading in the user's transaction could make it fail
     with Interrupt(client.cancel) as interrupt, client.sibling() as history, client.sibling() as pairs:

@@ -93,6 +93,9 @@ def show(out: TextIO, text: str) -> None:
 
 
 def changes(pairs: int, percent: int, seconds: float) -> str:
-    """Return what a statement with BATCHES has changed in so many seconds: ``5,000 pairs changed, 2,500/s, 40 %``."""
+    """Return what a statement with BATCHES has changed in so many seconds: ``5,000 changed, 2,500/s, 40 %``.
+
+    The text has no noun, because only the result shows whether these are rows or pairs.
+    """
     rate = f", {pairs / seconds:,.0f}/s" if seconds >= _INTERVAL_S else ""
-    return f"{pairs:,} pairs changed{rate}" + (f", {percent} %" if percent else "")
+    return f"{pairs:,} changed{rate}" + (f", {percent} %" if percent else "")

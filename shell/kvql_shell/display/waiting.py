@@ -82,5 +82,5 @@ class Waiting:
 
 
 def _work(read: int, expected: int, spilled: int) -> str:
-    parts = [f"{read:,} pairs read" + (f" ({100 * read // expected} %)" if read < expected else "")] if read else []
+    parts = [f"{read:,} read" + (f" ({100 * read // expected} %)" if read < expected else "")] if read else []
     return ", ".join(parts + [f"{spilled / 2**20:,.0f} MB spilled"] * (spilled >= 2**20))

@@ -68,6 +68,7 @@ class _Namespace:
         stem, ending = os.path.splitext(options.rejected)
         self.rejected = f"{stem}.{names[0]}{ending}" if options.all else options.rejected
         self._definition = copy_definition.of(source)
+        self._kind, self.noun = ("table", "row") if self._definition.fields else ("namespace", "pair")
         self.sequences = self._definition.table.sequence_names
         self.parents = self._definition.table.parents - {names[0]}
         exists = target.foreign is not None or not names[1] or names[1] in namespaces(target)
@@ -87,12 +88,13 @@ class _Namespace:
         source, target = self._names
         if not self._options.replace:
             raise Misuse(
-                f"namespace {target} is not empty; --replace makes it equal to the source and deletes its other pairs"
+                f"{self._kind} {target} is not empty; "
+                f"--replace makes it equal to the source and deletes its other {self.noun}s"
             )
         if not (self._options.allow_empty or has_pairs(self._source)):
             raise Misuse(
-                f"namespace {source} of the source is empty, and nothing was changed{hint}\n"
-                f"to delete all pairs of namespace {target} in the target, add --allow-empty"
+                f"{self._kind} {source} of the source is empty, and nothing was changed{hint}\n"
+                f"to delete all {self.noun}s of {self._kind} {target} in the target, add --allow-empty"
             )
 
     def run(self) -> Pass:
@@ -130,11 +132,12 @@ class _Namespace:
         different = copy_definition.differences(wanted, found, name, is_new=self._is_new)
         if not self._options.all:  # the other tables are not a part of this copy
             different = [part for part in different if part not in wanted.table.to_others]
+        kind = "table" if found.fields else "namespace"
         if different:
-            output.warning(f"namespace {name} of the target differs from the source in: {listed(different)}")
+            output.warning(f"{kind} {name} of the target differs from the source in: {listed(different)}")
         further = copy_definition.differences(found, wanted, name, is_new=self._is_new) if wanted.fields else []
         if further := [part for part in further if part not in different and not self._is_new]:
-            output.warning(f"namespace {name} of the target also has: {listed(further)}")
+            output.warning(f"{kind} {name} of the target also has: {listed(further)}")
         return not different or bool(wanted.fields and not found.fields)  # documents can take the rows of any table
 
 
@@ -215,22 +218,23 @@ class Command:
         is_equal = copy.compare_definitions(self._output) and has_equal_pairs
         self._report("verified" if is_equal else "checked", copy, last)
         for change, count in last.converted.items():
-            warning(f"{_were(count)} converted: {change}")
+            warning(f"{_were(count, copy.noun)} converted: {change}")
         if last.rejected:
-            warning(f"{_were(last.rejected)} not copied; {copy.rejected} contains the key and the reason of each")
+            were = _were(last.rejected, copy.noun)
+            warning(f"{were} not copied; {copy.rejected} contains the key and the reason of each")
         if last.written or last.deleted:
             warning("the source has changed meanwhile; stop the programs that write to it, or use --follow")
         if last.is_kept:
-            warning("the source has become empty, and the target keeps its pairs; --allow-empty deletes them")
+            warning(f"the source has become empty, and the target keeps its {copy.noun}s; --allow-empty deletes them")
         return is_equal
 
     def _report(self, word: str, copy: _Namespace, one: Pass) -> None:
-        counts = f"{one.pairs:,} pairs compared, {one.written:,} written, {one.deleted:,} deleted"
+        counts = f"{one.pairs:,} {copy.noun}s compared, {one.written:,} written, {one.deleted:,} deleted"
         self._output.info(f"{word}{copy.label}: {counts}")
 
 
-def _were(count: int) -> str:
-    return "1 pair was" if count == 1 else f"{count:,} pairs were"
+def _were(count: int, noun: str) -> str:
+    return f"1 {noun} was" if count == 1 else f"{count:,} {noun}s were"
 
 
 @contextmanager

@@ -130,3 +130,11 @@ def test_declared_fields_decide(load: Importer) -> None:
     assert [row["reason"][:5] for row in load.rejected()] == ["22P02", "23502"]
     assert load('{"key": "d", "zip": 10115, "n": 1}', name="a.jsonl").pairs["d"]["zip"] == "10115"
     assert "42703 column other does not exist" in load.fails("key,n,other\ne,1,2\n")
+
+
+def test_other_names_than_the_tables_get_a_hint_that_works(load: Importer) -> None:
+    load.con.execute("CREATE TABLE main (id integer PRIMARY KEY, name text)")
+    _, _, hint = load.fails("Member No,Full Name\n1,Ann\n").partition("by their positions, write ")
+    load.con.execute(hint)
+    assert load.con.execute("SELECT * FROM main").fetchall() == [(1, "Ann")]
+    assert "positions" not in load.fails("id,name,other\n2,Bob,x\n")

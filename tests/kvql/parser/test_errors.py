@@ -71,6 +71,8 @@ TYPOS = [
     ("INSERT INTO ns VALUE (1)", "VALUE", "did you mean VALUES?"),
     ("GRANT READ TO ann", "TO", "write GRANT READ ON NAMESPACE … TO ann"),
     ("GRANT SELECT, INSERT ON shop TO ann", ",", "write GRANT READ, WRITE ON NAMESPACE shop TO ann"),
+    ("GRANT SELECT ON a, b TO ann", "ON", "write one statement for each table: GRANT READ ON NAMESPACE a TO ann"),
+    ("RESTORE TABLE t", "t", "for a dropped table, write RESTORE NAMESPACE t; for its rows, RESTORE FROM t AS OF …"),
     ("GRANT READ ON shop TO 'a b'", "shop", 'write GRANT READ ON NAMESPACE shop TO "a b"'),
     ("GRANT READ ON ALL NAMESPACES TO ann", "ALL", "write GRANT READ ON NAMESPACE * TO ann"),
     ("GRANT READ ON NAMESPACE shop TO USER ann", "ann", "write GRANT READ ON NAMESPACE shop TO ann"),

@@ -13,8 +13,8 @@ from tests.servers import wait_until
 
 
 def test_the_text() -> None:
-    assert changes(5000, 40, 2.0) == "5,000 pairs changed, 2,500/s, 40 %"
-    assert changes(1000, 0, 0.0) == "1,000 pairs changed"
+    assert changes(5000, 40, 2.0) == "5,000 changed, 2,500/s, 40 %"
+    assert changes(1000, 0, 0.0) == "1,000 changed"
 
 
 def test_it_is_shown_on_terminals_only_and_removed() -> None:
@@ -28,7 +28,7 @@ def test_it_is_shown_on_terminals_only_and_removed() -> None:
 
     wait_until(is_shown)
     shown.clear()
-    assert out.getvalue() == "\r\x1b[K1,000 pairs changed, 40 %\r\x1b[K"
+    assert out.getvalue() == "\r\x1b[K1,000 changed, 40 %\r\x1b[K"
     assert not pipe.getvalue()
 
 

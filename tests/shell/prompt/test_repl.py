@@ -265,7 +265,7 @@ def test_help(shell: Shell) -> None:
     shell.run("help search")
     assert shown(shell)[0].startswith("SELECT [DISTINCT")
     shell.run("help diff")
-    assert "\\diff [NAMESPACE] TIME" in shown(shell)[0]
+    assert "\\diff [NAME] TIME" in shown(shell)[0]
     shell.run("help craete namespace")
     assert "there is no help for craete namespace; did you mean CREATE? help lists" in shown(shell)[1]
     for topic, wanted in (

@@ -179,3 +179,11 @@ def test_another_definition_is_not_verified(copy: Run, old: str, new: str, part:
     ask("./b", *script.replace(old, new).split(";"))
     code, said = copy("--all", "./a", "./b")
     assert (code, "verified" in said, f"differs from the source in: {part}\n" in said) == (3, False, True)
+
+
+def test_a_table_is_reported_with_its_rows(copy: Run) -> None:
+    ask("./a", "CREATE TABLE t (id integer PRIMARY KEY)", "INSERT INTO t VALUES (1), (2)", "PUT a 1, b 2")
+    _, said = copy("./a", "./b", "--all")
+    assert "verified t: 2 rows compared" in said and "verified main: 2 pairs compared" in said
+    _, said = copy("kvql+file:./a?ns=t", "kvql+file:./b?ns=t")
+    assert "table t is not empty; --replace makes it equal to the source and deletes its other rows" in said

@@ -287,7 +287,9 @@ class Scope:
     def unknown(self, name: str) -> Error:
         """Return the error 42703 for an unknown column. Its hint suggests the most similar name."""
         fields = [one.name for one in self.fields]
-        known = list(dict.fromkeys([*fields, *self.columns]))
+        # the metadata would bury the columns of a table
+        others = [one for one in self.columns if not (fields and one.startswith("key."))]
+        known = list(dict.fromkeys([*fields, *others]))
         near = nearest_column(name, fields, self.columns)
         return errors.error(
             errors.UNKNOWN_COLUMN,

@@ -145,7 +145,7 @@ async def use(transaction: Transaction, call: Call) -> Result:
         hint = f"did you mean {near}? if not, {CREATES}" if near else CREATES
         notices = [Notice(f"namespace {name} does not exist yet", hint)]
     call.lane.namespace = name
-    return Result(namespace=name, notices=notices)
+    return Result(namespace=name, notices=notices, of_tables=found is not None and bool(found.fields))
 
 
 # ── options ───────────────────────────────────────────────────────────────────────────────────────────────────────

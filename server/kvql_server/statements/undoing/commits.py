@@ -247,7 +247,7 @@ class Commits:
 
     def unknown(self) -> Error:
         hint = f"users, grants and purged data never come back; {_LIST}"
-        return self.missing("the history has no such change of pairs or definitions", hint)
+        return self.missing("the history has no such change of data or definitions", hint)
 
     def title_of(self, relation: Relation) -> str:
         """Name a namespace, unless the user may not know it."""

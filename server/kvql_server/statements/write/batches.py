@@ -71,7 +71,7 @@ def check(call: Call, command: Command | pb.RestoreCommand) -> None:
         )
 
 
-def suggest(call: Call, command: Command | pb.RestoreCommand, error: Error) -> None:
+def suggest(call: Call, command: Command | pb.RestoreCommand, record: Namespace, error: Error) -> None:
     """Change the hint of an error to suggest BATCHES, if the change is too large for one commit and BATCHES can be
     used."""
     inside = call.lane.transaction is not None
@@ -83,11 +83,11 @@ def suggest(call: Call, command: Command | pb.RestoreCommand, error: Error) -> N
     ):
         return
     if isinstance(command, pb.RestoreCommand):
-        error.hint = f"to restore the pairs in many commits: RESTORE FROM {command.namespace} … BATCHES"
+        error.hint = f"to restore the {record.item_noun}s in many commits: RESTORE FROM {command.namespace} … BATCHES"
     elif isinstance(command, pb.UpdateRowsCommand):
-        error.hint = f"to update the pairs in many commits: UPDATE {command.namespace} SET … BATCHES"
+        error.hint = f"to update the {record.item_noun}s in many commits: UPDATE {command.namespace} SET … BATCHES"
     else:
-        error.hint = f"to delete the pairs in many commits: DELETE FROM {command.namespace} … BATCHES"
+        error.hint = f"to delete the {record.item_noun}s in many commits: DELETE FROM {command.namespace} … BATCHES"
 
 
 def shown(command: Command | pb.RestoreCommand) -> str:
@@ -130,6 +130,8 @@ class Batches:
         self._size_max = self.size = size
         """The number of pairs in the next commit."""
         self.pairs = 0
+        self.noun = "pair"
+        """The word for the pairs in messages."""
         self.commits = 0
         self.changes: Changes = ()
         self.after = ""
@@ -210,6 +212,7 @@ class Batches:
         """Yield the rows for the next batch. ``changes`` computes the rows for a page of pairs. The caller must write
         the pairs of each list before it asks for more."""
         transaction, call, namespace, path = search.transaction, search.call, search.namespace, search.path
+        self.noun = search.record.item_noun
         rest = await self.begin(transaction, namespace, path, search.builder, call)
         if path.keys is None and not transaction.abilities.sorts_keys:
             read = self._unordered(transaction, namespace, path)

@@ -88,6 +88,8 @@ async def restore(transaction: Transaction, call: Call, some: batches.Batches | 
     record = await call.access.existing(transaction, call.principal, namespace, WRITE)
     if command.keys:
         await many(call, len(command.keys), check_keys, transaction, namespace, record, command.keys)
+    if some is not None:
+        some.noun = record.item_noun
     restoring = _Restoring(transaction, call, namespace, record, some)
     if command.HasField("where"):
         await time_slices.aside(call.work, count_steps(command.where), restoring.compile)
@@ -112,7 +114,7 @@ async def restore(transaction: Transaction, call: Call, some: batches.Batches | 
             await restoring.all(before)
     except Error as e:
         if transaction.writes.is_full and not command.keys:
-            batches.suggest(call, command, e)
+            batches.suggest(call, command, record, e)
         raise
     finally:
         if some is None:
@@ -224,6 +226,8 @@ class _Restoring:
         out, deleted, renewed = [], figures["deleted"], figures["renewed"]
         if deleted and not self.call.request.mode:
             keys = f"key {self.last_deleted}" if deleted == 1 and self.last_deleted else counted(deleted, "key")
+            if self.record.fields:  # the key of a row is encoded
+                keys = counted(deleted, "row")
             keys += f" did not exist then and {'was' if deleted == 1 else 'were'} deleted"
             undo = f"repeat the statement with AS OF REVISION {revision}"
             out.append(Notice(keys, f"to undo this, {'run ROLLBACK' if self.call.lane.transaction else undo}"))

@@ -197,7 +197,7 @@ async def write_checked(made: Change, some: Batches | None) -> int:
         count = await made.write(some)
     except Error as e:
         if search.transaction.writes.is_full:
-            batches.suggest(search.call, made.command, e)
+            batches.suggest(search.call, made.command, search.record, e)
         # a misspelt field name may have caused the error, and then the error about the name is more useful
         await names.check(made.programs, 1, search.path)
         raise

@@ -295,3 +295,14 @@ def test_the_time_limit_applies_to_each_commit(tmp_path: Path) -> None:
             assert admin.run(f"{ADD} BATCHES OF 10").row_count == PAIRS
     finally:
         server.stop()
+
+
+def test_the_messages_for_a_table_count_rows(local: Client) -> None:
+    local.run("CREATE TABLE t (id integer PRIMARY KEY, n integer)")
+    empty = local.run("SELECT count(*) FROM t").revision
+    local.run("INSERT INTO t VALUES (1, 1), (2, 1), (3, 0)")
+    error = refused(local, "UPDATE t SET n = 6 / n BATCHES OF 1")
+    assert error.message.endswith("before that, 2 rows were updated in 2 commits")
+    local.run("DELETE FROM t WHERE id > 1")
+    [notice] = local.run(f"RESTORE FROM t AS OF REVISION {empty}").notices
+    assert notice.message == "1 row did not exist then and was deleted"

@@ -91,7 +91,7 @@ def test_a_table_of_a_schema_with_an_enum(open_console, admin):
     )
     console = open_console(admin.port)
     console.click("app.jobs")
-    expect(console["[role=gridcell]"]).to_contain_text(["new"])
+    expect(console["[role=gridcell]"]).to_have_text(["1", "new"])  # without the encoded key
     open_row(console, "Edit")
     expect(console["dialog"]).to_contain_text('app."State"')
     console["[name=state]"].fill("lost")

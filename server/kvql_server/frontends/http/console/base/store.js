@@ -71,7 +71,8 @@ class Store extends EventTarget {
     );
     const constraints = of("constraint").map((row) => row[2]);
     const naming = primaryKey(constraints) ?? fields;
-    return { columns, fields, constraints, naming, key, value, isView: of("view").length > 0 };
+    const isKeyed = of("key").length > 0; // the key is computed from the primary key
+    return { columns, fields, constraints, naming, key, value, isKeyed, isView: of("view").length > 0 };
   }
 
   /** Returns a map with the shapes of those names that are tables. */

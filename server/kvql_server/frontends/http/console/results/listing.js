@@ -15,17 +15,19 @@ export class Listing {
   /** The namespace and the expression for the key, if each row is a pair. */
   namespace = null;
   key = null;
+  /** Whether the last column is the key of a table's row, which only serves to find the row again. */
+  hidesKey = false;
 
   constructor(fields) {
     Object.assign(this, fields);
   }
 
   /** `shape` comes from `store.shapeOf`. */
-  static ofNamespace(name, { key, fields, isView }) {
-    // in a table, the key only finds a row again, so it comes after the columns
+  static ofNamespace(name, { key, fields, isView, isKeyed }) {
     const last = key === "key" ? key : `${key} AS ${quoted(key)}`;
     if (isView) return new Listing({ source: quoted(name) });
-    return new Listing({ source: quoted(name), namespace: name, key, columns: fields.length ? `*, ${last}` : "*" });
+    const listing = new Listing({ source: quoted(name), namespace: name, key });
+    return fields.length ? listing.with({ columns: `*, ${last}`, hidesKey: isKeyed }) : listing;
   }
 
   static ofQuery(text, namespace) {

@@ -201,7 +201,7 @@ function toggleTable() {
 /** Only a listing runs again for this, because another statement may change data. */
 async function download(save) {
   const { result, sheet } = view;
-  if (hasAll(result)) return save("result", sheet, table.rows);
+  if (hasAll(result)) return save("result", result.listing?.hidesKey ? new Sheet(result, true) : sheet, table.rows);
   if (!result.listing) return toast("The page does not have all rows of this result.");
   toast(`Reading ${counted(totalOf(result), "row")}…`);
   try {

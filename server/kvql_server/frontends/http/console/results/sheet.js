@@ -18,7 +18,8 @@ export class Sheet {
   #fields = new Map();
   #valueAt;
 
-  constructor(result) {
+  /** A sheet that `isSaved` to a file also has the key of a table's rows. */
+  constructor(result, isSaved = false) {
     this.result = result;
     this.rows = [];
     this.names = result.columns.map(({ name }) => name);
@@ -26,6 +27,7 @@ export class Sheet {
     this.expressions = this.names.map((name) => (name === result.listing?.key ? name : quoted(name)));
     /** The positions of the columns that are shown. */
     this.shown = [...this.names.keys()];
+    if (result.listing?.hidesKey && !isSaved) this.shown.pop();
     this.#valueAt = this.names.indexOf("value");
     const first = result.rows.slice(0, 50).map((row) => row[this.#valueAt]);
     this.hasFields = first.filter(isObject).length > first.length / 2;

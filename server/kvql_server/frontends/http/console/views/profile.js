@@ -115,7 +115,8 @@ export function queryOf(namespace, one, measure) {
   const sum = measure ? `, sum(${measure.expression}) AS ${quoted(`sum_of_${measure.name}`)}` : "";
   const order = range || one.sort === "number" ? 1 : `${measure ? 3 : 2} DESC`;
   const what = range ? `${range} AS ${quoted(name)}` : one.expression;
-  return `SELECT ${what}, count(*) AS pairs${sum}\nFROM ${quoted(namespace)}\nGROUP BY 1 ORDER BY ${order};`;
+  const counts = store.noun(namespace) === "row" ? "count" : "pairs";
+  return `SELECT ${what}, count(*) AS ${counts}${sum}\nFROM ${quoted(namespace)}\nGROUP BY 1 ORDER BY ${order};`;
 }
 
 /** Returns a promise of a map from fields to the heights of a few bars. A sample gets none: these read all pairs. */
