@@ -108,10 +108,11 @@ class Quotas:
 
 
 def _full(quota: Quota, used: int, most: int, what: str, option: str) -> Error:
-    noun, items = ("table", "rows") if quota.is_table else ("namespace", "pairs")
+    items = "rows" if quota.is_table else "pairs"
+    # released clients recognise a quota by the words "namespace … has", so a table keeps them, too
     return errors.error(
         errors.LIMIT,
-        f"{noun} {quota.name} has {used:,} of {most:,} {what}",
+        f"namespace {quota.name} has {used:,} of {most:,} {what}",
         hint=f"delete some {items}, or raise the limit: ALTER NAMESPACE {quota.name} SET ({option} = …)",
         part=pb.PART_NAMESPACE,
     )

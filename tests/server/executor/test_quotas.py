@@ -205,5 +205,5 @@ async def test_large_commits_and_small_ones_do_not_use_the_same_space(tmp_path: 
 def test_a_full_table_speaks_of_rows(store: TimedStore) -> None:
     store("CREATE TABLE t (id integer PRIMARY KEY); ALTER NAMESPACE t SET (max_keys = 1); INSERT INTO t VALUES (1)")
     error = store.first.refusal("INSERT INTO t VALUES (2)")
-    assert error.message == "table t has 1 of 1 rows"
+    assert error.message == "namespace t has 1 of 1 rows"
     assert error.hint == "delete some rows, or raise the limit: ALTER NAMESPACE t SET (max_keys = …)"
