@@ -58,7 +58,7 @@ def request_of(view: View) -> pb.Request:
         return request
     present = {old: new for old, new in zip(view.names, view.reads, strict=True) if old != new}
     for query in (request.select, *request.queries):
-        parts: list[pb.Select | pb.Join] = [query, *query.joins]
+        parts: list[pb.SelectCommand | pb.Join] = [query, *query.joins]
         for part in parts:
             if part.namespace in present:
                 part.alias = part.alias or part.namespace

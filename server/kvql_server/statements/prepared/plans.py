@@ -6,7 +6,7 @@ decided by it. Before each run, a plan checks these decisions, and opens its nam
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence, Sized
 from contextlib import ExitStack, suppress
 from functools import partial
 from typing import Any, Final, NamedTuple, cast
@@ -344,5 +344,5 @@ def _test_of(known: Known[Any]) -> Callable[[Any], bool]:
         form = allows_all(first), first.keys is None
         return lambda path: (allows_all(path), path.keys is None) == form
     if is_text:
-        return lambda value: type(value) is kind and len(value) <= LENGTH_MAX
+        return lambda value: type(value) is kind and len(cast(Sized, value)) <= LENGTH_MAX
     return lambda value: type(value) is kind
