@@ -123,7 +123,7 @@ class Dialogue:
         session.keep(name, None)
         if (known := session.recent.get((text, oids))) is not None:
             statement = await known.renewed(session)
-        elif (shared := await self._similar.find((text, oids))) is not None:
+        elif (shared := await self._similar.shared(text, oids)) is not None:
             statement = shared
         elif len(nodes := await parsed(session, text)) > 1:
             raise errors.error(errors.SYNTAX, "cannot insert multiple commands into a prepared statement")

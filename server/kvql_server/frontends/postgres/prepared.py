@@ -129,8 +129,6 @@ class Prepared:
         self.is_planned = isinstance(node, ast.Select | ast.Insert | ast.Update | ast.Delete | ast.Merge)
         self.is_described_late = False
         """Whether the execution must tell the columns."""
-        self.is_promised = False
-        """Whether the types have outlived a change of the catalog, so that a new client might get others."""
         self._ends = node is None or isinstance(node, ast.Commit | ast.Rollback | ast.EndAndChain)
         self.tag = _tag(node)
         self._relied: Relied | None = {}
@@ -228,7 +226,7 @@ class Prepared:
 
     async def renewed(self, session: Session) -> Prepared:
         """Return the statement as it would be described now."""
-        if not self.is_promised and await self.is_current(session):
+        if await self.is_current(session):
             return self
         made = await Prepared(self.text, self._written, self._given).described(session)
         made._runs = min(self._runs, _RUNS_MIN)
@@ -243,7 +241,7 @@ class Prepared:
                 raise wire.changed_type("the columns have changed")
             self._relied, self._place, self._epoch = now._relied, now._place, None
             self._seen = now._seen
-            self.is_promised = True
+            self._repeated = {}  # other sessions may share the earlier ones
             session.recent.clear()  # the same text might now get other types of parameters
 
     def repeated(self, session: Session, arguments: Sequence[Any]) -> Repeated | None:
@@ -343,7 +341,8 @@ def _names_objects(column: Column) -> bool:
 
 
 def _variant(session: Session, arguments: Sequence[Any]) -> object:
-    return session.rules, session.lane.namespace, session.path.is_active, *map(type, arguments)
+    owner = session.path if session.path.is_active else None  # a ``Repeated`` follows the path of its own session
+    return session.rules, session.lane.namespace, owner, *map(type, arguments)
 
 
 def _place(session: Session) -> object:

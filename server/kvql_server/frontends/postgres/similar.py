@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
+from copy import copy
 from typing import Any, Final
 
 from kvql.errors import Error
@@ -22,8 +23,9 @@ from kvql_server.frontends.shared.text import INLINE_MAX
 _SIGHTS: Final = 1
 _SHAPES_MAX: Final = 64
 _SHARED_MAX: Final = 1_024
-# nine digits always have the type integer; quoted names are skipped
 _PART_LENGTH: Final = 8
+"""Each part of a shape takes the memory of so many characters."""
+# nine digits always have the type integer; quoted names are skipped
 _LITERAL: Final = re.compile(r"""("[^"]*"|'(?:[^']|'')*'|(?<![\w.)])-?[0-9]{1,9}(?![\w.]))""")
 _UNUSUAL: Final = re.compile(r"[$?{]|--|/\*")
 """Outside quotes, these may change how the parser reads quotes and digits. A backslash may do so anywhere."""
@@ -74,18 +76,23 @@ class Similar:
         known = table.get(key)
         if not isinstance(known, Prepared):
             return None
-        if not known.is_promised and await known.is_current(self._session):
+        if await known.is_current(self._session):
             table[key] = known
             return known
         table[key] = 0
         return None
 
+    async def shared(self, text: str, oids: tuple[int, ...]) -> Prepared | None:
+        """Return a copy of a query from ``share``. Each session needs its own, because ``check_columns`` changes it."""
+        known = await self.find((text, oids))
+        return None if known is None else copy(known)
+
     def share(self, statement: Prepared, oids: tuple[int, ...]) -> None:
-        """Let ``find`` return a query for its own text and the types of its parameters."""
+        """Let ``shared`` return a query for its own text and the types of its parameters."""
         # a repeated write has the origin of one session
         if statement.is_query and not statement.is_described_late and len(statement.text) <= REPEATED_MAX:
             table, key = self._place_of((statement.text, oids))
-            table[key] = statement
+            table[key] = copy(statement)
             if len(statement.text) > INLINE_MAX:
                 self._trim(table)
 

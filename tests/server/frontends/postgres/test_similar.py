@@ -88,3 +88,17 @@ def test_a_query_that_sessions_share_gets_the_new_types_of_its_parameters(con, o
     assert other.pgconn.describe_prepared(b"second").param_type(0) == 23
     con.execute("DEALLOCATE first")
     other.execute("DEALLOCATE second")
+
+
+def test_a_shared_query_follows_the_search_path_of_each_session(con, other):
+    query, sessions = "SELECT name FROM t WHERE id = %s", {"north": con, "south": other}
+    for schema, session in sessions.items():
+        session.execute(f"CREATE SCHEMA {schema}; CREATE TABLE {schema}.t (id integer PRIMARY KEY, name text)")
+        session.execute(f"INSERT INTO {schema}.t VALUES (1, '{schema}')")
+    for session in sessions.values():
+        assert session.execute(query, [1], prepare=True).fetchall() == [("a",)]
+    for schema, session in sessions.items():
+        session.execute(f"SET search_path = {schema}")
+    found = {schema: [one.execute(query, [1]).fetchone()[0] for _ in range(8)] for schema, one in sessions.items()}
+    con.execute("DROP SCHEMA north, south CASCADE")
+    assert found == {schema: [schema] * 8 for schema in sessions}
