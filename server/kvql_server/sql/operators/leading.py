@@ -53,7 +53,8 @@ class Walk:
             self._whole = scan.lookup
         whole = self._whole
         assert whole is not None
-        [(start, end)] = ranges = list(whole.search.ranges)
+        ranges = list(whole.search.ranges)
+        [(start, end)] = ranges
         nulls = []
         after_nulls = PART.join([*start.split(PART)[: whole.equal], AFTER_NULL])
         if self._nulls != "in order" and start < after_nulls:  # otherwise a comparison has left out NULL

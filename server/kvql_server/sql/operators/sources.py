@@ -245,10 +245,10 @@ class Scan(Operator):
         if self._awaits_frame and not self.may_stop:
             self._awaits_frame = False
             self._frame = await self.table.late_frame(self.path, self.work)
-        # to make the columns takes as long as to read all pairs, and the first ones may be enough
         if self.awaited is not None:
             await self.await_values()
         frame = None if self.searches or self.found is not None else self._frame
+        # to make the columns takes as long as to read all pairs, and the first ones may be enough
         is_early = self.may_stop and frame is not None and not frame.is_filled
         stream, count = None if is_early or frame is None else await self.by_vectors(), 0
         if stream is None:

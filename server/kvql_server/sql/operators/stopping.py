@@ -56,7 +56,9 @@ class Demand:
         """Is set while the partners come from an index."""
 
     def begin(self, seeker: Seeker | None) -> None:
-        self.counts, self.arrived, self.seeker = Counter(), [], seeker
+        self.counts = Counter()
+        self.arrived = []
+        self.seeker = seeker
 
     @property
     def first_step(self) -> int:

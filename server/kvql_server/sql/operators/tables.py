@@ -61,11 +61,9 @@ class Table:
     def take_figures(self) -> None:
         """Ask the indexes for ``distinct``. The user must be allowed to read all pairs."""
         for index in self.record.indexes if self.is_current else ():
-            figures = (
-                ()
-                if index.condition or index.method == "gin"
-                else self._transaction.indexes.distinct(self.namespace, index)
-            )
+            if index.condition or index.method == "gin":
+                continue  # it does not have one entry for each pair
+            figures = self._transaction.indexes.distinct(self.namespace, index)
             for width, figure in enumerate(figures[: len(index.paths)], 1):
                 self._figures[frozenset(index.paths[:width])] = min(figure, max(1, self.size))
 

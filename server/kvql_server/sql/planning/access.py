@@ -121,7 +121,8 @@ def read(scan: Scan, conditions: Sequence[Node]) -> Flow:
     """Return a plan for the pairs that satisfy conditions on their namespace alone."""
     context, table, flow = scan.context, scan.table, Flow(scan)
     plain = [one for one in conditions if not one.contains & SUBQUERY]
-    scan.conditions, has_subqueries = plain, len(plain) < len(conditions)
+    scan.conditions = plain
+    has_subqueries = len(plain) < len(conditions)
     decided = choose_keys(scan, context.builder, plain)
     conditions = [one for one in conditions if one not in decided]
     compared_with = [found for one in conditions for found in _with_subquery(one) if _needs_no_cast(scan, *found)]

@@ -43,6 +43,7 @@ _INDEX_COST: Final = 20
 _HASH_COST: Final = 6
 """The same for putting one row into a hash table."""
 _TINY: Final = 32
+"""A source with at most so many rows is joined early if it removes rows, and the others have far more."""
 _STARTS_MAX: Final = 4
 """The number of the smallest sources that are tried as the first one."""
 _SAFE: Final = frozenset({

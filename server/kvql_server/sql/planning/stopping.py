@@ -68,9 +68,8 @@ def _seeker(join: HashJoin, after: Sequence[Operator], last: Operator, keys: Seq
     scan, *steps = join.inputs[1].stream()
     if not (isinstance(scan, Scan) and scan.keys in join.added and access.may_seek(scan)):
         return None
-    if not all(isinstance(one, Filter | Compute | Pass | Apply) for one in steps) or any(
-        one.reads_times for one in join.on
-    ):
+    is_row_by_row = all(isinstance(one, Filter | Compute | Pass | Apply) for one in steps)
+    if not is_row_by_row or any(one.reads_times for one in join.on):
         return None
     is_joined = join.indexed is not None and not scan.branches
     if scan.table.size <= tables.ROWS_FEW or scan.path.keys is not None or (scan.searches and not is_joined):

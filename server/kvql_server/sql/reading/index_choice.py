@@ -218,9 +218,9 @@ def repeated(record: Namespace, where: Condition, lookup: Lookup, ordering: Orde
         made = _lookup(index, equal, rest) if prod(map(len, equal)) <= most else None
         if made is None:
             raise Unusual
-        return (
-            made if order == "all" else Lookup(index, Search(*made.search[:3], order), made.others, count, lookup.tied)
-        )
+        if order == "all":
+            return made
+        return Lookup(index, Search(*made.search[:3], order), made.others, count, lookup.tied)
 
     return _for_plain(lookup, used, record, again)
 
@@ -266,9 +266,8 @@ def _for_plain(
             span = _between(operator, constants[low], constants[high])
             start, end = max(start, span[0]), min(end, span[1])
         others = _others(index, (before,), *kinds) if has_others else None
-        return Lookup(
-            index, Search(index, ((before + start, before + end),), FOUND_MAX, order), others, count, lookup.tied
-        )
+        search = Search(index, ((before + start, before + end),), FOUND_MAX, order)
+        return Lookup(index, search, others, count, lookup.tied)
 
     return plain
 
