@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -74,12 +73,11 @@ class Demand:
         return [at for at, number in enumerate(numbers) if self.counts[number] < self.wanted]
 
 
-@dataclass(frozen=True)
-class Part:
+class Part(NamedTuple):
     """The part of an index with the partners of a row: its first fields equal the slots ``equal``, and the next one is
     compared with those in ``ends``. For ``tied``, see ``Lookup``."""
 
-    index: Index
+    declared: Index
     equal: Sequence[Slot]
     ends: Sequence[tuple[int, Slot]]
     descending: bool = False
@@ -144,17 +142,17 @@ class Seeker:
             await self.scan.work.turn()
             if None not in values:
                 ends = [(op, value) for (op, _), value in zip(part.ends, values[width:], strict=False)]
-                needing.setdefault(index_choice.span_of(part.index, values[:width], ends), []).append(row)
+                needing.setdefault(index_choice.span_of(part.declared, values[:width], ends), []).append(row)
         first = demand.wanted + self._is_filtered
         few = PARTNERS_FEW * (16 + first * len(needing)) // 16
-        if not part.ends and table.finds_few(Search(part.index, tuple(needing), FOUND_MAX), few):
+        if not part.ends and table.finds_few(Search(part.declared, tuple(needing), FOUND_MAX), few):
             raise TooFar
         self._searches += len(needing)
         if self._searches > max(_SEARCHES_FREE, table.size // _SEARCH_COST):
             raise TooFar
         numbers, cursors = batch[demand.number], []
         for span, rows in needing.items():
-            search = Search(part.index, (span,), 0, "last" if part.descending else "first")
+            search = Search(part.declared, (span,), 0, "last" if part.descending else "first")
             rounds = Rounds(search, part.tied, demand.wanted, partial(_least, demand, [numbers[at] for at in rows]))
             rounds.search = search._replace(limit=first)
             cursors.append(_Cursor(rounds, rows))
@@ -180,7 +178,8 @@ class Seeker:
         """Return the rows that the second input of the join makes of some pairs."""
         scan, right = self.scan, join.inputs[1]
         scan.found = sorted(keys)
-        scan.detail = f"index {scan.table.namespace} ({index_choice.fields_shown(self.part.index)}), for each outer row"
+        fields = index_choice.fields_shown(self.part.declared)
+        scan.detail = f"index {scan.table.namespace} ({fields}), for each outer row"
         slots = [*[slot for slot in join.added if slot in join.carried], *[one.right for one in join.on]]
         reader = join.twin(join.memory.part())
         rows = await reader.gathered(right.batches(), slots)

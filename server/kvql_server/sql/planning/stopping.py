@@ -82,7 +82,7 @@ def _seeker(join: HashJoin, after: Sequence[Operator], last: Operator, keys: Seq
             return None
     usable = [index for index in scan.table.record.indexes if not (index.condition or index.nulls_equal)]
     parts = [part for index in usable if (part := _part(index, equal, ends, keys, fields))]
-    best = max(parts, key=lambda one: (len(one.equal), bool(one.ends), -len(one.index.paths)), default=None)
+    best = max(parts, key=lambda one: (len(one.equal), bool(one.ends), -len(one.declared.paths)), default=None)
     if best is None or (is_joined and not best.equal):
         return None
     is_filtered = len(best.equal) < len(join.on) or any(isinstance(one, Filter | Join) for one in (*steps, *after))

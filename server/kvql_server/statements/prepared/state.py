@@ -1,7 +1,8 @@
 """Save the state of a tree of operators before it runs, and put it back afterwards.
 
 This looks at the objects themselves, so an operator needs no code to begin again. It must hold its state in attributes,
-in lists, sets and dictionaries, or in objects of the packages ``operators`` and ``reading``.
+in lists, sets and dictionaries, or in objects of the packages ``operators`` and ``reading``. Their
+attributes are set again, so a record that never changes must be a named tuple, not a frozen dataclass.
 """
 
 from __future__ import annotations
