@@ -329,6 +329,20 @@ def table_only(word: str, namespace: Name, alias: Name | None, *, span: Span) ->
     return table(*after_only(word, namespace, alias), span=span)
 
 
+def sampled_only(
+    word: str,
+    namespace: Name,
+    alias: Name | None,
+    method: str,
+    percent: Expression,
+    seed: Expression | None,
+    *,
+    span: Span,
+) -> ast.Sampled:
+    """Read ``ONLY t TABLESAMPLE …``. No release reads a namespace named "only" here, so the word is a keyword."""
+    return sampled(namespace, alias, method, percent, seed, span=span)
+
+
 def typed_function(
     name: Name,
     arguments: tuple[Expression, ...],

@@ -6,6 +6,7 @@ that ``pg_dump`` adds.
 
 from __future__ import annotations
 
+import re
 from decimal import Decimal
 from functools import partial
 from operator import eq, ge, gt, le, lt, ne
@@ -26,6 +27,7 @@ from kvql_server.sql.expressions.scope import Scope
 from kvql_server.sql.expressions.trees import QUERIES, Node, reduced
 
 _CONSTANT: Final = "constant"
+_NUMBER: Final = re.compile(r"-?[0-9]{1,40}(?:\.[0-9]{1,40})?")
 _TESTS: Final[dict[int, Any]] = {pb.OP_EQ: eq, pb.OP_NE: ne, pb.OP_LT: lt, pb.OP_LE: le, pb.OP_GT: gt, pb.OP_GE: ge}
 _STRICT: Final = frozenset({*_TESTS, pb.OP_IN, pb.OP_BETWEEN, pb.OP_LIKE, pb.OP_MATCH})
 
@@ -58,6 +60,8 @@ def _shape(scope: Scope, node: Node, children: list[Term]) -> Term:
         return "value", (*children[0][1], node.name)
     if op == pb.OP_CAST:
         sql = find(node.name)
+        if sql is not None and sql.category == "N" and (number := _quoted_number(children)) is not None:
+            return _constant(number)
         if len(children) == 1 and sql is not None and _keeps(sql.stored, children[0], scope):
             return children[0]
         return op, 0, node.name if sql is None else sql.name, *children
@@ -71,6 +75,14 @@ def _shape(scope: Scope, node: Node, children: list[Term]) -> Term:
     if op in (pb.OP_EQ, pb.OP_NE) and children[1][0] == _CONSTANT and children[1][3] is not None:
         return children[0] if children[1][3] == (op == pb.OP_EQ) else (pb.OP_NOT, 0, "", children[0])
     return op, flags, node.name if op in (pb.OP_CALL, pb.OP_FIELD) else "", *children
+
+
+def _quoted_number(operands: list[Term]) -> Decimal | None:
+    """Return the number in a cast such as ``'-1'::integer``, which is how PostgreSQL prints negative and large ones."""
+    if len(operands) != 1 or operands[0][0] != _CONSTANT:
+        return None
+    text = operands[0][2]
+    return Decimal(text) if type(text) is str and _NUMBER.fullmatch(text) else None
 
 
 def _keeps(stored: Type, operand: Term, scope: Scope) -> bool:

@@ -11,7 +11,7 @@ from kvql.values.sql_types import BY_OID, SQL_TYPES, SqlType
 from kvql_server.catalog.auth import LOCAL_USER
 from kvql_server.catalog.records import COLLATIONS
 from kvql_server.sql.expressions.library import types
-from kvql_server.sql.schemas import pg_catalog, procedures
+from kvql_server.sql.schemas import methods, pg_catalog, procedures
 from kvql_server.sql.schemas.layouts import LAYOUTS
 from kvql_server.sql.schemas.objects import BUILT_IN, DATABASE_OID, FIRST_USER, OWNER, OWNER_OID, SCHEMAS, Rows
 from kvql_server.sql.schemas.pg_catalog import HEAP
@@ -58,6 +58,7 @@ def _converters(sql: SqlType) -> dict[str, str]:
 _OF_BUILT_IN: Final = sorted({name for sql in BY_OID.values() for name in _converters(sql).values()})
 CONVERTERS: Final = dict(enumerate([*_OF_BUILT_IN, *[f"enum_{ending}" for ending in _ENDINGS.values()]], 8000))
 _CONVERTER_OIDS: Final = {name: oid for oid, name in CONVERTERS.items()}
+_HANDLER_NAMES: Final = dict(methods.HANDLERS.values())
 
 
 def type_row(sql: SqlType) -> dict[str, Any]:
@@ -84,7 +85,7 @@ _ROWS: Final[dict[str, Rows]] = {
     "pg_description": [
         {"objoid": _PUBLIC, "classoid": LAYOUTS["pg_namespace"].oid, "description": "standard public schema"}
     ],
-    "pg_am": [{"oid": HEAP, "amname": "heap", "amtype": "t"}],
+    "pg_am": [{"oid": HEAP, "amname": "heap", "amhandler": methods.handler_oid("heap"), "amtype": "t"}],
     "pg_tablespace": [{"oid": _TABLESPACE, "spcname": "pg_default", "spcowner": FIRST_USER}],
     "pg_collation": [
         {"oid": oid, "collname": name, "collnamespace": _HOME, "collowner": FIRST_USER, "collprovider": provider,
@@ -117,11 +118,13 @@ def signatures() -> dict[int, procedures.Procedure]:
 
 @cache
 def procedure_names() -> dict[int, str]:
-    return CONVERTERS | {oid: one.function.name for oid, one in signatures().items()}
+    return CONVERTERS | _HANDLER_NAMES | {oid: one.function.name for oid, one in signatures().items()}
 
 
 def parameters_of(oid: int) -> list[int]:
     """Return the types of a function's parameters."""
+    if oid in _HANDLER_NAMES:
+        return [own for own, name in PSEUDO_TYPES.items() if name == "internal"]
     if oid not in CONVERTERS:
         return [sql.oid for sql in signatures()[oid].parameter_types]
     name = CONVERTERS[oid]
@@ -137,7 +140,7 @@ def parameters_of(oid: int) -> list[int]:
 
 def _procedures() -> Rows:
     shared = {"pronamespace": _HOME, "proowner": FIRST_USER, "prolang": _INTERNAL}
-    for oid, name in CONVERTERS.items():
+    for oid, name in (CONVERTERS | _HANDLER_NAMES).items():
         yield {"oid": oid, "proname": name, "prokind": "f", "prosrc": name, **shared}
     for oid, one in signatures().items():
         yield {"oid": oid, **one.row(), **shared}

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Mapping
+from decimal import ROUND_HALF_UP, Decimal, localcontext
 from functools import partial
 from itertools import accumulate
 from typing import Any, Final
@@ -63,6 +64,11 @@ _OID: Final = Parameter("oid", {Type.INTEGER: None, Type.TEXT: casts.caster("big
 _OBJECT: Final = Parameter("text", {Type.TEXT: None, Type.INTEGER: None})
 """The name of an object, or its OID."""
 _NAME_MAX: Final = 1024
+_UNITS: Final = ("bytes", "kB", "MB", "GB", "TB", "PB")
+_SIZE: Final = r"\s*([-+]?(?:\d+(?:\.\d*)?|\.\d+)(?:e[-+]?\d{1,4})?)\s*([a-z]*)\s*"
+_UPDATE_BIT: Final = 4
+_INSERT_BIT: Final = 8
+_DELETE_BIT: Final = 16
 
 
 def _schema(call: Call) -> Schema:
@@ -609,16 +615,74 @@ _define(
 
 
 def pretty_size(call: Call, size: Any) -> str:
-    count, units = abs(int(size)), ("bytes", "kB", "MB", "GB", "TB", "PB")
-    rounded = [(count + 1024**power // 2) // 1024**power for power in range(len(units))]
+    count = abs(int(size))
+    rounded = [(count + 1024**power // 2) // 1024**power for power in range(len(_UNITS))]
     at = next((at for at, one in enumerate(rounded) if one < 10_240), -1)
-    return f"{'-' * (size < 0)}{rounded[at]} {units[at]}"
+    return f"{'-' * (size < 0)}{rounded[at]} {_UNITS[at]}"
 
 
 _define(
     "pg_size_pretty",
     [Signature([NUMBER._replace(sql="int8")], "text", pretty_size)],
     _help("pg_size_pretty(bytes)", "A size with its unit.", ["pg_size_pretty(50000)"]),
+)
+
+
+def size_in_bytes(call: Call, text: str) -> int:
+    units = [unit.lower() for unit in _UNITS]
+    found = re.fullmatch(_SIZE, text.lower(), re.ASCII) if len(text) <= _NAME_MAX else None
+    if found is None or found[2] not in ("", *units):
+        hint = f"write a number and one of the units {', '.join(_UNITS)}"
+        raise errors.error(errors.INVALID, f'invalid size: "{shorten(text)}"', hint=hint)
+    with localcontext(prec=2 * _NAME_MAX):  # the product is exact
+        exact = Decimal(found[1]) * 1024 ** units.index(found[2] or "bytes")
+    count = int(exact.to_integral_value(ROUND_HALF_UP))
+    if not -(2**63) <= count < 2**63:
+        raise errors.error(errors.OVERFLOW, "bigint out of range")
+    return count
+
+
+_define(
+    "pg_size_bytes",
+    [Signature([TEXT], "bigint", size_in_bytes)],
+    _help("pg_size_bytes(text)", "The bytes of a size with a unit.", ["pg_size_bytes('1.5 kB')"]),
+    reads_catalog=False,
+)
+
+
+def possible_writes(call: Call, which: str | int, with_triggers: bool) -> int:
+    one = _relation(call, which)
+    columns = _schema(call).writable_columns(one) if one is not None and one.kind in (TABLE, VIEW) else None
+    if columns is None:
+        return 0
+    return _UPDATE_BIT | _INSERT_BIT | _DELETE_BIT if columns else _DELETE_BIT
+
+
+_define(
+    "pg_relation_is_updatable",
+    [Signature([_OBJECT, BOOLEAN], "integer", possible_writes)],
+    _help(
+        "pg_relation_is_updatable(table, with_triggers)",
+        "The writes that a table or view accepts, as a sum: 4 for UPDATE, 8 for INSERT and 16 for DELETE.",
+    ),
+)
+
+
+def is_column_writable(call: Call, which: str | int, at: int, with_triggers: bool) -> bool:
+    one = _relation(call, which)
+    if one is None or one.kind not in (TABLE, VIEW):
+        return False
+    columns = _schema(call).columns(one)
+    return 0 < at <= len(columns) and columns[at - 1].name in (_schema(call).writable_columns(one) or ())
+
+
+_define(
+    "pg_column_is_updatable",
+    [Signature([_OBJECT, INTEGER, BOOLEAN], "boolean", is_column_writable)],
+    _help(
+        "pg_column_is_updatable(table, number, with_triggers)",
+        "Whether UPDATE can reach the column with this number, in a table or through a view.",
+    ),
 )
 
 

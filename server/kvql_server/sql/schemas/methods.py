@@ -21,6 +21,16 @@ _KNOWN: Final = {
 }
 """The type of each class, and whether it is the default."""
 _CLASS_OIDS: Final = {one: oid for oid, one in enumerate(_KNOWN, 10_000)}
+HANDLERS: Final = {
+    "heap": (3, "heap_tableam_handler"),
+    "btree": (330, "bthandler"),
+    "hash": (331, "hashhandler"),
+    "gist": (332, "gisthandler"),
+    "gin": (333, "ginhandler"),
+    "spgist": (334, "spghandler"),
+    "brin": (335, "brinhandler"),
+}
+"""The OID and the name of PostgreSQL's function for each method. pgAdmin offers only methods that have one."""
 
 
 def _other_oid(name: str) -> int:
@@ -30,6 +40,10 @@ def _other_oid(name: str) -> int:
 
 def method_oid(name: str) -> int:
     return METHODS.get(name) or _other_oid(name) if name else 0
+
+
+def handler_oid(method: str) -> int:
+    return HANDLERS[method][0] if method in HANDLERS else 0
 
 
 def class_oid(method: str, name: str) -> int:
@@ -47,7 +61,7 @@ def classes_of(schema: Schema, oid: int) -> Iterator[tuple[str, str]]:
 @rows_of("pg_am")
 def _methods(schema: Schema) -> Rows:
     for name in dict.fromkeys([*METHODS, *[schema.relations[oid].method for oid in schema.indexes]]):
-        yield {"oid": method_oid(name), "amname": name, "amtype": "i"}
+        yield {"oid": method_oid(name), "amname": name, "amhandler": handler_oid(name), "amtype": "i"}
 
 
 @rows_of("pg_opclass")

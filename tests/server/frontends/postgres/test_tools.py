@@ -175,3 +175,30 @@ def test_parse_ident(con, text, parts):
             con.execute("SELECT parse_ident(%s)", [text])
     else:
         assert firsts(con, "SELECT parse_ident(%s)", text) == [parts]
+
+
+def test_the_methods_of_indexes_have_handlers(con):
+    query = "SELECT amname FROM pg_am WHERE amtype = 'i' AND EXISTS (SELECT FROM pg_proc WHERE oid = amhandler)"
+    assert sorted(firsts(con, query)) == ["brin", "btree", "gin", "gist", "hash", "spgist"]
+    query = "SELECT amhandler::oid::regprocedure::text FROM pg_am WHERE amname = 'btree'"
+    assert firsts(con, query) == ["bthandler(internal)"]
+
+
+def test_sizes_are_read_from_texts(con):
+    sizes = {"1": 1, " 1.5kB ": 1536, "-2 mb": -(2**21), "1e3 bytes": 1000, ".5": 1, "1 PB": 2**50}
+    assert {text: firsts(con, "SELECT pg_size_bytes(%s)", text)[0] for text in sizes} == sizes
+    for text, sqlstate in {"": "22023", "kB": "22023", "1 ZB": "22023", "8192 PB": "22003", "1e9999": "22003"}.items():
+        with fails(sqlstate):
+            con.execute("SELECT pg_size_bytes(%s)", [text])
+
+
+def test_which_writes_a_relation_accepts(con):
+    con.execute("CREATE VIEW plain AS SELECT id, id + 1 AS more FROM t")
+    con.execute("CREATE VIEW computed AS SELECT id + 1 AS more FROM t")
+    con.execute("CREATE VIEW grouped AS SELECT count(*) FROM t")
+    con.execute("CREATE MATERIALIZED VIEW kept AS SELECT id FROM t")
+    query = "SELECT pg_relation_is_updatable(oid::regclass, false) FROM pg_class WHERE relname = %s"
+    writes = {"t": 28, "plain": 28, "computed": 16, "grouped": 0, "kept": 0}
+    assert {name: firsts(con, query, name)[0] for name in writes} == writes
+    query = "SELECT pg_column_is_updatable('plain', n::smallint, false) FROM generate_series(0, 3) n ORDER BY n"
+    assert firsts(con, query) == [False, True, False, False]

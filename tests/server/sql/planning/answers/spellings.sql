@@ -1,0 +1,12 @@
+CREATE TABLE pot (id int PRIMARY KEY, shelf int, price numeric, label text, n int DEFAULT 0)
+CREATE UNIQUE INDEX ON pot (coalesce(shelf, -1)) WHERE id > -5; INSERT INTO pot (id) VALUES (1)
+INSERT INTO pot (id) VALUES (2) ON CONFLICT (COALESCE(shelf, '-1'::integer)) WHERE (id > '-5'::integer) DO UPDATE SET n = 1 RETURNING id, n -- 1|1
+INSERT INTO pot (id) VALUES (2) ON CONFLICT (COALESCE(shelf, '-2'::integer)) WHERE id > -5 DO NOTHING -- 42P10
+INSERT INTO pot (id) VALUES (2) ON CONFLICT (COALESCE(shelf, -1)) WHERE id > '-6'::integer DO NOTHING -- 42P10
+CREATE UNIQUE INDEX ON pot (COALESCE(price, '-1.5'::numeric), COALESCE(label, '7'::text))
+INSERT INTO pot (id, shelf) VALUES (2, 2) ON CONFLICT (coalesce(price, -1.5), coalesce(label, '7')) DO UPDATE SET n = 2 RETURNING id, n -- 1|2
+
+CREATE MATERIALIZED VIEW kept (a) USING heap WITH (fillfactor = 70) TABLESPACE pg_default AS SELECT id FROM pot
+SELECT a FROM kept -- 1
+SELECT count(pot.id) FROM ONLY pot TABLESAMPLE SYSTEM (100) -- 1
+SELECT count(p.id) FROM ONLY pot AS p TABLESAMPLE BERNOULLI (0) REPEATABLE (1) -- 0
