@@ -3,8 +3,6 @@
 import psycopg
 import pytest
 
-import kvql
-
 KEY = "CREATE TABLE keyed (k {} PRIMARY KEY); CREATE TABLE keying (k {} REFERENCES keyed)"
 
 
@@ -22,19 +20,17 @@ def test_an_alias_can_have_the_name_of_such_a_field(con, text):
 
 
 @pytest.mark.parametrize(
-    ("parent", "child"), [("real", "float8"), ("float8", "real"), ("timestamptz", "date"), ("timestamp", "timestamptz")]
-)
-def test_a_foreign_key_that_needs_a_cast_is_refused(con, parent, child):
-    con.execute("SET TimeZone = 'Europe/Berlin'")
-    with pytest.raises(psycopg.errors.FeatureNotSupported, match="keying_k_fkey"), con.transaction(force_rollback=True):
-        con.execute(KEY.format(parent, child))
-
-
-@pytest.mark.parametrize(
     ("parent", "child", "count"),
-    [("timestamptz", "date", 1), ("char(2)", "varchar", 1), ("text", "char(2)", 0), ("timestamp", "date", 0)],
+    [
+        ("real", "float8", 1),
+        ("timestamp", "timestamptz", 1),
+        ("timestamptz", "date", 1),
+        ("char(2)", "varchar", 1),
+        ("text", "char(2)", 0),
+        ("timestamp", "date", 0),
+    ],
 )
-def test_a_foreign_key_that_seldom_needs_one_gets_a_notice(con, parent, child, count):
+def test_a_foreign_key_that_needs_a_cast_gets_a_notice(con, parent, child, count):
     notices = []
     con.add_notice_handler(notices.append)
     try:
@@ -43,10 +39,3 @@ def test_a_foreign_key_that_seldom_needs_one_gets_a_notice(con, parent, child, c
     finally:
         con.remove_notice_handler(notices.append)
     assert len(notices) == count
-
-
-def test_a_script_can_still_bring_such_a_key():
-    with kvql.connect(":memory:", autocommit=True) as local:
-        local.executescript("PRAGMA rules = postgres; " + KEY.format("real", "float8"))
-        with pytest.raises(kvql.IntegrityError):
-            local.execute("INSERT INTO keying VALUES (1)")

@@ -287,8 +287,8 @@ async def check_types(schema: Schema, table: str, key: Constraint) -> None:
 
 
 async def _check_casts(schema: Schema, table: str, name: str) -> None:
-    """Refuse a new foreign key for which PostgreSQL would cast the values, because keys compare them as they are
-    stored. If only a few values or other sessions can show a difference, add a notice instead."""
+    """Add a notice for a new foreign key whose values PostgreSQL would cast, because keys compare them as they are
+    stored. It is not refused, since it is right for most values, and released programs may have one."""
     if not schema.has_zone:  # imports and copies bring stored keys, and do not use the PostgreSQL port
         return
     child = await schema.get(table)
@@ -301,9 +301,9 @@ async def _check_casts(schema: Schema, table: str, name: str) -> None:
         is_zoned = "timestamptz" in both and len(both) > 1
         subject = f'foreign key "{name}" from {first.title} to {second.title}'
         hint = f'give the columns "{own}" and "{other}" the same type'
-        if both == {"float4", "float8"} or (is_zoned and schema.zone):
-            raise errors.error(errors.NOT_SUPPORTED, f"{subject} is not supported", hint=hint)
-        if is_zoned:
+        if both == {"float4", "float8"}:
+            schema.notices.append(Notice(f"{subject} compares the stored numbers, without a cast", hint))
+        elif is_zoned:
             schema.notices.append(Notice(f"{subject} compares in UTC, whatever zone a session has", hint))
         elif second.name == "bpchar" and len(both) > 1:
             schema.notices.append(Notice(f"{subject} refuses values that end with a space", hint))
