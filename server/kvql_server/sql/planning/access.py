@@ -52,7 +52,10 @@ COMPARISONS: Final = _EQUAL | _ENDS.keys()
 
 
 def distinct(scan: Scan, node: Node) -> float | None:
-    """Estimate the number of different values of the key or a field. Return None for other expressions."""
+    """Estimate the number of different values of the key or a field, also in upper or lower case. Return None for
+    other expressions."""
+    if node.op == pb.OP_CALL and node.name.lower() in ("upper", "lower") and len(node.children) == 1:
+        [node] = node.children
     if (field := scan.field_of(node)) is None:
         return max(1, scan.table.size) if node.plain is scan.keys else None
     return scan.table.distinct(field.path)

@@ -81,6 +81,16 @@ def test_few_rows_are_read(con, text, monkeypatch):
     assert con.execute(text).fetchall() == without_seeking(con, text, monkeypatch)
 
 
+@pytest.mark.parametrize("condition", ["upper(u.name::text) = upper('User7')", "lower(u.name) = 'user7'"])
+def test_a_join_begins_with_a_name_in_any_case(con, condition):
+    text = (
+        "SELECT p.id FROM posts p JOIN users u ON u.id = p.author JOIN posts q ON q.id = p.reply"
+        f" JOIN users v ON v.id = q.author WHERE {condition} ORDER BY 1"
+    )
+    assert read(con, text) < 400 + 20
+    assert con.execute(text).fetchall() == [(7,), (801,)]
+
+
 def test_a_page_has_the_writes_of_its_transaction(con):
     newest = f"SELECT (SELECT id FROM posts WHERE author = u.id ORDER BY at DESC LIMIT 1) {FIRST_USERS} LIMIT 1"
     con.execute("BEGIN")
