@@ -127,7 +127,12 @@ def _at_zone(builder: Builder, name: str, operands: list[Item], plain: Plain) ->
         raise errors.error(errors.NOT_SUPPORTED, "time with time zone is not supported")
     if sql_of(time).name != "timestamp":
         if zone.types == {Type.TEXT}:
-            return computed(builder, zones.on_clocks_of, TIMESTAMP, zone, cast(builder, time, MOMENT))
+            has_kernel = zone.is_constant and not time.is_constant and sql_of(time) is MOMENT and not builder.is_special
+            if has_kernel:
+                plain(operands)  # this records the operands for the kernel
+            item = computed(builder, zones.on_clocks_of, TIMESTAMP, zone, cast(builder, time, MOMENT))
+            builder.is_special &= not has_kernel
+            return item
         return marked(plain([zone, as_time(builder, time)]), TIMESTAMP)
     if sql_of(zone).name == "interval":
         return computed(builder, lambda offset, clock: at_offset(-offset, clock), MOMENT, zone, time)
@@ -148,6 +153,7 @@ define(
         "or an interval.",
         ["TIMESTAMP '2026-01-02T03:04:05Z' AT TIME ZONE 'Asia/Tokyo'"],
     ),
+    kernel="TIMEZONE",
     translate=_checking_zone,
     postgres=_at_zone,
 )

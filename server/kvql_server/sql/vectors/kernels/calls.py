@@ -137,6 +137,7 @@ DATE_TRUNC: Final = _always(timed(times.truncated, 1), period=times.period_of_un
 DATE_BIN: Final = _always(timed(times.binned, 1))
 EXTRACT: Final = _always(timed(times.extracted, 1), period=times.period_of_unit)
 DATE_PART: Final = _always(timed(times.part, 1), period=times.period_of_unit)
+TIMEZONE: Final = _always(pure(times.on_clocks, is_slow=True))
 TO_TIMESTAMP: Final = _always(pure(times.of_seconds))
 TO_CHAR: Final = CallKernel(period=times.period_of_template)
 

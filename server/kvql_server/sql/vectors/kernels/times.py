@@ -13,9 +13,10 @@ from typing import Any, Final
 import numpy as np
 
 from kvql.errors import Error
-from kvql.values import parse_interval
+from kvql.values import from_micros, parse_interval, to_micros, zones
 from kvql.values.intervals import DAY, HOUR, MICROSECOND, SECOND
 from kvql.values.times import EPOCH, is_infinite
+from kvql_server.engines.columns.growing import Array
 from kvql_server.sql.expressions.library.readings import time_in
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.kernels import Answer, numbers
@@ -42,6 +43,8 @@ _RESULTS: Final = {
     (TIME, INTERVAL, 1): TIME, (INTERVAL, TIME, 1): TIME, (INTERVAL, INTERVAL, 1): INTERVAL,
     (TIME, INTERVAL, -1): TIME, (TIME, TIME, -1): INTERVAL, (INTERVAL, INTERVAL, -1): INTERVAL,
 }  # fmt: skip
+_DAYS_MAX: Final = 10_000
+"""The maximum number of different days for which a kernel asks a time zone."""
 _DATE_TEMPLATE: Final = re.compile(r"(?:FM|I?Y{1,4}|MM|MONTH|MON|DDD?|DAY|DY|IW|WW|ID|D|Q|[-/.,: ])*", re.IGNORECASE)
 _HOUR_TEMPLATE: Final = re.compile(r"HH(?:24|12)?(?::00)*", re.IGNORECASE)
 
@@ -122,6 +125,31 @@ def extracted(unit: Plain, time: Plain) -> Answer:
         count, period = data // _LENGTHS[name], 24 if name == "hour" else 60
         return Typed(NUMBER, count - count // period * period, 0, 1, time.empty, None, period), None
     return (Typed(NUMBER, data % (60 * SECOND), 6, 7, time.empty), None) if name == "second" else None
+
+
+def on_clocks(zone: Plain, time: Plain) -> Answer:
+    """Compute AT TIME ZONE with one offset for each day. The days on which the offset changes are left aside."""
+    name = zone.value if isinstance(zone, Constant) else None
+    if type(name) is not str or not isinstance(time, Typed) or time.domain != TIME:
+        return None
+    if name.upper() == "UTC":
+        return Typed(TIME, time.data, empty=time.empty), None
+    if "/" not in name:  # the dialects read abbreviations and offsets differently
+        return None
+    data = time.data if time.empty is None else np.where(time.empty, 0, time.data)
+    days, places = np.unique(data // DAY, return_inverse=True)
+    if not 0 < len(days) <= _DAYS_MAX or days[0] <= FIRST_TIME // DAY + 1 or days[-1] >= LAST_TIME // DAY - 2:
+        return None
+    try:
+        at_start = _offsets(name, (days * DAY).tolist())
+        at_end = _offsets(name, (days * DAY + DAY).tolist())
+    except Error:  # the code for single rows reports the unknown zone
+        return None
+    return Typed(TIME, data + at_start[places], empty=time.empty), some((at_start != at_end)[places])
+
+
+def _offsets(zone: str, moments: Sequence[int]) -> Array:
+    return np.array([to_micros(zones.on_clocks_of(zone, from_micros(one))) - one for one in moments], np.int64)
 
 
 def of_seconds(given: Plain, *template: Plain) -> Answer:
