@@ -68,6 +68,24 @@ def test_long_names_that_the_catalog_does_not_hold_stay_whole(sides):
     assert (cursor.description[0].name, cursor.fetchall()) == (f"{long}x", [(5,)])
 
 
+@pytest.mark.parametrize("kind", ["VIEW", "TABLE"])
+def test_long_names_in_the_query_of_a_definition_stay_whole(sides, kind):
+    ours, long = sides[1], "f" * 70
+    document = f"""'{{"{long}": 5}}'::jsonb"""
+    queries = [
+        f"SELECT x.{long} AS a FROM (SELECT {long} AS {long} FROM loose) x",
+        f"SELECT x.{long} AS a FROM (SELECT j.{long} AS {long} FROM strict) x",
+        f"SELECT (coalesce(j)).{long}::int AS a FROM strict",
+        f"SELECT {long}2 AS a FROM (SELECT 4 AS {long}1, 5 AS {long}2) x",
+    ]
+    with ours.transaction(force_rollback=True):
+        ours.execute(f"CREATE NAMESPACE loose; INSERT INTO loose VALUES ('a', {document})")
+        ours.execute(f"CREATE TABLE strict AS SELECT {document} AS j")
+        for at, query in enumerate(queries):
+            ours.execute(f"CREATE {kind} made_{at} AS {query}")
+            assert ours.execute(f"SELECT a::text FROM made_{at}").fetchall() == [("5",)], query
+
+
 def test_storage_parameters_are_undone(sides):
     ours = sides[1]
     ours.execute("CREATE TABLE tuned (n int) WITH (fillfactor = 60)")

@@ -6,12 +6,15 @@ Other long names stay whole, because programs may rely on them: aliases, names o
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
+from itertools import pairwise
 from typing import Any, Final
 
 from kvql import ast
 from kvql.errors import Error
+from kvql.full_names import own_name
 from kvql.names import NAME_LENGTH_MAX, cut_name
 from kvql.node import Node, changed, found
 from kvql_server.catalog.records import Namespace
@@ -34,22 +37,43 @@ async def to_cut(statement: ast.Statement, table: Callable[[str], Awaitable[Name
     """Return the short form of each name that must be cut. ``table`` reads the catalog."""
     of_with = {one.name.text for one in found(statement, ast.NamedQuery)}
     defines = isinstance(statement, ast.Management | ast.Definition)
+    in_query = {id(one) for one in found(tuple(found(statement, ast.Select)), Node)}
     cut: dict[str, str] = {}
+    aliases: dict[str, str] = {}  # in a definition, they can become the names of columns
     others: dict[str, str] = {}
     tables: dict[str, None] = {}
     for node, field, text in _texts(statement):
         is_table = (field in _OF_TABLES or isinstance(node, ast.Alter)) and text not in of_with
         is_object = isinstance(node, ast.TypeName | ast.Savepoint | ast.Release | ast.Rollback) or field == "constraint"
-        is_defined = defines and not isinstance(node, ast.Column)
-        into = cut if is_table or is_object or is_defined else others
+        if is_table or is_object:
+            into = cut
+        elif not defines or isinstance(node, ast.Column | ast.Field | ast.Star):
+            into = others
+        else:
+            into = aliases if id(node) in in_query else cut
         into |= {name: cut_name(name) for name in _PART.findall(text)}
         if is_table:
             tables[text] = None
+    has_documents = False
     for name in list(tables)[:_TABLES_MAX] if others.keys() - cut.keys() else ():
         with suppress(Error):  # the statement reports this itself
             columns = {one.name for one in (await table(applied(name, cut))).fields}
+            has_documents |= not columns
             cut |= {long: short for long, short in others.items() if short in columns}
-    return cut
+    members = others if has_documents else _members(statement, tables)
+    uses = Counter(aliases.values())
+    return cut | {long: short for long, short in aliases.items() if long not in members and uses[short] == 1}
+
+
+def _members(statement: ast.Statement, tables: Iterable[str]) -> set[str]:
+    """Return the names that a statement may read from JSON values."""
+    sources = {own_name(name) for name in tables}
+    sources |= {one.name.text for one in found(statement, ast.NamedQuery)}
+    sources |= {text for node, field, text in _texts(statement) if field == "alias" and type(node) is not ast.Item}
+    members = {one.name for one in found(statement, ast.Field)}
+    for column in found(statement, ast.Column):
+        members |= {part for before, part in pairwise(column.parts) if before not in sources}
+    return members
 
 
 def _texts(statement: ast.Statement) -> Iterator[tuple[Node, str, str]]:
