@@ -38,6 +38,10 @@ _ACTIONS: Final[dict[int, str]] = {
     pb.Alteration.SET_LOGGED: "SET LOGGED",
     pb.Alteration.SET_UNLOGGED: "SET UNLOGGED",
 }
+_CHECK_OPTIONS: Final = {
+    "check_option=local": "WITH LOCAL CHECK OPTION",
+    "check_option=cascaded": "WITH CASCADED CHECK OPTION",
+}
 
 
 def statement(out: Printer, request: pb.Request) -> str:
@@ -60,7 +64,8 @@ def statement(out: Printer, request: pb.Request) -> str:
             verb = "CREATE OR REPLACE VIEW" if view.or_replace else "CREATE VIEW"
             verb = "CREATE MATERIALIZED VIEW" if view.materialized else verb
             head = words(verb, out.table(view.name), out.columns(view.columns))
-            return words(head, "AS", out.select(view.select), flag("WITH NO DATA", view.no_data))
+            endings = [flag(text, option in view.tuning) for option, text in _CHECK_OPTIONS.items()]
+            return words(head, "AS", out.select(view.select), *endings, flag("WITH NO DATA", view.no_data))
         case pb.RefreshViewCommand() as refresh:
             head = words("REFRESH MATERIALIZED VIEW", flag("CONCURRENTLY", refresh.concurrently))
             return words(head, out.table(refresh.name), flag("WITH NO DATA", refresh.no_data))

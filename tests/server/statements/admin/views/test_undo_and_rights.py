@@ -184,3 +184,11 @@ def test_rights_on_keys_hold_through_a_view(store: Store) -> None:
     [(key,)] = store("SELECT key FROM sale WHERE id = 2")
     store(f"GRANT WRITE ON NAMESPACE dear TO ann; GRANT WRITE ON NAMESPACE sale WHERE KEY LIKE '{key}%' TO ann")
     assert ann("DELETE FROM dear RETURNING id") == [(2,)]
+
+
+@pytest.mark.parametrize("level", ["LOCAL", "CASCADED"])
+def test_the_history_shows_the_check_option(store: Store, level: str) -> None:
+    statement = f"CREATE VIEW checked AS SELECT id FROM sale WITH {level} CHECK OPTION"
+    store(statement)
+    [(*_, shown)] = store("SHOW HISTORY LIMIT 1")
+    assert shown == statement
