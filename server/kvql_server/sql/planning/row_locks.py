@@ -63,8 +63,10 @@ def _targets(context: Context, clauses: Clauses) -> list[Target]:
             mode = STRENGTHS[max(lock.strength for lock in own)]
             wait = max(lock.wait for lock in own)
             targets += [Target(table, keys, mode, wait) for table, keys in member.origins]
-    for table in [target.table for target in targets if target.table.record.materialized]:
-        raise errors.error(errors.WRONG_OBJECT, f'cannot lock rows in materialized view "{table.namespace}"')
+    for target in targets:
+        if target.table.record.materialized:
+            message = f'cannot lock rows in materialized view "{target.table.namespace}"'
+            raise errors.error(errors.WRONG_OBJECT, message)
     if members and not targets:
         warn(context, "no rows are locked, because they are not the present rows of a table")
     elif any(not lock.of for lock in locks) and _reads_set_operation(context, clauses.command):

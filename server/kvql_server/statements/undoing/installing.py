@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -22,6 +22,11 @@ from kvql_server.statements.undoing.catalogs import Id, Relation, open_table
 from kvql_server.statements.undoing.commits import Commits
 from kvql_server.statements.undoing.definitions import Target
 from kvql_server.statements.undoing.report import Conflict, Report
+
+_RESTORED_PARTS: Final = (
+    "fields", "indexes", "constraints", "keyed", "options", "comment", "children", "readers", "materialized", "refresh",
+)  # fmt: skip
+"""The parts that a dropped namespace takes from the merged record when it comes back."""
 
 
 class Installation:
@@ -133,18 +138,7 @@ class Installation:
         if kept is not None:
             await transaction.get(SYSTEM_NAMESPACE, kept.key)  # the commit fails if it is purged meanwhile
             transaction.delete(SYSTEM_NAMESPACE, kept.key)
-            parts: tuple[str, ...] = (
-                "fields",
-                "indexes",
-                "constraints",
-                "keyed",
-                "options",
-                "comment",
-                "children",
-                "readers",
-            )
-            parts += "materialized", "refresh"
-            record = replace(kept.record, **{part: getattr(record, part) for part in parts})
+            record = replace(kept.record, **{part: getattr(record, part) for part in _RESTORED_PARTS})
         elif record.view is None:
             raise self._commits.missing("a namespace was removed permanently")
         elif not record.storage:
