@@ -25,6 +25,9 @@ from kvql_server.engines.unique import Check
 BUILD_PAIRS: Final = 128
 """The number of pairs that are added to a new index at once, in about half a millisecond."""
 _MANY: Final = 16
+_COUNTED_RANGES: Final = 256
+"""An estimate for twice as many ranges of an index, or more, looks only at a sample of about this size."""
+_SAMPLE_PARTS: Final = 8
 
 Fetch: TypeAlias = Callable[[], Awaitable[None]]
 """Reads the next pairs from files while other requests run. Await it right before the next step, or ignore it."""
@@ -231,7 +234,7 @@ class Indexes:
         """Estimate the number of entries in the ranges now, or return None if the index does not exist. In doubt the
         estimate is too low. A server reads no file for it, and any of its threads may call this."""
         index = self._of.get(namespace, {}).get(search.name)
-        return None if index is None else self._known(index).count(search.ranges)
+        return None if index is None else _estimated(self._known(index), search.ranges)
 
     def distinct(self, namespace: str, name: Hashable) -> tuple[float, ...]:
         """Estimate the number of different values in the first field of an index, in its first two, and so on. Return
@@ -336,3 +339,16 @@ class Indexes:
         if self._unused and not self._unused[-1].drop_some():
             self._unused.pop()
         return bool(self._unused)
+
+
+def _estimated(entries: SortedTexts, ranges: Sequence[tuple[str, str | None]]) -> int:
+    """Estimate the number of entries in some ranges. In doubt it is too low."""
+    step = len(ranges) // _COUNTED_RANGES
+    if step < 2:
+        return entries.count(ranges)
+    sample = ranges[::step]
+    parts = [sample[at::_SAMPLE_PARTS] for at in range(_SAMPLE_PARTS)]
+    counts = [entries.count(part) for part in parts]
+    # one frequent value in the sample says nothing about the other ranges
+    usual = sorted([count / len(part) for count, part in zip(counts, parts, strict=True)])[_SAMPLE_PARTS // 2 - 1]
+    return sum(counts) + int(usual * (len(ranges) - len(sample)))

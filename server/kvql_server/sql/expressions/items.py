@@ -5,7 +5,8 @@ from __future__ import annotations
 
 import builtins
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
+from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 from kvql import errors
@@ -117,6 +118,10 @@ class Item:
     converted: Mapping[int, Item] | None = None
     """The operands that PostgreSQL's rules have replaced, by their positions."""
 
+    def copy(self) -> Item:
+        """Return an equal operand. This is several times faster than ``replace``, which matters for long lists."""
+        return Item(*_values_of(self))
+
     @property
     def types(self) -> Types:
         """The stored types that the operand can have in any row. The constant NULL has none."""
@@ -154,6 +159,9 @@ class Item:
         """Python code for the value of an operand of AND or OR. It raises error 42804 if the value is neither BOOLEAN
         nor NULL."""
         return self.code if self.type.only is Type.BOOLEAN else f"boolean({self.code})"
+
+
+_values_of: Final = attrgetter(*[one.name for one in fields(Item)])
 
 
 def deepest(items: Sequence[Item], more: int = 1) -> int:

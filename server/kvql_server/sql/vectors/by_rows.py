@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Sequence
-from dataclasses import replace
 from typing import Any, Final, TypeAlias
 
 import numpy as np
@@ -68,7 +67,9 @@ def operands(builder: Builder, items: Sequence[Item]) -> list[Item]:
     ``a0``, ``a1`` and so on."""
     out = []
     for at, item in enumerate(items):
-        one = replace(item, code=f"a{at}[e]", depth=1, parts=[], test="", raw="", location=None, calls=0)
+        one = item.copy()
+        one.code, one.depth, one.calls = f"a{at}[e]", 1, 0
+        one.parts, one.test, one.raw, one.location = [], "", "", None
         one.path, one.is_key = EVERYWHERE, False
         if item.known is not None:
             constant = builder.constant(item.known.peek())
