@@ -9,6 +9,6 @@
    ``access`` choose keys or an index. ``narrowing`` does this for the inner query of a source, ``awaited`` for
    comparisons with subqueries, and ``extremes`` for ``min`` and ``max``.
 5. ``leading`` and ``stopping`` let a page and a subquery stop early. ``tracing`` follows their columns to the scans,
-   and ``variants`` plans IN and EXISTS in the other direction.
+   ``numbered`` finds the page in ``row_number``, and ``variants`` plans IN and EXISTS in the other direction.
 6. ``flow`` adds operators one after the other, and turns subqueries into joins.
 """

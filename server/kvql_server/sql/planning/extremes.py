@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Final
 
 from kvql.v1 import kvql_pb2 as pb
@@ -13,10 +14,10 @@ from kvql_server.sql.expressions.scope import Found
 from kvql_server.sql.expressions.trees import walk
 from kvql_server.sql.operators.aggregation import Call
 from kvql_server.sql.operators.base import Operator
-from kvql_server.sql.operators.rows import Append, Filter, Limit, Side
+from kvql_server.sql.operators.rows import Append, Compute, Filter, Limit, Pass, Side
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import Scan
-from kvql_server.sql.planning import access
+from kvql_server.sql.planning import access, narrowing
 from kvql_server.sql.reading.index_choice import Ordering
 from kvql_server.sql.reading.indexed import SPARE_MAX
 
@@ -26,6 +27,8 @@ _CALLS_MAX: Final = 8
 def ends(source: Operator, calls: Sequence[Call]) -> Append | None:
     """Return a plan with a column for each call of ``min`` or ``max``, whose only value is the result. Return None if
     one of them must read all rows of ``source``."""
+    if isinstance(source, Compute | Pass):
+        return _ends_of_subquery(source, calls)
     scan = source.inputs[0] if isinstance(source, Filter) else source
     if not isinstance(scan, Scan) or not scan.table.is_current or scan.path.keys is not None or len(calls) > _CALLS_MAX:
         return None
@@ -36,6 +39,26 @@ def ends(source: Operator, calls: Sequence[Call]) -> Append | None:
     if not all(_has_order(scan, call, has_filter=source is not scan) for call in calls):
         return None
     return Append(scan.context, [_end(scan, call, calls) for call in calls])
+
+
+def _ends_of_subquery(source: Operator, calls: Sequence[Call]) -> Append | None:
+    """Do the same for the rows of a subquery or a view that only lists columns of one table."""
+    start = narrowing.start_of(source)
+    if start is None or start.scan.where.rules != source.context.builder.rules:
+        return None  # the conditions of a view can have another dialect
+    while isinstance(source, Compute | Pass):
+        if isinstance(source, Compute) and any(node.contains for node in source.nodes):
+            return None
+        source = source.inputs[0]
+    inner = []
+    for call in calls:
+        argument, *clauses = call.node.children
+        column = start.inner(argument)
+        field, outer = start.scan.field_of(column), call.arguments[0].type
+        if not (field and field.declared) or (field.type.stored, field.type.sql) != (outer.stored, outer.sql):
+            return None
+        inner.append(call._replace(node=replace(call.node, children=[column, *clauses])))
+    return ends(source, inner)
 
 
 def _ordering(field: Found, call: Call) -> Ordering:

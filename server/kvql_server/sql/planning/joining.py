@@ -32,7 +32,7 @@ from kvql_server.sql.operators.joined_dates import JoinedDates
 from kvql_server.sql.operators.joins import Equality, HashJoin, Join, KeyJoin, Probe, Test
 from kvql_server.sql.operators.rows import Compute
 from kvql_server.sql.operators.sources import Given, Listed, OneRow, Scan
-from kvql_server.sql.planning import access, implied, narrowing
+from kvql_server.sql.planning import access, implied, narrowing, numbered
 from kvql_server.sql.planning.flow import Flow, share
 from kvql_server.sql.planning.names import Nest
 
@@ -256,6 +256,7 @@ class Joiner:
         flow.filter(unit.filters)
         if unit.source is not None and unit.listed is None:
             narrowing.narrow(unit.source, unit.filters)
+            numbered.by_conditions(unit.source, unit.filters)
         return flow
 
     def _side(self, group: Group, more: Sequence[Node] = ()) -> Flow:

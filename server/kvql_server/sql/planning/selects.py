@@ -17,7 +17,7 @@ from kvql_server.sql.operators.rows import Compute, Distinct, Filter, Limit, Pas
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import OneRow, Scan
 from kvql_server.sql.operators.subqueries import Apply
-from kvql_server.sql.planning import access, calls, leading, narrowing, stopping
+from kvql_server.sql.planning import access, calls, leading, narrowing, numbered, stopping
 from kvql_server.sql.planning.clauses import Clauses, Order
 from kvql_server.sql.planning.flow import Flow
 from kvql_server.sql.planning.joining import Joiner
@@ -276,6 +276,7 @@ def _stop_early(flow: Flow, clauses: Clauses, each: Sequence[Slot]) -> None:
     takes_any = clauses.names.nest.has_unread_list
     if not each:
         if count and not (flow.context.is_prepared or flow.context.describes):
+            numbered.by_limit(last, count)
             flow.last = leading.first_rows(last, count)
     elif takes_any:
         flow.last = stopping.first_rows(last, each[0], None, command.offset + 1)

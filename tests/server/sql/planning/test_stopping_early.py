@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import pytest
+from kvql_server.engines import indexes
+from kvql_server.engines.sorted_texts import SortedTexts
 from kvql_server.sql.operators import subqueries
 from kvql_server.sql.planning import access
 
@@ -21,6 +23,7 @@ SETUP = """
 """
 FEED = "(SELECT id, seen AS at FROM users UNION ALL SELECT id, at FROM posts) AS feed"
 FIRST_USERS = "FROM users u WHERE u.id <= 3 ORDER BY u.id"
+NUMBERED = "SELECT id, author, row_number() OVER (ORDER BY author DESC, at DESC) AS n FROM posts"
 QUERIES = (
     "SELECT p.id FROM posts p JOIN users u ON u.id = p.author ORDER BY u.name DESC, p.id LIMIT 5",
     "SELECT u.id, count(p.id) FROM users u LEFT JOIN posts p ON p.author = u.id GROUP BY u.id ORDER BY 1 DESC LIMIT 5",
@@ -53,6 +56,13 @@ QUERIES = (
     f"SELECT id FROM posts WHERE (reply, at) IN ({', '.join([f'({n}, {n * 7 + 7})' for n in range(1, 40)])})",
     "WITH RECURSIVE r AS (SELECT id AS root, id FROM posts WHERE id = 7 UNION ALL SELECT root, p.id FROM r JOIN posts p"
     " ON p.reply = r.id AND p.id < root + 3) SELECT p.at FROM posts p JOIN r ON r.id = p.id ORDER BY 1",
+    "SELECT max(t), min(id) FROM (SELECT id, at AS t, at + 1 AS later FROM posts) AS s",
+    "SELECT max(at) FROM (SELECT * FROM (SELECT * FROM posts WHERE author = 1) AS a) AS b",
+    f"{NUMBERED} LIMIT 5 OFFSET 3",
+    f"{NUMBERED} ORDER BY n LIMIT 5",
+    "SELECT id, row_number() OVER (ORDER BY seen DESC) FROM users WHERE id % 2 = 0 ORDER BY seen DESC LIMIT 5",
+    f"SELECT * FROM ({NUMBERED}) AS s WHERE n BETWEEN 11 AND 20 AND id > 400",
+    f"WITH s AS ({NUMBERED}) SELECT id, n FROM s WHERE n > 2 AND n < 2 + 7",
 )
 
 
@@ -79,6 +89,39 @@ def without_seeking(con, text, monkeypatch):
 def test_few_rows_are_read(con, text, monkeypatch):
     assert read(con, text) < 150
     assert con.execute(text).fetchall() == without_seeking(con, text, monkeypatch)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"{NUMBERED} ORDER BY n DESC LIMIT 5",
+        f"{NUMBERED} ORDER BY author LIMIT 5",
+        f"SELECT * FROM ({NUMBERED}) AS s WHERE author = 1 LIMIT 5",
+        f"SELECT count(*) FROM ({NUMBERED}) AS s WHERE n NOT BETWEEN 1 AND 5",
+        f"SELECT count(*) FROM ({NUMBERED}) AS s WHERE author <= 5",
+        f"WITH s AS ({NUMBERED}) SELECT id, (SELECT max(n) FROM s) FROM s WHERE n = 3",
+        "SELECT row_number() OVER (ORDER BY at), lead(id, 900) OVER (ORDER BY at) FROM posts LIMIT 3",
+        "SELECT row_number() OVER (ORDER BY at), count(*) OVER () FROM posts LIMIT 3",
+        "SELECT max(at) FROM (SELECT -at AS at FROM posts) AS s",
+        "SELECT max(at) FROM (SELECT at FROM posts LIMIT 5) AS s",
+        "SELECT max(at) FROM (SELECT id, at FROM posts) AS s WHERE id % 100 = 0",
+        "SELECT max(at) FILTER (WHERE id < 9) FROM (SELECT id, at FROM posts) AS s",
+    ],
+)
+def test_later_rows_are_read_if_they_matter(con, text, monkeypatch):
+    assert con.execute(text).fetchall() == without_seeking(con, text, monkeypatch)
+
+
+def test_a_kept_plan_follows_the_last_row_number(con):
+    text = f"SELECT count(*) FROM ({NUMBERED}) AS s WHERE n <= $1"
+    for count in (3, 4, 5, 6, 6, 6, 6, 90, 0, 7):
+        assert con.execute(text, [count]).fetchall() == [(count,)]
+
+
+def test_a_long_list_is_estimated_by_a_sample():
+    common = [f"{n:04}-{copy}" for n in range(2000) for copy in range(3)]
+    entries = SortedTexts(sorted([*common, *[f"0000-x{n}" for n in range(1000)]]))
+    assert indexes._estimated(entries, [(f"{n:04}-", f"{n:04}.") for n in range(2000)]) == 7000
 
 
 @pytest.mark.parametrize("condition", ["upper(u.name::text) = upper('User7')", "lower(u.name) = 'user7'"])

@@ -1,0 +1,105 @@
+"""Let ``row_number() OVER (ORDER BY …)`` number only the first rows, if a LIMIT or a condition needs no others."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server.sql.expressions.trees import Node, Slot
+from kvql_server.sql.operators.base import Operator
+from kvql_server.sql.operators.rows import Compute, Filter, Pass
+from kvql_server.sql.operators.sorting import Sort
+from kvql_server.sql.operators.sources import Named, Scan, Shared
+from kvql_server.sql.operators.windows import Window
+from kvql_server.sql.planning import leading
+
+_UPPER_BOUNDS: Final = frozenset({pb.OP_LE, pb.OP_LT, pb.OP_EQ, pb.OP_BETWEEN})
+
+
+class _Numbering(NamedTuple):
+    """A window that only numbers the rows of ``sort``, and whose rows become those of a plan one by one."""
+
+    window: Window
+    sort: Sort
+    origins: dict[Slot, Slot]
+    """For each slot that only repeats another one: this other slot."""
+    shared: Sequence[Shared]
+    """The queries of WITH through which the rows pass."""
+
+    def origin(self, slot: Slot) -> Slot:
+        while slot in self.origins:
+            slot = self.origins[slot]
+        return slot
+
+    def is_number(self, slot: Slot | None) -> bool:
+        return slot is not None and any(call.result is self.origin(slot) for call, _ in self.window.calls)
+
+    def has_order_of(self, later: Sort) -> bool:
+        """Return whether a later sort leaves the rows in the order of their numbers."""
+        first = later.keys[0]
+        if self.is_number(first.slot):
+            return not first.descending
+        keys = [key._replace(slot=self.origin(key.slot)) for key in later.keys]
+        return not later.reverses_ties and keys == list(self.sort.keys[: len(keys)])
+
+    def stop_after(self, count: int) -> None:
+        first_rows = leading.first_rows(self.sort, count)
+        if first_rows is self.sort:
+            return
+        self.window.inputs = [first_rows]
+        for one in self.shared:
+            one.is_narrowed = True
+            one.source.need(frozenset(one.slots))  # the new operator must learn which columns are wanted
+
+
+def by_limit(last: Operator, count: int) -> None:
+    """Use the fact that only the first ``count`` rows of a plan are needed."""
+    found = _numbering(last.inputs[0] if isinstance(last, Sort) else last)
+    if found is not None and (not isinstance(last, Sort) or found.has_order_of(last)):
+        found.stop_after(count)
+
+
+def by_conditions(last: Operator, conditions: Sequence[Node]) -> None:
+    """Use the fact that only those rows of a plan are needed which satisfy conditions."""
+    context = last.context
+    if not conditions or context.is_prepared or context.describes or (found := _numbering(last)) is None:
+        return
+    for one in conditions:
+        if one.op not in _UPPER_BOUNDS or one.step.flags or one.contains:
+            continue
+        column, *_, bound = one.children
+        if bound.slots or not found.is_number(column.plain):
+            continue
+        known = context.builder.translate(bound).known
+        if known is not None and known.kind is int:
+            found.stop_after(known.value)
+            return
+
+
+def _numbering(last: Operator) -> _Numbering | None:
+    origins: dict[Slot, Slot] = {}
+    shared: list[Shared] = []
+    while not isinstance(last, Window):
+        if isinstance(last, Named) and last.shared.is_private and last.shared.readers == 1:
+            origins.update(zip(last.added, last.shared.slots, strict=True))
+            shared.append(last.shared)
+        elif isinstance(last, Filter) or not _is_repeatable(last):
+            return None
+        last = last.inputs[0]
+    sort = last.inputs[0]
+    if last.partition or not isinstance(sort, Sort) or any(call.name != "row_number" for call, _ in last.calls):
+        return None
+    source = sort.inputs[0]
+    while _is_repeatable(source):
+        source = source.inputs[0]
+    return _Numbering(last, sort, origins, shared) if isinstance(source, Scan) else None
+
+
+def _is_repeatable(operator: Operator) -> bool:
+    """Return whether an operator only filters or extends each row, without effects, random values or subqueries."""
+    if isinstance(operator, Filter):
+        return not any(node.contains for node in operator.condition.parts)
+    if isinstance(operator, Compute):
+        return not any(node.contains for node in operator.nodes)
+    return isinstance(operator, Pass)
