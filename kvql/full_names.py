@@ -7,10 +7,12 @@ only the name. Neither part can contain a dot.
 from __future__ import annotations
 
 import re
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from kvql.names import NAME_LENGTH_MAX, cut_name, in_quotes
 
+DATABASE: Final = "kvql"
 PUBLIC: Final = "public"
 PG_CATALOG: Final = "pg_catalog"
 TEMPORARY: Final = "pg_temp"
@@ -38,6 +40,12 @@ def own_name(name: str) -> str:
 def is_temporary(name: str) -> bool:
     """Return whether a full name, or the storage of a namespace, belongs to the temporary schema of any session."""
     return name.startswith(TEMPORARY) and re.match(r"pg_temp_[0-9]+\.", name) is not None
+
+
+def without_database(parts: Sequence[str], is_source: Callable[[str], object]) -> Sequence[str]:
+    """Return the name of a column without the database. Unless a source follows, ``kvql`` is a column or an alias."""
+    has_database = len(parts) > 3 and parts[0] == DATABASE and is_source(".".join(parts[1:3]))
+    return parts[1:] if has_database else parts
 
 
 def parts_in(text: str, *, folds: bool = True) -> list[str]:

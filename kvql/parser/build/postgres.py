@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any, Final
 
 from kvql import ast, errors
-from kvql.full_names import TEMPORARY
+from kvql.full_names import DATABASE, TEMPORARY
 from kvql.node import changed
 from kvql.parser import build
 from kvql.parser.build import Builder, expressions, literals, queries, sessions
@@ -42,7 +42,8 @@ def qualified_name(token: str, *, span: Span) -> ast.Name:
 
 def postfix(operand: ast.Expression, steps: list[expressions.Step], *, span: Span) -> ast.Expression:
     """Read ``public.orders.total`` as ``orders.total``, also after the name of the database."""
-    if [step[0] for step in steps[:3]] == [".", ".", "."] and operand == ast.Column(("kvql",)):
+    has_four_parts = [step[0] for step in steps[:3]] == [".", ".", "."]
+    if has_four_parts and operand == ast.Column((DATABASE,)) and _is_schema(ast.Column((steps[0][1],)), 1):
         operand, steps = ast.Column((steps[0][1],)), steps[1:]
     if _is_schema(operand, 1) and [step[0] for step in steps[:2]] == [".", "."]:
         operand, steps = ast.Column((steps[0][1],)), steps[1:]

@@ -8,7 +8,7 @@ from itertools import chain
 from typing import Any
 
 from kvql import ast
-from kvql.full_names import own_name, written_name
+from kvql.full_names import own_name, without_database, written_name
 from kvql.names import CLOCKS, RESERVED, USER, VALUE, exact, in_quotes, is_metadata, part
 from kvql.node import changed
 from kvql.printer.words import Quoted, Verbatim
@@ -141,7 +141,7 @@ class Expressions:
     # ── names ─────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _column(self, node: ast.Column, place: Place) -> ast.Expression:
-        parts = node.parts
+        parts = without_database(node.parts, place.sources.source)
         if len(parts) > 2 and place.sources.source(full := ".".join(parts[:2])):
             parts = (full, *parts[2:])
         if len(parts) == 1 and place.alias is not None and (aliased := place.alias(parts[0])) is not None:

@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 from kvql import errors, names
 from kvql.dialects import KVQL, Dialect
 from kvql.errors import Error
-from kvql.full_names import own_name
+from kvql.full_names import own_name, without_database
 from kvql.names import CLOCKS, RESERVED, listed, nearest, short
 from kvql.values import Type
 from kvql.values.sql_types import named
@@ -181,6 +181,8 @@ class Scope:
             return Found("value", entry, nullable, (parts[0],), clock=clock)
         if self.namespace is None and not self.qualifiers:
             raise errors.error(errors.UNKNOWN_COLUMN, f"column {shown} does not exist", hint=self.hint)
+        if len(parts) > 3:
+            parts = without_database(parts, lambda name: name == self.namespace)
         if len(parts) > 2 and ".".join(parts[:2]) == self.namespace:
             parts = parts[2:]
         elif len(parts) > 1:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from kvql import errors, names
 from kvql.dialects import Dialect
 from kvql.errors import Error
-from kvql.full_names import own_name
+from kvql.full_names import own_name, without_database
 from kvql.names import CLOCKS, RESERVED, exact, listed, nearest, short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
@@ -512,9 +512,12 @@ class Names:
 
     def with_source(self, parts: Sequence[str]) -> Sequence[str]:
         """Join the first two parts of a name, if they are the schema and the name of a source."""
+        parts = without_database(parts, self._has_member)
         full = ".".join(map(exact, parts[:2]))
-        is_known = len(parts) > 1 and any(one.name == full for level in self._levels() for one in level.members)
-        return [full, *parts[2:]] if is_known else parts
+        return [full, *parts[2:]] if len(parts) > 1 and self._has_member(full) else parts
+
+    def _has_member(self, name: str) -> bool:
+        return any(one.name == name for level in self._levels() for one in level.members)
 
     def is_source(self, name: str) -> bool:
         return any(

@@ -146,6 +146,19 @@ def test_repeated_and_prepared_writes_take_the_same_way(server: Server) -> None:
         assert found.fetchall() == [(19,)]
 
 
+def test_the_word_kvql_is_the_database_only_before_a_source(server: Server) -> None:
+    with port.connect(server) as connection, connection.transaction(force_rollback=True):
+        connection.execute("""
+            CREATE TABLE shop.option AS SELECT 1 AS id, '{"tls": {"port": {"n": 5}}}'::jsonb AS kvql;
+            UPDATE shop.option SET id = kvql.shop.option.id + 1;
+            CREATE VIEW ports AS SELECT kvql.shop.option.id, kvql.tls.port.n::int AS n FROM shop.option;
+            ALTER TABLE shop.option RENAME TO setting;
+            UPDATE ports SET id = id + 1 WHERE n = 5;
+        """)
+        assert connection.execute("SELECT * FROM ports").fetchall() == [(3, 5)]
+        assert connection.execute("SELECT kvql.public.ports.id FROM ports").fetchall() == [(3,)]
+
+
 def test_a_refresh_at_read_committed_lets_others_write(server: Server) -> None:
     with port.connect(server) as first, port.connect(server) as second:
         first.execute("CREATE TABLE busy (n int); CREATE MATERIALIZED VIEW counted AS SELECT count(*) FROM busy")
