@@ -27,7 +27,6 @@ from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.system.accounts import IDLE_TIMEOUT, STATEMENT_TIMEOUT, Account
 from kvql_server.system.settings import Settings
 
-DATABASE: Final = "kvql"
 VERSION: Final = "15.0"
 COMMENT: Final = "kvql.comment"
 """The setting with the comment of the session's commits."""

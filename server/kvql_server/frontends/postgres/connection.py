@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.full_names import DATABASE
 from kvql_server.frontends.postgres import wire
 from kvql_server.frontends.postgres.dialogue import Dialogue
 from kvql_server.frontends.postgres.prepared import has_own_schema
@@ -21,7 +22,6 @@ from kvql_server.frontends.shared.backend import unforeseen
 from kvql_server.frontends.shared.stream import Stream
 from kvql_server.request.scheduler import TURN_S
 from kvql_server.request.sessions import FORCE_S
-from kvql_server.sql.session_settings import DATABASE
 from kvql_server.system import audit
 
 if TYPE_CHECKING:

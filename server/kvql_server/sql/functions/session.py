@@ -8,14 +8,14 @@ from itertools import count
 from typing import Any, Final
 
 from kvql import __version__, errors
-from kvql.full_names import PG_CATALOG
+from kvql.full_names import DATABASE, PG_CATALOG
 from kvql.functions import Volatility
 from kvql.values import Json
 from kvql_server.request.context import Call
 from kvql_server.request.search_path import USUAL, schemas_in
 from kvql_server.sql.expressions.library.functions import Help, define
 from kvql_server.sql.expressions.library.signatures import BIGINT, BOOLEAN, TEXT, Signature, or_null
-from kvql_server.sql.session_settings import DATABASE, TIME_LIMITS, VERSION, settings_of
+from kvql_server.sql.session_settings import TIME_LIMITS, VERSION, settings_of
 
 _help: Final = partial(Help, "session")
 _define: Final = partial(define, takes_call=True, volatility=Volatility.STABLE)

@@ -9,12 +9,12 @@ from hashlib import blake2b
 from typing import Any, Final, Protocol, runtime_checkable
 
 from kvql import errors
+from kvql.full_names import DATABASE
 from kvql.values import Json
 from kvql_server.request import lock_modes as modes
 from kvql_server.request.context import Call
 from kvql_server.request.sessions import OpenSession
 from kvql_server.sql.schemas.objects import DATABASE_OID, Rows, Schema, each_statement, rows_of
-from kvql_server.sql.session_settings import DATABASE
 from kvql_server.system import audit
 
 _TYPES: Final = {

@@ -6,7 +6,7 @@ import re
 from functools import cache
 from typing import Any, Final
 
-from kvql.full_names import PG_CATALOG, PUBLIC
+from kvql.full_names import DATABASE, PG_CATALOG, PUBLIC
 from kvql.values.sql_types import BY_OID, SQL_TYPES, SqlType
 from kvql_server.catalog.auth import LOCAL_USER
 from kvql_server.catalog.records import COLLATIONS
@@ -16,7 +16,6 @@ from kvql_server.sql.schemas.layouts import LAYOUTS
 from kvql_server.sql.schemas.objects import BUILT_IN, DATABASE_OID, FIRST_USER, OWNER, OWNER_OID, SCHEMAS, Rows
 from kvql_server.sql.schemas.pg_catalog import HEAP
 from kvql_server.sql.schemas.standard import names_of
-from kvql_server.sql.session_settings import DATABASE
 
 UTF8: Final = 6
 PSEUDO_TYPES: Final = {

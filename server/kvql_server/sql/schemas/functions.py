@@ -14,7 +14,7 @@ from itertools import accumulate
 from typing import Any, Final
 
 from kvql import errors
-from kvql.full_names import PG_CATALOG, PUBLIC, TEMPORARY, full_name, parts_in
+from kvql.full_names import DATABASE, PG_CATALOG, PUBLIC, TEMPORARY, full_name, parts_in
 from kvql.functions import Volatility
 from kvql.values import Json, Type
 from kvql.values.enum_types import enum_in
@@ -56,7 +56,6 @@ from kvql_server.sql.schemas.objects import (
     Relation,
     Schema,
 )
-from kvql_server.sql.session_settings import DATABASE
 
 _help: Final = partial(Help, "catalog")
 _define: Final = partial(define, takes_call=True, reads_catalog=True, volatility=Volatility.STABLE)

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from kvql import __version__
 from kvql.extensions import EXTENSIONS
-from kvql.full_names import PG_CATALOG
+from kvql.full_names import DATABASE, PG_CATALOG
 from kvql.functions import Kind, Volatility
 from kvql.values import zones
 from kvql_server.catalog.auth import LOCAL_USER
@@ -18,7 +18,6 @@ from kvql_server.sql.schemas.built_in import signatures
 from kvql_server.sql.schemas.objects import FIRST_USER, SCHEMAS, Rows, Schema, rows_of
 from kvql_server.sql.schemas.procedures import Procedure
 from kvql_server.sql.schemas.standard import names_of, type_columns, yes_no
-from kvql_server.sql.session_settings import DATABASE
 
 _HOME: Final = SCHEMAS[PG_CATALOG]
 EXTENSION_NAMES: Final = dict(enumerate(EXTENSIONS, 14_000))
