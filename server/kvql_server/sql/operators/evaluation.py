@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql.errors import Error
+from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.base import Page
 from kvql_server.request import time_slices
 from kvql_server.request.context import PIECE_ROWS
 from kvql_server.request.memory import RowSize, weight
 from kvql_server.sql.expressions import Item
 from kvql_server.sql.expressions.generated import counted_cells, row_cells
+from kvql_server.sql.expressions.library.readings import Quoted
 from kvql_server.sql.expressions.trees import EFFECT, Node, Slot
 from kvql_server.sql.operators import batches
 from kvql_server.sql.operators.base import Context, columnar
@@ -25,6 +27,19 @@ if TYPE_CHECKING:
 _BYTES_MAX: Final = 4 * 1024 * 1024
 """The estimated size of computed values after which a batch is cut, so that long values need little memory."""
 WHOLE: Final = "the whole expression"
+_STEPS_FEW: Final = 16
+
+
+def _steps_in_sets(parts: Mapping[Node, Item]) -> int:
+    """Return the number of steps in lists of constants after IN. They cost nothing for each row, which looks its value
+    up in a set."""
+    total = 0
+    for node in parts:
+        if node.op == pb.OP_IN:
+            operand, *items = node.children
+            if parts[operand].kind is not Quoted and all(parts[item].is_constant for item in items):
+                total += sum([1 + len(item.children) for item in items])
+    return total
 
 
 class Evaluator:
@@ -44,6 +59,8 @@ class Evaluator:
         """The code of each node."""
         self.items: list[Item] = [builder.translate(node, items=self.parts) for node in nodes]
         self.heavy, self.steps, self.extra = builder.heavy, builder.steps - steps, builder.extra - extra
+        if self.steps > _STEPS_FEW:
+            self.steps = max(1, self.steps - _steps_in_sets(self.parts))
         self.slots = frozenset[Slot]().union(*[node.slots for node in nodes])
         self.has_effects = any(node.contains & EFFECT for node in nodes)
         self.slow = Counter[str]()

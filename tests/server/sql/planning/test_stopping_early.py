@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from kvql_server.engines import indexes
 from kvql_server.engines.sorted_texts import SortedTexts
+from kvql_server.request import time_slices
 from kvql_server.sql.operators import subqueries
 from kvql_server.sql.planning import access
 
@@ -163,6 +164,22 @@ def test_a_row_that_enters_the_result_is_a_conflict(tmp_path, text):
 def test_a_long_list_under_the_rules_of_postgres(con, word, count):
     text = f"SELECT count(*) FROM posts WHERE reply {word} ({', '.join(map(str, range(1190, 2400)))})"
     assert ask(con, text) == [(count,)]
+
+
+def test_a_long_list_is_checked_for_many_rows_at_once(con, monkeypatch):
+    pieces, computed = [], time_slices.computed
+    monkeypatch.setattr(time_slices, "computed", lambda *given: pieces.append(1) or computed(*given))
+    text = f"SELECT id FROM posts WHERE at IN ({', '.join(map(str, range(900)))}) AND reply BETWEEN 1 AND 200"
+    assert len(con.execute(text).fetchall()) == sum(n * 7 % 1201 < 900 for n in range(2, 202))
+    assert 0 < len(pieces) < 15
+
+
+def test_an_array_of_integers_is_cast_within_the_limits_of_its_type(con):
+    assert ask(con, "SELECT ARRAY[3, -70000, 1]::bigint[]::integer[]::text") == [("{3,-70000,1}",)]
+    assert ask(con, "SELECT ARRAY[ARRAY[1, NULL], ARRAY[3, 4]]::smallint[]::text") == [("{{1,NULL},{3,4}}",)]
+    for wide in (-70000, 70000):
+        with pytest.raises(kvql.Error, match="smallint out of range"):
+            ask(con, f"SELECT ARRAY[3, {wide}, 1]::smallint[]")
 
 
 def test_exists_stops_at_a_partner_without_an_index(con):

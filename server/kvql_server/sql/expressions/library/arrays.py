@@ -165,6 +165,13 @@ def array_of_values(values: Iterable[Any]) -> Json:
     return array_of(map(piece_of, values))
 
 
+def array_of_integers(numbers: Iterable[int]) -> Json:
+    """Do what ``array_of_values`` does, several times faster."""
+    text = f"[{', '.join(map(str, numbers))}]"
+    check_length(len(text))
+    return Json(text)
+
+
 def listed(value: Any) -> Json | None:
     """Put a number, a text or a truth value into an array. Return objects, arrays and NULL unchanged."""
     return value if value is None or type(value) is Json else array_of_values([value])

@@ -28,6 +28,7 @@ from kvql_server.sql.expressions.library.types.base import (
     refused,
     sized,
 )
+from kvql_server.sql.expressions.library.types.numbers import Signed
 
 _QUOTED: Final = re.compile(r'[{},"\\\s]|^(?:null)?$', re.IGNORECASE | re.ASCII)
 _HEAD: Final = struct.Struct("!iiI")
@@ -114,12 +115,19 @@ class Array(DataType):
         element = self.element
         if element.stored is Type.JSON:
             return arrays.array_of_values(self._items(value))
+        if isinstance(element, Signed) and {*map(type, numbers := self._items(value))} == {int}:
+            # an integer stays as it is, so only the limits of the type matter
+            element.cast(min(numbers))
+            element.cast(max(numbers))
+            return arrays.array_of_integers(numbers)
         cast = element.from_item if element.stored is Type.BYTES else element.cast
         return self.map(partial(self._stored, cast), value)
 
     def adapter(self, source: DataType) -> Conversion | None:
         if not isinstance(source, Array) or source.element.sql.name == self.element.sql.name:
             return None
+        if isinstance(source.element, Signed) and isinstance(self.element, Signed) and type(self) is Array:
+            return self.convert
         cast = self.element.cast_from(source.element.sql)
         read = source.element.from_item
         return partial(source.map, lambda item: self._stored(cast, read(item)))
