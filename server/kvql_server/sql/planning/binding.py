@@ -92,6 +92,7 @@ class Binder:
         self.roots: list[Node] = []
         """The trees of all expressions."""
         self.conditions: list[Node] = []
+        self._typed_parameters: set[Node] = set()
         self.parameter: Callable[[Node], Node | None] | None = None
         """While a statement is described: returns the node for a constant that stands for a parameter."""
 
@@ -183,6 +184,8 @@ class Binder:
         node.children = [_not_all(child, names) for child in children]
         if step.op == pb.OP_CONSTANT:
             if self.parameter is not None and (parameter := self.parameter(node)) is not None:
+                if parameter.op == pb.OP_CAST:
+                    self._typed_parameters.add(parameter)
                 return parameter
             if step.arity and not (known := self._builder.constants.given(step.arity, node.value)).is_fixed:
                 node.let_change(known)
@@ -190,7 +193,9 @@ class Binder:
             return self.subquery(step, node.at, names)
         elif step.op == pb.OP_ANY and len(children) == 2 and children[1].op == pb.OP_ROWS:
             self._note_sought(step, *node.children)
-        elif step.op == pb.OP_IN and self.parameter is None and self._builder.rules.dialect.resolves_overloads:
+        elif step.op == pb.OP_IN and self.parameter is not None:
+            long_lists.shorten(node, self._typed_parameters)
+        elif step.op == pb.OP_IN and self._builder.rules.dialect.resolves_overloads:
             long_lists.to_array(self._nodes, node)
         elif step.op == pb.OP_CALL:
             node.kind = _kind(node, takes_numbers=self._takes_numbers)

@@ -1,7 +1,9 @@
-"""Read a long list of integers after IN as one array, because planning takes time for each constant."""
+"""Plan a long list after IN as one array, or describe only a part of it, because each constant takes time."""
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Container
 from typing import Final
 
 from kvql.v1 import kvql_pb2 as pb
@@ -12,6 +14,8 @@ from kvql_server.sql.expressions.trees import Node, Nodes
 
 _ITEMS_MIN: Final = 1001
 """The items of a shorter array become constants again (``quantifiers``)."""
+_DESCRIBED_MAX: Final = 50
+"""The number of parameters of one type in a list that a description looks at."""
 _BITS: Final = {"int2": 15, "int4": 31, "int8": 63}
 
 
@@ -29,6 +33,30 @@ def to_array(nodes: Nodes, node: Node) -> None:
     comparison, flags = (pb.OP_NE, EVERY) if is_negated else (pb.OP_EQ, 0)
     node.step = pb.Step(op=pb.OP_ANY, argument=comparison, flags=flags, arity=1)
     node.children = [column, nodes.operator(pb.OP_CAST, [text], "bigint[]")]
+
+
+def shorten(node: Node, typed: Container[Node]) -> None:
+    """Drop the items of a list that tell a description nothing new. ``typed`` has the parameters with known types."""
+    column, *items = node.children
+    counts = Counter[tuple[str, ...]]()
+    kept = [column]
+    for item in items:
+        casts = _casts(item, typed)
+        counts[casts] += 1
+        if not casts or counts[casts] <= _DESCRIBED_MAX:
+            kept.append(item)
+    node.children = kept
+
+
+def _casts(item: Node, typed: Container[Node]) -> tuple[str, ...]:
+    """Return the types through which a parameter of a known type passes. Return none for any other item."""
+    names = []
+    while item.op == pb.OP_CAST and len(item.children) == 1:
+        names.append(item.name)
+        if item in typed:
+            return tuple(names)
+        [item] = item.children
+    return ()
 
 
 def _integer(item: Node) -> int | None:

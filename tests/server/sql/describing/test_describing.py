@@ -94,3 +94,10 @@ async def test_hidden_pairs_do_not_show_in_the_types(store: TimedStore) -> None:
     assert await described(ann, "SELECT n, mixed FROM docs") == "-> int8 int8"
     store("""INSERT INTO docs VALUES ('c', {"n": "hidden"})""")
     assert await described(ann, "SELECT n, mixed FROM docs") == "-> int8 int8"
+
+
+def test_each_open_parameter_of_a_long_list_gets_its_type(store: TimedStore) -> None:
+    given = ["int2", "int4"] * 60
+    items = ["?"] * len(given) + ["?::bigint"] * 60 + ["?"] * 60
+    found = step(described(store.first, f"SELECT id IN ({', '.join(items)}) FROM t", *given))
+    assert found.split() == [*given, *["int8"] * 120, "->", "bool"]
