@@ -21,7 +21,7 @@ def con(both):
     for one in both:
         one.execute("ROLLBACK")
         one.execute("DISCARD ALL")
-    both[0].execute("DROP TABLE IF EXISTS t; DROP TABLE IF EXISTS docs")
+    both[0].execute("DROP TABLE IF EXISTS t CASCADE; DROP TABLE IF EXISTS docs CASCADE")
     both[0].execute("CREATE TABLE t (id integer PRIMARY KEY, name text)")
     both[0].execute("INSERT INTO t VALUES (1, 'a'), (2, 'b'), (3, NULL)")
     return both[0]
