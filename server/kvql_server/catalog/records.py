@@ -390,7 +390,9 @@ class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
         """The word by which messages call it."""
         if self.materialized:
             return "materialized view"
-        return "view" if self.view else "table" if self.fields else "namespace"
+        if self.view:
+            return "view"
+        return "table" if self.fields else "namespace"
 
     @property
     def item_noun(self) -> str:

@@ -73,7 +73,8 @@ async def _run(kept: Kept, transaction: Transaction, call: Call) -> Result | Non
     statement = kept.statement(call.principal, shape)
     result = None
     if io is not None:
-        call.lane.unprepared += [statement] * (not statement.variants)
+        if not statement.variants:
+            call.lane.unprepared.append(statement)
         result = await _call(kept, transaction, call, io, statement, values, prepares=True)
     if result is None and command == "select":
         result = await _by_kept_plan(transaction, call, statement.plans, values)

@@ -12,7 +12,9 @@ _NUMBER: Final = re.compile(r" *([-+]?(?:\d{1,20}\.?\d{0,20}|\.\d{1,20})(?:[eE][
 
 
 def _family(unit: str) -> dict[str, int]:
-    return _BYTES if unit.endswith("B") else _MICROSECONDS if unit else {}
+    if not unit:
+        return {}
+    return _BYTES if unit.endswith("B") else _MICROSECONDS
 
 
 def count_of(unit: str, text: str) -> int:

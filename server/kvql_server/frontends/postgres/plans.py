@@ -139,7 +139,8 @@ class _Tree:
             self._unread.clear()
         else:
             children = [*self._below(operator)]
-        estimate = operator.size if operator is not None else children[0].estimate if children else 1
+        inherited = children[0].estimate if children else 1
+        estimate = inherited if operator is None else operator.size
         folded = {"filter": "Filter", "having": "Filter", "project": "Output"}.get(name)
         if folded and len(children) == 1 and folded not in children[0].fields:
             [node] = children

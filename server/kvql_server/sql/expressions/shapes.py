@@ -42,7 +42,9 @@ def of(expression: pb.Expression, scope: Scope) -> Term:
 
 def _constant(value: Any) -> Term:
     is_number = type(value) in (int, Decimal)
-    return _CONSTANT, is_number, value if is_number else group_key(value), value if type(value) is bool else None
+    compared = value if is_number else group_key(value)
+    truth = value if type(value) is bool else None
+    return _CONSTANT, is_number, compared, truth
 
 
 def _shape(scope: Scope, node: Node, children: list[Term]) -> Term:

@@ -38,7 +38,9 @@ class Awaited:
         own, start = scan.where, len(scan.where.constants)
         moved = [_moved(one, start) for one in self._comparisons]
         where = own._replace(constants=[*own.constants, *values], implied=[*own.implied, *moved])
-        record, namespace, transaction = scan.table.record, scan.table.namespace, scan.context.transaction
+        record = scan.table.record
+        namespace = scan.table.namespace
+        transaction = scan.context.transaction
         if scan.lookup is not None and scan.ordered_by is not None:
             lookup = index_choice.for_order(record, where, scan.lookup, scan.ordered_by)
             is_better = lookup is not None and lookup.declared == scan.lookup.declared

@@ -136,7 +136,9 @@ class Seeker:
 
     async def _cursors(self, demand: Demand, batch: Batch, hashed: Sequence[Slot]) -> list[_Cursor]:
         """Return a cursor for each part of the index that some rows need. NULL in ``hashed`` has no partner."""
-        part, table, width = self.part, self.scan.table, len(self.part.equal)
+        part = self.part
+        table = self.scan.table
+        width = len(part.equal)
         needing: dict[tuple[str, str | None], list[int]] = {}
         for row, values in enumerate(batch.rows([*self.reads, *hashed])):
             await self.scan.work.turn()

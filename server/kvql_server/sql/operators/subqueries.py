@@ -85,7 +85,9 @@ class Subquery:
     def of_column(self, column: Slot) -> Subquery:
         """Return a subquery for IN that runs this plan once more, and has the values of one of its columns."""
         made = copy(self)
-        made.use, made.columns, made._memory = pb.OP_ROWS, [column], self.last.context.memory.part()
+        made.use = pb.OP_ROWS
+        made.columns = [column]
+        made._memory = self.last.context.memory.part()
         made.forget()
         return made
 

@@ -53,7 +53,9 @@ def _walk(origin: Origin, keys: Sequence[SortKey], narrowed: Narrowed) -> Walk |
     if lookup is None:
         return None
     narrowed.add_scan(origin.claim())
-    scan.lookup, scan.pushed, scan.ordered_by = lookup, None, ordering
+    scan.lookup = lookup
+    scan.pushed = None
+    scan.ordered_by = ordering
     narrowing.spread(origin, narrowed)
     nulls: Nulls = "in order"
     if access.lacks_nulls(scan, first):

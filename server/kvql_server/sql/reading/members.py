@@ -56,7 +56,9 @@ _Choices: TypeAlias = Callable[[_Place, Any], list[Ranges]]
 
 def with_members(record: Namespace, where: Condition, items: Mapping[Node, Item], usable: Sequence[Index]) -> Condition:
     """Add the searches that the indexes ``usable`` have for a condition. ``items`` has the code of its nodes."""
-    places, constants, computed = {**where.places}, [*where.constants], {**where.computed}
+    places = {**where.places}
+    constants = [*where.constants]
+    computed = {**where.computed}
     members: list[Members] = []
     calls = [one for one in where.terms if one.op == pb.OP_CALL and one.name in _OPERATORS and one in items]
     indexed = formulas.of_indexes(record, usable, items, where.rules, has_members) if calls else {}

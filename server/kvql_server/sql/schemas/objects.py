@@ -336,7 +336,8 @@ class Schema:
             if not rights.right:
                 continue
             storage = record.storage_of(name)
-            kind = VIEW if record.view else MATERIALIZED if record.materialized else TABLE
+            kind_with_rows = MATERIALIZED if record.materialized else TABLE
+            kind = VIEW if record.view else kind_with_rows
             table = Relation(
                 self.oid("table", storage),
                 own_name(name),

@@ -162,7 +162,9 @@ class KeptPlan:
         return weight * sum(sizes) > pairs_max([context.builder], len(self._ready.tables), is_shared=is_shared)
 
     async def _keep(self, transaction: Transaction, planner: Planner) -> None:
-        context, constants, call = planner.context, self._constants, self._call
+        context = planner.context
+        constants = self._constants
+        call = self._call
         builder = context.builder
         need(constants.is_reusable and not (builder.notes or builder.skipped.doubts or builder.is_costly))
         need(planner.fields.keys() <= {None})  # other entries are the fields of ``*``, which follow from the rows

@@ -64,7 +64,9 @@ async def select(
     with ExitStack() as closing:
         planner, plan = await planned.planned(transaction, call, command, steps, closing, planned.of_select)
         ready = Ready.of(planner, plan, call)
-        context, pages, result = ready.context, planned.rows_of(plan), Result(ready.columns)
+        context = ready.context
+        pages = planned.rows_of(plan)
+        result = Result(ready.columns)
         if slots is not None:
             slots += plan.slots
         if stages is not None:
