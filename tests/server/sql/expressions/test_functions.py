@@ -128,7 +128,8 @@ CODES = {
     errors.UNKNOWN_FUNCTION, errors.INVALID, errors.OVERFLOW, errors.BAD_CAST, errors.LIMIT, errors.DIVISION_BY_ZERO,
     errors.INVALID_REGEX,
 }  # fmt: skip
-PATH_CODES = {errors.SYNTAX, "22038"}
+OWN_CODES = {"jsonb_path|@[?@]": {errors.SYNTAX, "22038"}, "in_sample": {"2202G", "2202H"}}
+"""The further codes of the functions whose names match a pattern."""
 
 
 def types_of(*values: Any) -> list[frozenset[Type]]:
@@ -156,7 +157,8 @@ def test_a_function_returns_a_value_of_its_types_or_a_documented_error(name: str
         try:
             result = function.call(*arguments)
         except errors.Error as e:
-            assert e.sqlstate in (CODES | PATH_CODES if re.match("jsonb_path|@[?@]", name) else CODES), arguments
+            own = [codes for pattern, codes in OWN_CODES.items() if re.match(pattern, name)]
+            assert e.sqlstate in CODES.union(*own), arguments
             continue
         if result is not None:
             assert type_of(result) in function.result_type([exactly(type_of(one)) for one in arguments]).stored
