@@ -6,6 +6,7 @@ See ``test_hidden_pairs``. These statements use more functions and types.
 from __future__ import annotations
 
 import random
+import re
 from pathlib import Path
 from typing import Any, Final
 
@@ -26,6 +27,8 @@ VALUES: Final = (
 ROWS: Final = ("'ann', 1, 1.5", "'bob', 2, NULL", "'eve', 30, 2.25")
 OWN: Final = ("shop", "people")
 LEFT_OUT: Final = ("watch", "transaction", "use", "create_namespace", "drop_namespace")
+BY_CHANCE: Final = re.compile(r"random\(|TABLESAMPLE(?!.*REPEATABLE)")
+"""Matches the statements whose answers differ from run to run."""
 
 
 def session(hidden: tuple[str, str]) -> Session:
@@ -50,8 +53,11 @@ def requests(rng: random.Random, count: int) -> list[pb.Request]:
     """Return statements of the golden scripts. They use the namespaces of ann."""
     found: list[pb.Request] = []
     while len(found) < count:
+        line = rng.choice(golden())
+        if BY_CHANCE.search(line):
+            continue
         try:
-            request = compile_statement(kvql.parse(rng.choice(golden()))[0])
+            request = compile_statement(kvql.parse(line)[0])
         except (Error, IndexError):
             continue
         kind = request.WhichOneof("command")

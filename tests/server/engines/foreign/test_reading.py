@@ -238,8 +238,8 @@ def test_a_cluster_is_refused() -> None:
 
 
 def test_a_repeated_select_by_key_is_planned_only_at_first(store: Redis, monkeypatch: pytest.MonkeyPatch) -> None:
-    plans, plan = [], planned.planned
-    monkeypatch.setattr(planned, "planned", lambda *given: (plans.append(1), plan(*given))[1])
+    plans, plan = [], planned.unprepared
+    monkeypatch.setattr(planned, "unprepared", lambda *given: (plans.append(1), plan(*given))[1])
     with store.connect(8, "?write=yes") as con:
         for number in range(10):
             con.execute(f"PUT k{number} ?" + " TTL 1h" * (number % 2), [f"text{number}"])
