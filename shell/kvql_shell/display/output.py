@@ -178,10 +178,11 @@ class Output:
             from kvql_shell.display.results import screen_columns
 
             columns = screen_columns(self.out)
+        row_columns = naming("") if naming and columns else ()  # this asks the server, so it comes before the message
         if self.out.isatty() and self.err.isatty():
             self.info("waiting for changes; Ctrl-C ends")
         names = [column.name for column in result.columns]
-        live = Live(self.form, names, self.stream(), self.style, columns, naming("") if naming and columns else ())
+        live = Live(self.form, names, self.stream(), self.style, columns, row_columns)
         try:
             live.write(pages(result.rows))
         except Error as e:

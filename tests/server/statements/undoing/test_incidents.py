@@ -16,7 +16,7 @@ from tests.server.statements.undoing.incidents import SETUP, Incident
 from tests.server.statements.undoing.twins import Store
 
 KEEP = "ON CONFLICT KEEP LATER"
-COUNTS = re.compile(r"(\d+) conflicts? (?:skipped|overwritten)|(?:kept in|written later:) (\d+) pair")
+COUNTS = re.compile(r"(\d+) conflicts? (?:skipped|overwritten)|(?:kept in|written later:) (\d+) (?:pair|row)")
 
 
 def twin_of(incident: Incident) -> Store:
