@@ -14,7 +14,7 @@ from tests.server.engines.disk.test_disk_faults import small_disk as small_disk
 from tests.servers import PASSWORD, Server, wait_until
 
 pytestmark = pytest.mark.long
-ROWS = 400
+ROWS = 240
 VALUE_BYTES = 20_000
 
 
@@ -30,7 +30,7 @@ def is_freed(disk):
 
 @pytest.fixture
 def server(small_disk, tmp_path):
-    """A server with a table of 8 MB. Only its store is on the small disk."""
+    """A server whose table takes a third of the disk, so that its log and a merge fit beside it at any speed."""
     (small_disk / "data").mkdir(mode=0o700)
     (tmp_path / "data").symlink_to(small_disk / "data")
     made = Server(tmp_path).start()
