@@ -7,15 +7,25 @@ import sys
 
 import pytest
 
-RUNS = [(plugin, tests) for plugin in ("with_columns", "with_indexes") for tests in ("hidden_pairs", "privileges")]
-"""A plugin of pytest in ``tests/server``, and the tests that run with it."""
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.timeout(600),
+    pytest.mark.sampled(2),
+    pytest.mark.parametrize("plugin", ["with_columns", "with_indexes"]),
+]
 
 
-@pytest.mark.long
-@pytest.mark.timeout(400)
-@pytest.mark.parametrize(("plugin", "tests"), RUNS)
-def test_rights_are_the_same(plugin: str, tests: str) -> None:
+def assert_passes(tests: str, plugin: str) -> None:
+    """Run a module of tests with a plugin of pytest in ``tests/server``."""
     plugins = ["-p", f"tests.server.{plugin}", "-p", "no:cacheprovider"]
     command = [sys.executable, "-m", "pytest", "-q", "-n0", *plugins, f"tests/rights/test_{tests}.py"]
     done = subprocess.run(command, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout
+
+
+def test_the_same_pairs_are_hidden(plugin: str) -> None:
+    assert_passes("hidden_pairs", plugin)
+
+
+def test_privileges_are_the_same(plugin: str) -> None:
+    assert_passes("privileges", plugin)

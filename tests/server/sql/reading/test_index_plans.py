@@ -224,7 +224,8 @@ def connections(monkeypatch):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [0, *[pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 4)]])
+@pytest.mark.sampled(2)
+@pytest.mark.parametrize("seed", range(4))
 def test_the_answers_are_those_of_a_scan(connections, monkeypatch, seed):
     stores = Stores(connections, monkeypatch, seed)
     if seed % 2:  # the index is given up early

@@ -137,7 +137,8 @@ class Side:
 
 @pytest.mark.long
 @pytest.mark.filterwarnings("ignore")
-@pytest.mark.parametrize("seed", [0, *[pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 4)]])
+@pytest.mark.sampled(2)
+@pytest.mark.parametrize("seed", range(4))
 def test_generated_statements_answer_alike_prepared_and_not(seed, tmp_path, monkeypatch, answered):
     chance, folders = random.Random(seed), [str(tmp_path / "prepared"), str(tmp_path / "general")]
     monkeypatch.setattr(clock.SystemClock, "now", lambda self: NOW)

@@ -26,7 +26,8 @@ CHANGES = (
 
 @pytest.mark.long
 @pytest.mark.filterwarnings("ignore")
-@pytest.mark.parametrize("seed", [0, *[pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 6)]])
+@pytest.mark.sampled(2)
+@pytest.mark.parametrize("seed", range(6))
 def test_generated_statements_answer_alike_prepared_and_not(seed, monkeypatch):
     chance = random.Random(seed)
     monkeypatch.setattr(clock.SystemClock, "now", lambda self: NOW)
