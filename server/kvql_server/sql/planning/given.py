@@ -12,18 +12,19 @@ from typing import Final, NamedTuple
 
 from kvql import codec, errors
 from kvql.errors import Error
+from kvql.names import short
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.base import Page
 from kvql_server.sql.costing import count_steps, uses_only
 from kvql_server.sql.expressions.decoding import nodes_of, nodes_with
 from kvql_server.sql.expressions.library.operand_types import OperandType
-from kvql_server.sql.expressions.trees import AGGREGATE, QUERIES, ROWS, STARS, WINDOW, Node, Slot, blamed
+from kvql_server.sql.expressions.trees import AGGREGATE, QUERIES, ROWS, STARS, WINDOW, Node, Slot, blamed, terms_of
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.rows import Distinct
 from kvql_server.sql.operators.sources import Scan
 from kvql_server.sql.planning.binding import Bound, refuse
 from kvql_server.sql.planning.joining import Group, Joiner
-from kvql_server.sql.planning.names import Names, Pairs
+from kvql_server.sql.planning.names import Names, Pairs, Rivalry
 from kvql_server.sql.planning.opening import STATEMENT
 from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.sources import From
@@ -76,6 +77,8 @@ def operands(
         planner.context.builder.seen = _seen_in(clauses, names, target)
     conditions: Sequence[Node] = [planner.binder.bind(where.expression, where.base, names)] if where else []
     refuse(conditions, AGGREGATE | WINDOW | ROWS, "WHERE")
+    if target is not None and nest.rivalries:
+        _check_rivalries(nest.rivalries, target, [*group.conditions, *conditions])
     joiner = Joiner(planner.context, nest)
     flow = joiner.plan(Group(group.units, [*group.conditions, *conditions]), has_outer=False)
     if target is not None and len(names.members) > 1:
@@ -87,6 +90,20 @@ def operands(
     slots = {name: node.plain or flow.known[node.identity] for name, node in nodes.items()}
     flow.last.need(frozenset([*slots.values(), *(target.slots if target else ())]))
     return Operands(flow.last, slots, target, scan if isinstance(scan, Scan) else None)
+
+
+def _check_rivalries(rivalries: Sequence[Rivalry], target: Pairs, conditions: Sequence[Node]) -> None:
+    """Raise 42702 if a column of USING hides one of the changed table, and the conditions do not make both equal."""
+    terms = [term for condition in conditions for term in terms_of(condition)]
+    equalities = [{side.identity for side in term.children} for term in terms if term.op == pb.OP_EQ]
+    for name, meant, other in rivalries:
+        equal = {meant.identity}
+        while joined := [sides for sides in equalities if len(sides - equal) == 1 and sides & equal]:
+            equal.update(*joined)
+        if other.identity not in equal and not other.slots.isdisjoint(target.slots):
+            shown = short(name)
+            hint = f"write {target.name}.{shown}, or the name of another source before {shown}"
+            raise errors.error(errors.AMBIGUOUS_COLUMN, f'column reference "{shown}" is ambiguous', hint=hint)
 
 
 def _seen_in(clauses: Sequence[Clause], names: Names, target: Pairs) -> dict[tuple[str, ...], OperandType | None]:

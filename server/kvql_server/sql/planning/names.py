@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from kvql import errors, names
 from kvql.dialects import Dialect
@@ -326,6 +326,14 @@ def unknown(parts: Sequence[str], known: Sequence[str]) -> Error:
     return errors.error(errors.UNKNOWN_COLUMN, f"column {short('.'.join(parts))} does not exist", hint=hint)
 
 
+class Rivalry(NamedTuple):
+    """A name without its source that means a column of USING, although a source outside that join has it, too."""
+
+    name: str
+    meant: Node
+    other: Node
+
+
 class Nest:
     """A query that runs inside another one, and the values of the outer rows that it reads."""
 
@@ -341,6 +349,7 @@ class Nest:
         self.use: int | None = None
         """After EXISTS or IN: the operator that reads the rows."""
         self.variants: Variants | None = None
+        self.rivalries: list[Rivalry] = []
         self._context = context
         self._slots: dict[int, Slot] = {}
 
@@ -481,11 +490,21 @@ class Names:
         name = exact(parts[0])
         for own, node in reversed(self.merged):
             if own == name:
-                return node
+                return self._of_using(own, node)
         owners = [member for member in self.members if name in member.columns]
         if len(owners) > 1:
             raise _ambiguous(parts, owners)
         return owners[0].column(parts, parts) if owners else None
+
+    def _of_using(self, name: str, node: Node) -> Node:
+        """Return a column of USING. Add a notice if another column has its name, which PostgreSQL refuses."""
+        name_key = self._dialect.name_key
+        for own, other in self.columns:
+            if name_key(own) == name_key(name) and other.identity != node.identity:
+                self.nest.rivalries.append(Rivalry(name, node, other))
+                message = f"{short(name)} means the column of USING, but another source also has such a column"
+                note(self.nest.outer.context.builder, message, f"write the name of its source before {short(name)}")
+        return node
 
     def _beyond_column(self, parts: Sequence[str], level: Names) -> Node | None:
         """Return the column of an outer source, if ``a.b`` begins with its name and with that of a column of
@@ -606,7 +625,7 @@ class Names:
         first = parts[0]
         for name, node in reversed(self.merged):
             if len(parts) == 1 and first.lower() == name.lower() and (name == first or not self._may_differ(first)):
-                return node
+                return self._of_using(name, node)
         owners = [member for member in self.members if member.declares(first)]
         owners = [one for one in owners if not (isinstance(one, Pairs) and one.has_retired(parts))]
         if len(parts) == 1 and first.lower() in RESERVED and self._is_column(first):
