@@ -86,6 +86,20 @@ def _row_as_object(case: Case, difference: Difference) -> bool:
     return difference.aspect == "type jsonb for record" and has_same_count and "ROW" not in tree.labels(case.sql)
 
 
+def _renamed_row(case: Case, difference: Difference) -> bool:
+    """The objects have the same values under other names."""
+
+    def change(cell: str, type: str) -> str:
+        if type != "jsonb" or not cell.startswith("{"):
+            return cell
+        members = json.loads(cell, parse_int=_Number, parse_float=_Number)
+        return repr(sorted(map(repr, members.values())))
+
+    labels = tree.labels(case.sql)
+    has_row = not labels.isdisjoint(("to_jsonb(row)", "row_to_json(row)"))
+    return has_row and "column aliases" in labels and _same_after(case, difference, change)
+
+
 def _name_of_type(case: Case, difference: Difference) -> bool:
     """The name is right, and only its own type differs."""
     if difference.aspect != "type text for regtype" or "pg_typeof(any)" not in tree.labels(case.sql):
@@ -127,10 +141,14 @@ def _any_case(case: Case, difference: Difference) -> bool:
     return is_unknown and "name in another case" in tree.labels(case.sql)
 
 
+UNIQUE_AT_END: Final = Entry("11.3", "Uniqueness is checked after the statement", lambda case, difference: False)
+"""The answers alone cannot show this difference, so the runner asks PostgreSQL again."""
 ENTRIES: Final = (
+    UNIQUE_AT_END,
     Entry("12.7", "`json` without its spaces and repeated names", _json_text),
     Entry("12.7", "Integers are computed in 64 bits", _wide_integers),
     Entry("12.7", "The row of a table is a `jsonb` object", _row_as_object),
+    Entry("12.7", "the row `x` has the new names as JSON", _renamed_row),
     Entry("12.7", "`pg_typeof` returns `text`", _name_of_type),
     Entry("12.7", "`-0` is 0 inside an array", _zero_in_array),
     Entry("12.7", "an array of JSON has one dimension", _one_dimension),

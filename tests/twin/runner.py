@@ -18,6 +18,7 @@ from tests.twin.vocabulary import Vocabulary
 REFUSED_SHARE_MAX: Final = 0.05
 """KVQL may refuse this share of the statements that PostgreSQL answers."""
 _TOGETHER: Final = 6
+_TABLES: Final = "SELECT relname FROM pg_class WHERE relnamespace = 'public'::regnamespace AND relkind = 'r'"
 
 
 @dataclass
@@ -147,8 +148,11 @@ class Runner:
             self._shrink_statement(finding)
             if self._is_intended(finding.case, finding.difference):
                 return Verdict.INTENDED
-            # PostgreSQL checks a unique key after each row, so its verdict can depend on their order
-            may_vary = difference.verdict is Verdict.SILENT or difference.expected.error == "23505"
+            if difference.expected.error == "23505" and self._is_unique_at_end(case):
+                self.results.intended[intended.UNIQUE_AT_END] += 1
+                return Verdict.INTENDED
+            # PostgreSQL checks keys and cascades row by row, so its verdict can depend on their order
+            may_vary = difference.verdict is Verdict.SILENT or difference.aspect.startswith(("23503", "23505"))
             if may_vary and self._is_undecided(finding):
                 finding.difference = finding.difference._replace(verdict=Verdict.UNDECIDED)
             elif self._add_to_known(finding.case, finding.difference):
@@ -254,6 +258,21 @@ class Runner:
             finding.history = shrink.script(shorter, still_differs, 12)
         else:
             finding.history = shrink.script(finding.history, still_differs, 30)
+
+    def _is_unique_at_end(self, case: Case) -> bool:
+        """Return whether PostgreSQL has KVQL's outcome if it checks no unique index, and its rows then satisfy all."""
+        if case.executions > 1 or "; " in str(case.sql):
+            return False  # a later statement could remove a duplicate
+        self._refresh()
+        self._is_stale = True
+        copying = []
+        for (table,) in self.theirs.ask(_TABLES).rows:
+            self.theirs.ask(f'CREATE TABLE "copy of {table}" (LIKE "{table}" INCLUDING INDEXES)')
+            self.theirs.ask(f"UPDATE pg_index SET indisunique = false WHERE indrelid = '\"{table}\"'::regclass")
+            copying.append(f'INSERT INTO "copy of {table}" SELECT * FROM "{table}"')
+        expected = self.theirs.run(replace(case, probes=(*case.probes, *copying)))
+        is_unique = not expected.has_failed and not any(one.error for one in expected.probes)
+        return is_unique and compare.difference(case, expected, self.ours.run(case)) is None
 
     def _is_undecided(self, finding: Finding) -> bool:
         if self.mirror is None or not re.search(r"\b(FROM|UPDATE)\b", str(finding.case.sql)):

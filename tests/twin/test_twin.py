@@ -6,9 +6,11 @@ import pytest
 
 from tests import needs
 from tests.postgres import cluster
-from tests.twin import report, scenes, sides, vocabulary
+from tests.twin import intended, report, scenes, sides, vocabulary
 from tests.twin.compare import Verdict
+from tests.twin.model import Case
 from tests.twin.runner import REFUSED_SHARE_MAX, Runner
+from tests.twin.tree import sql
 
 pytestmark = pytest.mark.long
 COUNT = 3_000
@@ -65,3 +67,16 @@ def test_a_planted_difference_is_found_and_shrunk(postgres, words, monkeypatch):
     script = report.script(runner.results.of(Verdict.SILENT)[0])
     assert " LEFT JOIN " in script
     assert len(script.splitlines()) < 12, script
+
+
+@pytest.mark.parametrize(("value", "is_excused"), [("3 - n", True), ("1", False)])
+def test_a_duplicate_is_excused_only_if_the_statement_removes_it(postgres, monkeypatch, value, is_excused):
+    theirs, other = postgres
+    ask = other.ask
+    monkeypatch.setattr(other, "ask", lambda text, *more: ask(text.replace(" UNIQUE", ""), *more))
+    setup = Case(sql("CREATE TABLE t (n int UNIQUE); INSERT INTO t VALUES (1), (2)"), "setup", changes=True)
+    update = Case(sql(f"UPDATE t SET n = {value}"), "writes", probes=("SELECT * FROM t",), changes=True)
+    runner = Runner(theirs, other)
+    runner.play([setup, update])
+    assert runner.results.intended[intended.UNIQUE_AT_END] == is_excused
+    assert bool(runner.results.of(Verdict.ACCEPTS)) != is_excused
