@@ -25,6 +25,12 @@ class InPublic(str):
     __slots__ = ()
 
 
+class BesideWith(InPublic):
+    """The same, where a query of WITH has this name, too. It means the table, so it is printed with its schema."""
+
+    __slots__ = ()
+
+
 def full_name(schema: str, name: str) -> str:
     return name if schema == PUBLIC else f"{schema}.{name}"
 

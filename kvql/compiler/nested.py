@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvql import ast, errors
+from kvql.full_names import BesideWith
 
 if TYPE_CHECKING:
     from kvql.dialects import Dialect
@@ -46,7 +47,7 @@ class Nested:
 
     def named(self, name: str) -> int | None:
         """Return the index of the query of WITH that a name after FROM means."""
-        return self.names.get(self._name_key(name))
+        return None if isinstance(name, BesideWith) else self.names.get(self._name_key(name))
 
     def add(self, select: ast.Select) -> int:
         self.queries.append(Waiting(select, self.names))

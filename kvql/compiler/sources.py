@@ -118,7 +118,7 @@ def compile_sources(source: From, bound: Parameters, into: Any) -> None:
             out.alias = name_of(part.alias)
         if part.name is not None:
             out.name = name_of(part.name)
-            if part.kind == pb.Source.NAMESPACE and (query := nested.named(out.name)) is not None:
+            if part.kind == pb.Source.NAMESPACE and (query := nested.named(part.name.text)) is not None:
                 out.kind, out.query = pb.Source.NAMED, query
         if part.select is not None:
             out.query = nested.add(part.select)

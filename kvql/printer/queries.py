@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import assert_never
 
 from kvql import ast
+from kvql.full_names import PUBLIC, BesideWith
 from kvql.printer.expressions import Level, expression, expressions, order_by, type_text, window
 from kvql.printer.words import name, namespace, operand
 from kvql.values import Type, quote, type_of
@@ -133,7 +134,8 @@ def _file(node: ast.File) -> str:
 
 
 def _namespace(node: ast.Name) -> str:
-    return namespace(node, "LATERAL", "SELECT", "VALUES", "WITH")
+    text = namespace(node, "LATERAL", "SELECT", "VALUES", "WITH")
+    return f"{PUBLIC}.{text}" if isinstance(node.text, BesideWith) else text
 
 
 def _table(node: ast.FromItem) -> str:

@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 from kvql import ast
 from kvql.compiler import reads
 from kvql.compiler.parameters import Parameters
+from kvql.full_names import BesideWith
 from kvql.node import Node, changed, replaced
 
 _N = TypeVar("_N", bound=Node)
@@ -37,6 +38,9 @@ class _Scope(NamedTuple):
     """The names of WITH, in lower case."""
     has_row: bool = False
     """Whether there is an outer row, which a subquery without FROM uses."""
+
+    def hides(self, table: ast.Name) -> bool:
+        return table.text.lower() in self.named and not isinstance(table.text, BesideWith)
 
     def with_names(self, *names: ast.Name) -> _Scope:
         return self._replace(named=self.named.union(name.text.lower() for name in names))
@@ -101,7 +105,7 @@ class _Replacer:
         return self._fields(node, scope._replace(has_row=scope.has_row or sees_row))
 
     def _table(self, node: ast.Source, scope: _Scope, as_of: ast.AsOf | None) -> ast.FromItem:
-        if not node.history and node.namespace.text.lower() in scope.named:
+        if not node.history and scope.hides(node.namespace):
             return node
         if as_of is None:
             return self._call(node)
@@ -147,7 +151,7 @@ def _has_table(node: ast.FromItem, scope: _Scope) -> bool:
         return any(_has_table(one, scope) for one in (node.first, *[step.source for step in node.steps]))
     if isinstance(node, ast.Sampled):
         return _has_table(node.table, scope)
-    return isinstance(node, ast.Source) and node.namespace.text.lower() not in scope.named
+    return isinstance(node, ast.Source) and not scope.hides(node.namespace)
 
 
 def _reads_namespace_in_use(query: ast.Select) -> bool:

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from kvql import ast, errors
 from kvql.ast import Expression, FromItem, Item, Joined, JoinStep, Name, Order, Select, Source, Star
+from kvql.full_names import BesideWith, InPublic
 from kvql.names import exact, in_quotes, is_data_file
 from kvql.node import Node, changed, found, maker, replaced
 from kvql.parser.build.calls import with_arrays
@@ -221,7 +222,22 @@ def locks_last(counts: _Limits, locks: tuple[ast.RowLock | None, ...], *, span: 
 def with_statement(with_: ast.With, statement: Select | ast.RowWrite, *, span: Span) -> Any:
     if isinstance(statement, Select) and statement.with_ is not None:
         statement = _all_of(ast.Derived(statement, span=statement.span), span)
+    if any(isinstance(one.text, InPublic) for one in found((with_, statement), Name)):
+        names = [one.name.text.lower() for one in with_.queries]
+        queries = [_beside_with(one, names if with_.recursive else names[:at]) for at, one in enumerate(with_.queries)]
+        with_ = changed(with_, queries=tuple(queries))
+        statement = _beside_with(statement, names)
     return changed(statement, with_=with_, span=span)
+
+
+def _beside_with(node: Node, hiding: list[str]) -> Any:
+    """Mark the tables that have ``public.`` before one of the ``hiding`` names of WITH."""
+
+    def marked(name: Name) -> Name:
+        is_hidden = isinstance(name.text, InPublic) and name.text.lower() in hiding
+        return changed(name, text=BesideWith(name.text)) if is_hidden else name
+
+    return replaced(node, Name, marked)
 
 
 # ── FROM ──────────────────────────────────────────────────────────────────────────────────────────────────────────

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from kvql import ast
 from kvql.compiler.operands import column_name
-from kvql.full_names import own_name
+from kvql.full_names import BesideWith, own_name
 from kvql.names import RESERVED, exact
 from kvql.node import changed, found
 from kvql.values.sql_types import SqlType
@@ -68,7 +68,7 @@ class Queries:
         has_renamed = any(one.present for one in tables.values())
         self._replaces_aliases = expressions.is_translated or is_narrowed or has_renamed
         self._new_names = {one.name.lower() for name, one in tables.items() if one.name != name}
-        """The present names of the renamed tables. A query of WITH must not hide them."""
+        """The tables that a query of WITH must not hide: renamed ones, and those written with ``public.``."""
         self._taken: list[str] = []
         """The names of all aliases and tables in the query, in lower case."""
         self._aliases: dict[int, str] = {}
@@ -79,6 +79,7 @@ class Queries:
         gets this alias, which then stands before each of its columns."""
         self._taken = [one.text.lower() for one in found(select, ast.Name) if one.text not in self._tables]
         self._taken += [own_name(one.name).lower() for one in self._tables.values()]
+        self._new_names |= {one.text.lower() for one in found(select, ast.Name) if isinstance(one.text, BesideWith)}
         self._aliases = {id(select.source): alias} if alias else {}
         return self._query(select, None, {}, names)[0]
 
@@ -320,7 +321,7 @@ class Queries:
 
     def _table(self, node: ast.Source, named: _Named) -> tuple[ast.Name, Source]:
         name = node.namespace.text
-        if name.lower() in named:
+        if name.lower() in named and not isinstance(name, BesideWith):
             shown, columns = named[name.lower()]
             is_renamed = shown.lower() != name.lower()
             source = _of_columns(node.alias or ast.Name(name if is_renamed else shown), columns)

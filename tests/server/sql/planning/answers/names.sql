@@ -39,3 +39,9 @@ CREATE TABLE lone (id int, key int); INSERT INTO lone VALUES (1, 2)
 SELECT value.absent FROM lone AS value -- 42703
 SELECT key.absent FROM lone AS key -- 42703
 SELECT key.key, value.id FROM lone AS key, lone AS value -- 2|1
+
+WITH team AS (SELECT 7 AS id) SELECT team.id, t.id FROM team, public.team t WHERE t.id = 1 -- 7|1
+WITH team AS (SELECT 7 AS id), later AS (SELECT id FROM public.team) SELECT count(*) FROM later -- 3
+WITH RECURSIVE pair AS (SELECT id FROM public.pair UNION SELECT id + 1 FROM pair WHERE id < 2) SELECT * FROM pair -- 1;2
+CREATE VIEW beside AS WITH lone AS (SELECT 7 AS id) SELECT lone.id AS n, l.* FROM lone, public.lone l; SELECT * FROM beside -- 7|1|2
+ALTER TABLE lone RENAME key TO k; SELECT * FROM beside -- 7|1|2
