@@ -116,6 +116,8 @@ def compile_expression(
             constants.append(parameters.get(item))
         else:
             parts, step = _expand(item)
+            if type(item) is ast.Array and parameters.dialect.has_exact_types:
+                parts = _as_dimensions(parts)
             work.append(step)
             work.extend(reversed(parts))
     out.steps.extend(steps)
@@ -146,6 +148,29 @@ def constant_array(node: ast.Array) -> Json | None:
 def _folded(item: _Work) -> _Work:
     array = constant_array(item) if type(item) is ast.Array else None
     return item if array is None else _Constant(array, AS_WRITTEN)
+
+
+def _as_dimensions(items: list[_Work]) -> list[_Work]:
+    """Turn the rows of ``ARRAY[[$1, 2], [3, 4]]``, which the parser reads as JSON, into arrays of SQL."""
+    if ast.JsonArray not in map(type, items) or any(map(_has_object, items)):
+        return items
+    rows: list[_Work] = []
+    for item in items:
+        if type(item) is ast.JsonArray:
+            rows.append(ast.Array(item.items, span=item.span))
+        elif type(item) is ast.Literal and type(item.value) is Json:
+            rows.append(_Constant(item.value, AS_WRITTEN))
+        else:
+            rows.append(item)
+    return rows
+
+
+def _has_object(item: _Work) -> bool:
+    if type(item) is ast.JsonArray:
+        return any(map(_has_object, item.items))
+    if type(item) is ast.Literal:
+        return type(item.value) is Json and "{" in item.value.text
+    return type(item) is ast.JsonObject
 
 
 def step_spans(node: ast.Expression, subqueries: list[ast.Select]) -> list[Span | None]:

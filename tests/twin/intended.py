@@ -19,6 +19,7 @@ from tests.twin.sides import Answer
 
 _ITEM: Final = re.compile(r'"((?:[^"\\]|\\.)*)"|[^{},"]+')
 """An item in the text of an array."""
+_MINUS_ZERO: Final = re.compile(r"-0(?![\d.])")
 
 
 class Entry(NamedTuple):
@@ -108,12 +109,18 @@ def _name_of_type(case: Case, difference: Difference) -> bool:
 
 
 def _zero_in_array(case: Case, difference: Difference) -> bool:
-    """The zero is an item of an array, or the statement has an array of floats from which it can be taken."""
+    """The zero is an item of an array, or the statement has an array of floats from which it can be taken. In
+    ``json``, it must come from a float."""
     has_array = any(node.type in ("float4[]", "float8[]") for node in tree.walk(case.sql))
+    has_float = _has_type(case, "float4") or _has_type(case, "float8")
 
     def change(cell: str, type: str) -> str:
         if has_array and type in ("float4", "float8") and cell == "-0":
             return "0"
+        if has_array and type.removesuffix("[]") in ("text", "varchar", "bpchar", "name"):
+            return _MINUS_ZERO.sub("0", cell)
+        if has_float and type == "json":
+            return _normal_json(_MINUS_ZERO.sub("0", cell))
         return re.sub(r"(?<=[{,])-0(?=[,}])", "0", cell) if type in ("float4[]", "float8[]") else cell
 
     return _same_after(case, difference, change)
@@ -136,6 +143,33 @@ def _first_year(case: Case, difference: Difference) -> bool:
     return is_parsed and _same_after(case, difference, lambda cell, _: re.sub(r"^(0001-.*) BC$", r"\1", cell))
 
 
+def _overflow_in_postgres(case: Case, difference: Difference) -> bool:
+    """PostgreSQL 15 gives a wrong result for a huge number, and each cell that differs has the marks of that fault."""
+    if difference.verdict is not Verdict.SILENT or difference.aspect != "rows":
+        return False
+    labels = tree.labels(case.sql)
+    constants = [node for node in tree.walk(case.sql) if isinstance(node, tree.Constant)]
+    texts = {text for node in constants for text in node.values if text}
+
+    def is_fault(theirs: str | None, ours: str | None) -> bool:
+        if theirs is None or ours is None:
+            return False
+        if "width_bucket(float8, float8, float8, int4)" in labels:
+            return theirs == "-2147483648"
+        if "width_bucket(numeric, numeric, numeric, int4)" in labels:
+            has_long_bound = any(re.search(r"\d{16}", text) for text in texts)
+            return has_long_bound and theirs.isdigit() and str(int(theirs) - 1) == ours
+        if "to_char(int4, text)" in labels:
+            is_scaled = any("V" in text for text in texts)
+            return is_scaled and "#" in ours and not texts.isdisjoint(("2147483647", "-2147483648"))
+        return "-(inet, int8)" in labels and "-9223372036854775808" in texts and ":" in theirs
+
+    theirs, ours = ([cell for row in one.rows for cell in row] for one in (difference.expected, difference.found))
+    if len(theirs) != len(ours):
+        return False
+    return all(one == other or is_fault(one, other) for one, other in zip(theirs, ours, strict=True))
+
+
 def _any_case(case: Case, difference: Difference) -> bool:
     is_unknown = difference.verdict is Verdict.ACCEPTS and difference.expected.error == "42703"
     return is_unknown and "name in another case" in tree.labels(case.sql)
@@ -153,6 +187,7 @@ ENTRIES: Final = (
     Entry("12.7", "`-0` is 0 inside an array", _zero_in_array),
     Entry("12.7", "an array of JSON has one dimension", _one_dimension),
     Entry("12.7", "No time is before the year 1", _first_year),
+    Entry("12.7", "stay right for huge numbers", _overflow_in_postgres),
     Entry("4.73", "Names of declared fields can be written in any case", _any_case),
 )
 

@@ -162,6 +162,23 @@ def test_column_aliases_may_change_only_the_names_in_a_row():
         assert bool(intended.entry_for(case, made)) == is_excused
 
 
+@pytest.mark.parametrize(
+    ("label", "constant", "theirs", "ours", "is_excused"),
+    [
+        ("width_bucket(float8, float8, float8, int4)", "1.7e308", "-2147483648", "3", True),
+        ("width_bucket(float8, float8, float8, int4)", "1.7e308", "4", "3", False),
+        ("width_bucket(numeric, numeric, numeric, int4)", "9007199254740993", "4", "3", True),
+        ("width_bucket(numeric, numeric, numeric, int4)", "9007199254740993", "2", "3", False),
+        ("width_bucket(numeric, numeric, numeric, int4)", "100", "4", "3", False),
+        ("to_char(int4, text)", "2147483647", "-10", "###", False),
+    ],
+)
+def test_only_an_overflow_of_postgresql_is_excused(label, constant, theirs, ours, is_excused):
+    case = Case(sql(Constant(type="numeric", values=(constant,)), label=label), "expressions")
+    outcomes = [Outcome([answer("text", cell)], [], []) for cell in (theirs, ours)]
+    assert bool(intended.entry_for(case, compare.difference(case, *outcomes))) == is_excused
+
+
 def test_a_zero_may_lose_its_sign_only_through_an_array():
     answers = answer("float8", "-0"), answer("float8", "0")
     assert intended.entry_for(*difference(*answers, inner_type="float8[]"))

@@ -161,6 +161,10 @@ def _wanted(node: Node, operands: Operands) -> Operands:
         return [named("float8")]
     if alike is not None and (op == pb.OP_JSON_ARRAY or (_is_choice(node) and node.name.lower() != "nullif")):
         return [_of_alternatives(operands)] * count
+    if op == pb.OP_CALL and node.name in ("<<", ">>") and alike is not None and alike.name in ("inet", "cidr"):
+        return [named("inet")] * count
+    if op == pb.OP_CALL and node.name == "@@" and alike is None:
+        return [TEXT] * count  # PostgreSQL chooses its full-text search
     if op == pb.OP_CALL:
         arguments = [*_arguments(node, operands[: node.step.arity]), *[None] * count][: node.step.arity]
         return [*arguments, BOOL if node.step.flags & FILTER else None]
@@ -193,12 +197,14 @@ def _arguments(call: Node, operands: Operands) -> Operands:
     parameters = max(fitting, key=partial(_open_texts, operands))
     alike = _common([sql for sql, parameter in zip(operands, parameters, strict=False) if parameter.is_alike])
     element = next((one.element for one in operands if one and one.element_oid), None)
-    element = element or next(
-        (sql for sql, one in zip(operands, parameters, strict=False) if one.sql == "anyelement"), None
-    )
+    typed = [(sql, one.sql) for sql, one in zip(operands, parameters, strict=False) if sql is not None]
+    element = element or next((sql for sql, wanted in typed if wanted == "anyelement"), None)
     polymorphic = {"any": None, "anyelement": element, "anyarray": element.array if element else _SOME_ARRAY}
-    if any(sql is not None and sql.name == "timestamp" for sql in operands):  # all times of a call have one type
+    names = {sql.name for sql, _ in typed}
+    if "timestamp" in names and "timestamptz" not in names:  # all times of a call have one type
         polymorphic["timestamptz"] = named("timestamp")
+    elif any(sql.name == "time" and wanted == "timestamptz" for sql, wanted in typed):
+        polymorphic["timestamptz"] = named("time")
     # if no argument has a type, only the choice of a signature gives one
     follows_others = alike is not None or len(possible) == 1
     return [

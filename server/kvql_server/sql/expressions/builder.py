@@ -129,6 +129,8 @@ class Builder(CodeWriter):
         """Whether the operand that is being translated stands under a negation in a write."""
         self.defers: bool | None = None
         """While the condition of one pair is translated: whether it must end with ``Skipped.chooses``."""
+        self.has_volatile_call = False
+        """Whether a function has been translated that can have another result each time."""
         self.needs_rows = False
         """Whether only the code for single rows can compute the operator that is being translated."""
         self.is_special = False
@@ -586,6 +588,7 @@ class Builder(CodeWriter):
         if name == "timezone" and step.flags & AS_WRITTEN and children:
             arguments = [*children[:-1], replace(children[-1], type=children[-1].type.with_origin(Origin.LOCAL))]
         item = calls.call(self, name, arguments)
+        self.has_volatile_call |= function.volatility is Volatility.VOLATILE
         return self.folded(item, children) if children and function.volatility is not Volatility.VOLATILE else item
 
 

@@ -80,7 +80,15 @@ def choosing(builder: Builder, choose: Callable[..., Any], items: Sequence[Item]
     if record is None or (convert := record.sortable) is None:
         return choose
     builder.needs_rows = True
+    if record.equal_item is not None and not builder.rules.dialect.folds_intervals:
+        return partial(_first_chosen, choose, convert, record.equal_item)
     return lambda *values: record.restored(choose(*map(convert, values)))
+
+
+def _first_chosen(choose: Callable[..., Any], convert: Conversion, equal_form: Conversion, *values: Any) -> Any:
+    """Choose the first of equal values that have different spellings, as PostgreSQL does."""
+    forms = [convert(equal_form(value)) for value in values]
+    return values[forms.index(choose(*forms))]
 
 
 def of_alternatives(builder: Builder, items: Sequence[Item]) -> OperandType | None:

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Final
 
 from kvql.values import Type
-from kvql.values.sql_types import SQL_TYPES
+from kvql.values.sql_types import SQL_TYPES, SqlType
 from kvql_server.sql.expressions.library import accumulators, statistics, sums
 from kvql_server.sql.expressions.library.functions import Help, define_aggregate, enter
 from kvql_server.sql.expressions.library.operand_types import OperandType, Origin, exactly, of_type, united
@@ -45,14 +45,16 @@ def _mapped(results: Mapping[Type, Type], arguments: Sequence[OperandType]) -> O
     return OperandType(frozenset([results[kind] for kind in arguments[-1].stored if kind in results]))
 
 
+def _without_limits(sql: SqlType) -> SqlType:
+    """Return a type without its arguments. A ``char(n)`` or its array keeps the length, for the padding."""
+    return sql if (sql.element or sql).name == "bpchar" else sql.sized(())
+
+
 def _like(argument: OperandType, result: OperandType) -> OperandType:
     """Give a result the origin of the argument, and its type of SQL if both have the same values."""
     sql = argument.sql
     is_same = sql is not None and result.stored == argument.stored and sql.name not in ("varchar", "name")
-    declared = None
-    if sql and is_same:
-        # a char(n) needs its length for the padding
-        declared = sql if sql.name == "bpchar" else sql.sized(())
+    declared = _without_limits(sql) if sql and is_same else None
     return OperandType(result.stored, united([argument]).origin, declared, times=argument.times)
 
 
@@ -91,9 +93,7 @@ def _bits(arguments: Sequence[OperandType]) -> OperandType:
 
 def _array(arguments: Sequence[OperandType]) -> OperandType:
     sql = arguments[0].sql
-    return OperandType(
-        frozenset({Type.JSON}), Origin.LISTED, sql and (sql if sql.name == "bpchar" else sql.sized(())).array
-    )
+    return OperandType(frozenset({Type.JSON}), Origin.LISTED, sql and _without_limits(sql).array)
 
 
 def _percentile(of_one: Callable[[Sequence[OperandType]], OperandType], given: Sequence[OperandType]) -> OperandType:
@@ -105,7 +105,7 @@ def _percentile(of_one: Callable[[Sequence[OperandType]], OperandType], given: S
     if values.sql is None:
         return exactly(Type.JSON)
     is_interpolated = of_one is not _any_of and values.sql.category == "N"
-    return of_type((SQL_TYPES["float8"] if is_interpolated else values.sql.sized(())).array)
+    return of_type((SQL_TYPES["float8"] if is_interpolated else _without_limits(values.sql)).array)
 
 
 # ── counts and sums ───────────────────────────────────────────────────────────────────────────────────────────────

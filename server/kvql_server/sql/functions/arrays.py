@@ -13,7 +13,7 @@ from kvql.values import Json, Type
 from kvql.values.sql_types import VECTORS
 from kvql_server.sql.expressions import calls, comparands
 from kvql_server.sql.expressions.items import Item
-from kvql_server.sql.expressions.library import arrays, casts, functions, operand_types, sql_arrays
+from kvql_server.sql.expressions.library import arrays, casts, functions, implicit, operand_types, sql_arrays
 from kvql_server.sql.expressions.library.arrays import array_of, item_pieces, leaves, piece_of, value_of
 from kvql_server.sql.expressions.library.functions import Help, Scalar, define
 from kvql_server.sql.expressions.library.lengths import check_length
@@ -117,6 +117,9 @@ def _of_arrays(builder: Builder, name: str, operands: list[Item], plain: Plain) 
         sql = conversions.TEXT.array
     if sql.element is None:
         return plain(operands)
+    first = sql_of(operands[0])
+    if name == "array_prepend" and first.category == sql.element.category == "S" and not operands[0].is_given:
+        sql = (implicit.common_type([of_type(first), of_type(sql.element)]) or sql).array.sized(())
     wide = operand_types.common([of_type(one) for one in found if one is not UNKNOWN]) or sql
     sql = wide if casts.needs_zone(sql, wide, builder.rules) else sql
     items = [placed(builder, item, (sql.element or sql) if is_item else sql) for is_item, item in places]

@@ -89,3 +89,17 @@ def test_an_escaped_quote_marks_a_part_only_on_this_port(con):
 
 def test_round_takes_a_parameter_as_a_float(con):
     assert con.execute("SELECT round(%s)::text", ["2.5"]).fetchone() == ("2",)
+
+
+@pytest.mark.parametrize(
+    ("expression", "parameters", "result"),
+    [
+        ("ARRAY[[%s, %s], [3, 4]]", [1, "2"], "{{1,2},{3,4}}"),
+        ("(date '2024-03-01', date '2024-03-05') OVERLAPS (%s, %s)", ["2024-02-01", "2024-02-03 00:00:00"], "false"),
+        ("(time '10:00', time '12:00') OVERLAPS (%s, %s)", ["09:00", "09:30"], "false"),
+        ("array_replace(%s, %s, 2.0)", ["{1.0,3}", "1"], "{2.0,3}"),
+        ("inet '10.0.0.9' << %s", ["10.0.0.0/8"], "true"),
+    ],
+)
+def test_a_parameter_has_the_type_of_its_place(con, expression, parameters, result):
+    assert con.execute(f"SELECT ({expression})::text", parameters).fetchone() == (result,)

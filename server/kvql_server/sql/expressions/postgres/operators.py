@@ -27,15 +27,7 @@ from kvql_server.sql.expressions.items import (
     OR_FIELD,
     Item,
 )
-from kvql_server.sql.expressions.library import (
-    arrays,
-    functions,
-    implicit,
-    interval_parts,
-    operand_types,
-    operators,
-    sql_arrays,
-)
+from kvql_server.sql.expressions.library import arrays, functions, implicit, interval_parts, operators, sql_arrays
 from kvql_server.sql.expressions.library.functions import Scalar
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, of_type
 from kvql_server.sql.expressions.library.types import of as record_of
@@ -95,6 +87,8 @@ _OF_INTERVALS: Final[dict[str, Callable[[Any, Any], Any]]] = {
     "TN/": interval_parts.divide,
 }
 """The operators that give intervals, by the categories of their operands and their sign."""
+_REPEATED_CODE_MAX: Final = 2000
+"""Without a limit, the code would double with each CASE that is the operand of another."""
 
 
 def translated(builder: Builder, step: pb.Step, name: str, operands: list[Item], plain: Plain) -> Item:
@@ -304,7 +298,7 @@ def _case(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -
     results, sql = alike(builder, [*operands[end:], *operands[start + 1 : end : 2]], "CASE")
     results = [*results[len(operands) - end :], *results[: len(operands) - end]]  # ELSE counts first for the type
     tests = [*operands[:start], *operands[start:end:2]]
-    if start and _is_column(tests[0]) and _needs_two_forms(builder, tests):
+    if start and _can_repeat(builder, tests[0]) and _needs_two_forms(builder, tests):
         subject, *others = with_typed_constants(builder, tests)
         tests = [builder.constant(True), *[_pair(builder, pb.OP_EQ, subject, item) for item in others]]
     else:
@@ -314,8 +308,10 @@ def _case(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -
     return _as_row(item, results[0].type.fields) if len(results) == 1 else item  # the row of an outer join
 
 
-def _is_column(item: Item) -> bool:
-    """Return whether an operand is only read, so that doing this twice has no effect."""
+def _can_repeat(builder: Builder, item: Item) -> bool:
+    """Return whether an operand can be computed once for each WHEN, with the same result and without an effect."""
+    if not builder.has_volatile_call and len(item.code) < _REPEATED_CODE_MAX:
+        return True
     return item.location is not None or (bool(item.code) and "(" not in item.code)
 
 
@@ -429,9 +425,8 @@ def _in_array(array: SqlType, operand: Item) -> SqlType:
 def _concat(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
     each = [*map(sql_of, operands)]
     if any(sql.element_oid for sql in each):
-        sql = operand_types.common(
-            [of_type(one if one.element else one.array) for one in each if one is not UNKNOWN]
-        ) or next(one for one in each if one.element_oid)
+        typed = [of_type(one.array) for one in each if one is not UNKNOWN]
+        sql = implicit.common_type(typed) or next(one for one in each if one.element_oid)
         sql = sql.sized(())
         both = [placed(builder, item, _in_array(sql, item)) for item in operands]
         has_items = sql.element is not None and sql.element.name in JSONS

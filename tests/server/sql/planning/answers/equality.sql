@@ -42,3 +42,10 @@ SELECT id FROM m WHERE v IN ('a'::char(2), 'b '::text) -- 2
 SELECT x IN (f, n), x BETWEEN f AND n FROM (VALUES (9007199254740993, 1::float8, 9007199254740992)) v (x, f, n) -- f|f
 SELECT x IN (z, y), nullif(x, z)::text FROM (VALUES (timestamp '2024-03-31 02:30', timestamptz '2020-01-01', timestamp '2024-03-31 03:30')) v (x, z, y) -- f|2024-03-31 02:30:00
 SELECT nullif(x, x::timestamptz) IS NULL, nullif(x::date, x::date::timestamptz) IS NULL FROM (VALUES (timestamp '2024-03-31 02:30'), (NULL)) v (x) -- t|t;t|t
+
+CREATE TABLE codes (id int, a char(3)[], c char(2), v varchar(4)[], n bigint); INSERT INTO codes VALUES (1, '{b}', 'b', '{x}', 9007199254740993)
+SELECT min(a)::text, array_agg(a)::text, (percentile_disc(ARRAY[0.5]) WITHIN GROUP (ORDER BY c))::text FROM codes -- {"b  "}|{{"b  "}}|{"b "}
+SELECT least('{b,B}', a)::text, greatest(a, '{"b     "}')::text, concat(greatest(c, a[1]), least(a[1], c), '.') FROM codes -- {"b  "}|{"b  "}|b b  .
+SELECT (c || v)::text, array_prepend(c, v)::text, ARRAY[[(c)], [(a[1])]]::text FROM codes -- {"b ",x}|{"b ",x}|{{"b "},{"b  "}}
+SELECT id FROM (VALUES (1, interval '1 day'), (2, '24 hours')) t (id, i) ORDER BY ROW(ARRAY[i], id) -- 1;2
+SELECT CASE n + 0 WHEN 9007199254740992 THEN 'a' WHEN 0.5::float8 THEN 'b' ELSE 'c' END FROM codes -- c

@@ -20,7 +20,8 @@ def sort_key(record: DataType, value: Any) -> list[Any]:
     if value is None:
         return [_NULL]
     if record.sortable is not None:
-        value = record.sortable(value)
+        # a sortable form ends with the value, whose spelling must not decide before the next part does
+        value = record.sortable(value if record.equal_item is None else record.equal_item(value))
     if type(value) is float and math.isnan(value):
         return [_NAN]
     if type(value) is float and math.isinf(value):

@@ -8,6 +8,7 @@ import struct
 from array import array
 from collections.abc import Sequence
 from decimal import ROUND_HALF_EVEN, ROUND_HALF_UP, Decimal, InvalidOperation
+from fractions import Fraction
 from typing import Any, ClassVar, Final
 
 from kvql import errors
@@ -311,6 +312,8 @@ class Float(Packed):
         if math.isinf(value):
             return "Infinity" if value > 0 else "-Infinity"
         number = Decimal(repr(value)).normalize()
+        if abs(value) > 2**self.bits and self.rules.dialect.has_exact_types:
+            number = _off_the_middle(number, self.bits)
         if -4 <= number.adjusted() < self.digits:
             return f"{number:f}"
         return f"{number.scaleb(-number.adjusted()):f}e{number.adjusted():+03}"
@@ -325,6 +328,19 @@ class Float(Packed):
 
     def described(self) -> dict[str, int | None]:
         return {"numeric_precision": self.bits, "numeric_precision_radix": 2}
+
+
+def _off_the_middle(number: Decimal, bits: int) -> Decimal:
+    """Add digits while a large number lies halfway between two floats. PostgreSQL prints no such number, although it
+    is read as the even one."""
+    whole = int(number)
+    gap = 2 ** (whole.bit_length() - bits)
+    nearest = float(round(Fraction(whole, gap)) * gap)
+    digits = len(number.as_tuple().digits)
+    while 2 * (int(number) % gap) == gap:
+        number = Decimal(f"{nearest:.{digits}e}").normalize()
+        digits += 1
+    return number
 
 
 @define("float4", oid=700, array_oid=1021, size=4, spellings="real")
