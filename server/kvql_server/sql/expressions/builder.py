@@ -49,7 +49,17 @@ from kvql_server.sql.expressions.library.operand_types import (
 from kvql_server.sql.expressions.library.readings import OF_FIELD
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.scope import ARRAY, Columns, Found, Scope, source_of
-from kvql_server.sql.expressions.trees import QUERIES, Node, Reference, Slot, blamed, mark_negated, of_slot, reduced
+from kvql_server.sql.expressions.trees import (
+    QUERIES,
+    Node,
+    Reference,
+    Slot,
+    blamed,
+    mark_negated,
+    name_of_test,
+    of_slot,
+    reduced,
+)
 from kvql_server.sql.expressions.weights import COMPARISONS, is_heavy, long
 from kvql_server.sql.expressions.writer import CodeWriter
 
@@ -336,6 +346,8 @@ class Builder(CodeWriter):
             return self._named(node) if node.reference is None else self._resolved(node.reference)
         if op == pb.OP_CONSTANT:
             return self._written(step, node.peek())
+        if self.given and (given := self.given.get(name_of_test(node))) is not None:
+            return copy(given)
         before, self.needs_rows = len(self.functions), False
         for position, child in enumerate(children):
             if not child.code and not child.is_star and (position or op not in values.ARITHMETIC):
@@ -408,6 +420,9 @@ class Builder(CodeWriter):
             raise errors.error(errors.WINDOWING, message, hint="compute them in a subquery, and use its columns")
         if op == pb.OP_JSON_ARRAY and node.parts and (field := self._array_field(node.parts)) is not None:
             return (values.array_or_item if field.column == ARRAY else values.index)(self, field, children[0])
+        if op == pb.OP_STAR_OF:
+            message = f"{'.'.join(node.parts)}.* is not supported in {self.clause}"
+            raise errors.error(errors.NOT_SUPPORTED, message, hint="name the columns")
         handler = _HANDLERS.get(op)
         if handler is None:
             raise malformed(f"unknown operator {op}")

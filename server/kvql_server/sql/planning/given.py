@@ -18,10 +18,22 @@ from kvql_server.engines.base import Page
 from kvql_server.sql.costing import count_steps, uses_only
 from kvql_server.sql.expressions.decoding import nodes_of, nodes_with
 from kvql_server.sql.expressions.library.operand_types import OperandType
-from kvql_server.sql.expressions.trees import AGGREGATE, QUERIES, ROWS, STARS, WINDOW, Node, Slot, blamed, terms_of
+from kvql_server.sql.expressions.trees import (
+    AGGREGATE,
+    QUERIES,
+    ROWS,
+    STARS,
+    WINDOW,
+    Node,
+    Slot,
+    blamed,
+    name_of_test,
+    terms_of,
+)
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.rows import Distinct
 from kvql_server.sql.operators.sources import Scan
+from kvql_server.sql.planning import whole_rows
 from kvql_server.sql.planning.binding import Bound, refuse
 from kvql_server.sql.planning.joining import Group, Joiner
 from kvql_server.sql.planning.names import Names, Pairs, Rivalry
@@ -144,9 +156,22 @@ def _operands_in(planner: Planner, clause: Clause, names: Names, target: Pairs |
                 node = names.find(parts)
                 if node.slots.isdisjoint(target.slots):
                     out[tuple(parts)] = bound.names[at] = node
+            elif _tests_whole_rows(planner, written, out):
+                test = Node(step, [out[tuple(one.parts)] for one in written.children], written.at)
+                whole_rows.take_apart(planner.context.nodes, test, written.children)
+                out[name_of_test(written)] = planner.context.nodes.made(test)
         except Error as e:
             raise blamed(e, written) from None
     return out
+
+
+def _tests_whole_rows(planner: Planner, node: Node, found: dict[Hashable, Node]) -> bool:
+    """Return whether an operator needs the columns of whole rows of the other sources, which only the plan has."""
+    rows = planner.context.nodes.rows
+    if not rows or not planner.context.dialect.has_records or node.op not in whole_rows.TESTS:
+        return False
+    given = [found.get(tuple(one.parts)) if one.op == pb.OP_COLUMN else None for one in node.children]
+    return all(one is not None and one.identity in rows for one in given)
 
 
 def _behind_star(planner: Planner, qualifier: str, names: Names, target: Pairs) -> dict[Hashable, Node]:

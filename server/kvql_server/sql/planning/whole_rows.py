@@ -14,6 +14,8 @@ from kvql_server.sql.expressions.trees import Node, Nodes
 from kvql_server.sql.expressions.weights import COMPARISONS
 
 _COMPARING: Final = COMPARISONS | {pb.OP_DISTINCT, pb.OP_IN, pb.OP_BETWEEN, pb.OP_SORT}
+TESTS: Final = (_COMPARING - {pb.OP_SORT}) | {pb.OP_IS_NULL}
+"""The conditions that look at the columns of whole rows."""
 
 
 def as_record(nodes: Nodes, node: Node) -> Node:

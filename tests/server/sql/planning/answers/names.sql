@@ -45,3 +45,6 @@ WITH team AS (SELECT 7 AS id), later AS (SELECT id FROM public.team) SELECT coun
 WITH RECURSIVE pair AS (SELECT id FROM public.pair UNION SELECT id + 1 FROM pair WHERE id < 2) SELECT * FROM pair -- 1;2
 CREATE VIEW beside AS WITH lone AS (SELECT 7 AS id) SELECT lone.id AS n, l.* FROM lone, public.lone l; SELECT * FROM beside -- 7|1|2
 ALTER TABLE lone RENAME key TO k; SELECT * FROM beside -- 7|1|2
+
+UPDATE lone SET k = (t IS NOT NULL)::int FROM team t WHERE t.id = 3 RETURNING k, t IS NULL, t IS NOT NULL -- 0|f|f
+DELETE FROM lone USING team a, (SELECT 1 AS x, 'a'::text AS y) b WHERE a.id = 1 RETURNING a = b, a <> b -- t|f
