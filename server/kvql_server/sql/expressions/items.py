@@ -84,6 +84,8 @@ class Item:
     """For an item or a slice of an array of SQL: what it is part of. A further subscript reads the next dimension."""
     padded: Item | None = None
     """For a ``char`` whose padding was removed: the operand that carries it."""
+    mixed_items: Sequence[Item] = ()
+    """For ``ARRAY[…]`` with items of several types: these before their conversion. A cast converts each directly."""
     label: str = ""
     """For an argument that is written ``name => value``: the name."""
     rows: Sequence[Item] = ()

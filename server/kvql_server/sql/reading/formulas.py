@@ -53,7 +53,7 @@ def of_indexes(
             asked = _steps(node, scope)
             is_same = all(_is_same(a, b, scope, items) for a, b in zip(stored, asked, strict=True))
             if is_same and rules != Rules(rules.dialect) and not all(map(_ignores_rules, stored)):
-                is_same = all(one in items and _ignores_settings(items[one]) for one in asked)
+                is_same = all(one in items and _ignores_settings(items[one], rules) for one in asked)
             if is_same and (sql := item.type.sql) is not None and accepts(sql):
                 found[node] = path
     _pin(found, items)
@@ -83,10 +83,13 @@ def _keeps_text(node: Node, scope: Scope) -> bool:
     return found.declared is not None and named(found.declared.type).name in ("text", "varchar")
 
 
-def _ignores_settings(item: Item) -> bool:
-    """Return whether an operand has no times and intervals, whose texts depend on the session."""
+def _ignores_settings(item: Item, rules: Rules) -> bool:
+    """Return whether an operand has no times, intervals and bytes whose texts depend on the session."""
     sql = item.type.sql
-    return sql is not None and (sql.element or sql).category in "BNSU"
+    if sql is None:
+        return False
+    sql = sql.element or sql
+    return sql.category in "BNSU" and not (rules.escapes_bytes and sql.stored is Type.BYTES)
 
 
 def _members(record: Namespace, items: Mapping[Node, Item]) -> dict[Node, tuple[str, ...]]:

@@ -103,3 +103,10 @@ def test_round_takes_a_parameter_as_a_float(con):
 )
 def test_a_parameter_has_the_type_of_its_place(con, expression, parameters, result):
     assert con.execute(f"SELECT ({expression})::text", parameters).fetchone() == (result,)
+
+
+def test_an_index_on_the_text_of_bytes_serves_only_their_usual_spelling(con):
+    con.execute("CREATE TABLE docs (x bytea); CREATE INDEX ON docs ((x::text)); INSERT INTO docs VALUES ('a')")
+    with con.transaction():
+        con.execute("SET LOCAL bytea_output = 'escape'")
+        assert firsts(con, "SELECT count(*) FROM docs WHERE x::text = 'a'") == [1]

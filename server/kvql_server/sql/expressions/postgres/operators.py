@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from operator import methodcaller
@@ -15,7 +15,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, zones
 from kvql.values.sql_types import SQL_TYPES, VECTORS, SqlType, find, named, spelling
 from kvql.values.times import difference
-from kvql_server.sql.expressions import comparands, conditions
+from kvql_server.sql.expressions import comparands, conditions, values
 from kvql_server.sql.expressions.calls import call
 from kvql_server.sql.expressions.items import (
     AS_NAME,
@@ -134,11 +134,38 @@ def translated(builder: Builder, step: pb.Step, name: str, operands: list[Item],
         or len(used) != len(operands)
         or not all(_suits_vectors(new, given[at]) for at, new in changed.items())
     )
-    return replace(item, is_special=is_special, converted=changed, padded=None)
+    is_array = step.op == pb.OP_JSON_ARRAY and step.flags & AS_WRITTEN and builder.rules.dialect.resolves_overloads
+    mixed = given if is_array and _are_mixed(given) else ()
+    return replace(item, is_special=is_special, converted=changed, padded=None, mixed_items=mixed)
+
+
+def _are_mixed(items: list[Item]) -> bool:
+    """Return whether the items of an array, in any dimension, have several types of SQL."""
+    typed = [item for item in items if item.types]
+    if any(item.type.sql is None or item.type.is_json for item in typed):
+        return False
+    return len({sql_of(item).name for item in typed}) > 1 or any(item.mixed_items for item in typed)
+
+
+def _cast_items(builder: Builder, items: Sequence[Item], sql: SqlType) -> Item:
+    """Translate ``ARRAY[a, b]::t[]``. As in PostgreSQL, the items do not get their common type first."""
+    step = pb.Step(op=pb.OP_JSON_ARRAY, flags=AS_WRITTEN)
+    has_rows = any(sql_of(item).element for item in items)
+    wanted = sql if has_rows else sql.element or sql
+    each = [_written_cast(builder, trimmed(builder, item), wanted) for item in items]
+
+    def plain(operands: list[Item]) -> Item:
+        return builder.folded(values.json_array(builder, step, operands), operands)
+
+    builder.needs_rows = True  # the code reads the items, and not the operand
+    return _array(builder, step, [trimmed(builder, item) for item in each], plain)
 
 
 def _written_cast(builder: Builder, item: Item, sql: SqlType) -> Item:
     """Translate a cast of the statement. That of ``''::text`` fails only if it is reached, unlike that of ``''``."""
+    mixed = (item.padded or item).mixed_items
+    if mixed and sql.element is not None and sql.element.category in "BDNST":
+        item = _cast_items(builder, mixed, sql)
     try:
         return cast(builder, item, sql)
     except Error as e:

@@ -72,3 +72,5 @@ SELECT pg_typeof(json '1' || NULL)::text, pg_typeof(jsonb '1' || NULL)::text, js
 SELECT width_bucket(x, 0, 1, 100), width_bucket(x::numeric, 0, 1, 100), width_bucket(x / 1e300, 1, -1.5, 100) FROM (VALUES (0.29::float8)) v (x) -- 29|30|41
 SELECT width_bucket(9007199254740992, 0, 9007199254740993, 10) -- 11
 SELECT jsonb_object_agg(x, x)::text, jsonb_build_object(1e7::real, 1)::text FROM (VALUES ('-0'::float8), (1e-7)) v (x) -- {"-0": 0, "1e-07": 0.0000001}|{"1e+07": 1}
+SELECT (ARRAY[i + 1.5, i::float8]::int[])::text, (ARRAY[date '2024-01-01', timestamp '2024-01-01']::text[])[1] FROM sized -- {3,1}|2024-01-01
+SELECT (ARRAY[[i * 9007199254740993, 1::float8]]::numeric[])::text FROM sized -- {{9007199254740993,1}}
