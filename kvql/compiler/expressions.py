@@ -14,6 +14,7 @@ from kvql import ast, errors, functions
 from kvql.codec import encode_values
 from kvql.compiler import rewrites
 from kvql.compiler.parameters import Parameters
+from kvql.full_names import InPublic
 from kvql.names import USER
 from kvql.span import Span
 from kvql.subscripts import follows_slice
@@ -24,6 +25,7 @@ NEGATED, INSENSITIVE, DISTINCT, FILTER, HAS_OPERAND, HAS_ELSE, HAS_ESCAPE, PLACE
 EVERY, DESCENDING, NULLS_FIRST, NULLS_LAST, WITHIN_GROUP = (1 << bit for bit in range(8, 13))
 AS_WRITTEN, OR_FIELD = 1 << 13, 1 << 14
 QUOTED: Final = 1 << 16
+IN_PUBLIC: Final = 1 << 18
 
 _COMPARE: Final = {
     "=": (pb.OP_EQ, 0), "<>": (pb.OP_NE, 0), "<": (pb.OP_LT, 0), "<=": (pb.OP_LE, 0), ">": (pb.OP_GT, 0),
@@ -232,7 +234,10 @@ def _expand(node: ast.Expression | ast.Order | ast.Window | ast.FrameEnd) -> tup
         case ast.Column(parts=parts):
             assert not isinstance(parts, str) or len(parts) < 2  # a text would pass as a tuple of its letters
             is_quoted = parts == (USER,) and node.span is not None and node.span.end - node.span.start > len(USER)
-            return [], _Step(pb.OP_COLUMN, len(parts), flags=QUOTED if is_quoted else 0, names=parts)
+            flags = QUOTED if is_quoted else 0
+            if parts and type(parts[0]) is InPublic:
+                flags = IN_PUBLIC
+            return [], _Step(pb.OP_COLUMN, len(parts), flags=flags, names=parts)
         case ast.Star(qualifier=None):
             return [], _Step(pb.OP_STAR)
         case ast.Star(qualifier=qualifier, path=path):

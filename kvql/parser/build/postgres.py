@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any, Final
 
 from kvql import ast, errors
-from kvql.full_names import DATABASE, TEMPORARY
+from kvql.full_names import DATABASE, PUBLIC, TEMPORARY, InPublic
 from kvql.node import changed
 from kvql.parser import build
 from kvql.parser.build import Builder, expressions, literals, queries, sessions
@@ -46,7 +46,8 @@ def postfix(operand: ast.Expression, steps: list[expressions.Step], *, span: Spa
     if has_four_parts and operand == ast.Column((DATABASE,)) and _is_schema(ast.Column((steps[0][1],)), 1):
         operand, steps = ast.Column((steps[0][1],)), steps[1:]
     if _is_schema(operand, 1) and [step[0] for step in steps[:2]] == [".", "."]:
-        operand, steps = ast.Column((steps[0][1],)), steps[1:]
+        table = InPublic(steps[0][1]) if operand == ast.Column((PUBLIC,)) else steps[0][1]
+        operand, steps = ast.Column((table,)), steps[1:]
     return expressions.postfix(operand, steps, span=span)
 
 

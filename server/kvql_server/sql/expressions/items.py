@@ -22,6 +22,7 @@ NEGATED, INSENSITIVE, DISTINCT, FILTER, HAS_OPERAND, HAS_ELSE, HAS_ESCAPE, PLACE
 EVERY, DESCENDING, NULLS_FIRST, NULLS_LAST, WITHIN_GROUP = (1 << bit for bit in range(8, 13))
 AS_WRITTEN, OR_FIELD = 1 << 13, 1 << 14
 QUOTED: Final = 1 << 16
+IN_PUBLIC: Final = 1 << 18
 OF_ROW: Final = 1 << 15
 """The planner sets this flag on the JSON object that stands for a whole row."""
 AS_NAME: Final = 1 << 17

@@ -14,7 +14,7 @@ from kvql.names import RESERVED, exact
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions.decoding import nodes_of, nodes_with
-from kvql_server.sql.expressions.items import EVERY, OR_FIELD, malformed
+from kvql_server.sql.expressions.items import EVERY, IN_PUBLIC, OR_FIELD, malformed
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.scope import ARRAY
 from kvql_server.sql.expressions.trees import (
@@ -221,6 +221,8 @@ def _check_places(parent: int, operands: Sequence[Node]) -> None:
 def _column(node: Node, names: Names, has_rows: bool) -> Node:
     parts = node.parts
     position = node.at
+    if node.step.flags & IN_PUBLIC:
+        names.check_public(parts[0])
     try:
         return replace(names.find(parts, has_rows=has_rows), at=position)
     except Error as e:

@@ -535,6 +535,23 @@ class Names:
         full = ".".join(map(exact, parts[:2]))
         return [full, *parts[2:]] if len(parts) > 1 and self._has_member(full) else parts
 
+    def check_public(self, part: str) -> None:
+        """Raise 0A000 if a source of a subquery hides the outer table in ``public.table.column``. The text of a view
+        does not keep that schema, so it must not decide the meaning."""
+        name = exact(part)
+        levels = [[one for one in level.members if own_name(one.name) == name] for level in self._levels()]
+        inner, *outer_levels = [members for members in levels if members] or [[]]
+        outer = [one for members in outer_levels for one in members if one.name == name]
+        inner_tables = {one.table.namespace for one in inner if isinstance(one, Pairs)}
+        outer_tables = {one.table.namespace for one in outer if isinstance(one, Pairs)}
+        # in a view, a renamed table still has its old name
+        if not outer or inner_tables & {name, *outer_tables}:
+            return
+        if not outer_tables and any(isinstance(one, Rows) and one.name == name for one in inner):
+            return  # both can be the same view
+        message = f"public.{short(name)} is not supported in a subquery that has another source called {short(name)}"
+        raise errors.error(errors.NOT_SUPPORTED, message, hint="give one of the two sources an alias")
+
     def _has_member(self, name: str) -> bool:
         return any(one.name == name for level in self._levels() for one in level.members)
 
