@@ -31,7 +31,7 @@ reset bytea_output; select *, k='\x5c00' from bb order by 1
 select count(*) from bb where k = '\x5c00'
 set work_mem = '65536'; show work_mem
 set effective_cache_size = '1.5GB'; select setting, unit, vartype, current_setting(name) from pg_settings where name in ('effective_cache_size','enable_hashagg','seq_page_cost','join_collapse_limit','log_statement','lock_timeout') order by name
-set work_mem = 'lots'
+set effective_cache_size = 'lots'
 set enable_hashagg = maybe
 set local log_min_duration_statement = '1s'; set random_page_cost = 1.1; set constraint_exclusion = true; set force_parallel_mode=1; set synchronous_commit to local; set lc_monetary = 'C'; set jit_above_cost=-1; show constraint_exclusion
 create table u (id int, mail text, v varchar(30), b int, del timestamptz, act boolean, st text, j jsonb, n int default 0); create unique index on u (lower(mail)); insert into u(id,mail) values (1,'A')

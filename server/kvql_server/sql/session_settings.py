@@ -35,6 +35,8 @@ _PATH_MAX: Final = 100
 _UNITS: Final = {"d": 86_400_000, "h": 3_600_000, "min": 60_000, "s": 1_000, "ms": 1, "": 1}
 _ORDERS: Final = {"MDY": "MDY", "US": "MDY", "NONEUROPEAN": "MDY", "DMY": "DMY", "EURO": "DMY", "EUROPEAN": "DMY"}
 _TYPES: Final = ("bool", "integer", "real", "enum", "string")
+_LENIENT: Final = ("maintenance_work_mem", "max_parallel_workers_per_gather", "random_page_cost", "work_mem")
+"""The settings for tuning that released programs may set to any text. An invalid value gets only a warning."""
 Reader = Callable[[str], str]
 
 
@@ -61,7 +63,12 @@ class Setting(NamedTuple):
 
     def in_unit(self, value: str) -> str:
         """Return a value as ``pg_settings`` shows it."""
-        return value if self.unit is None else str(setting_values.count_of(self.unit, value))
+        if self.unit is None:
+            return value
+        try:
+            return str(setting_values.count_of(self.unit, value))
+        except ValueError:  # the setting is one of ``_LENIENT``
+            return value
 
     @property
     def type(self) -> str:
@@ -276,6 +283,19 @@ class SessionSettings:
             hint = f"an administrator can raise it: ALTER USER {user} SET ({key} = '{self.values[key]}')"
             self.warnings[Notice(message, hint, sqlstate=errors.WARNING)] = None
 
+    def _spelt(self, key: str, text: str) -> str:
+        """Return a new value in its usual spelling."""
+        setting = SETTINGS.get(key) or Setting(key, "", str)
+        try:
+            return _read(setting, text)
+        except errors.Error:
+            if key not in _LENIENT:
+                raise
+        message = f'invalid value for parameter "{key}" is accepted, because the parameter has no effect'
+        hint = f"PostgreSQL would refuse it; write a value such as '{setting.default}'"
+        self.warnings[Notice(message, hint, sqlstate=errors.WARNING)] = None
+        return text
+
     def set(self, name: str, text: str | None, *, is_local: bool = False) -> str:
         """Change a value, or reset it if ``text`` is None, and return it. Programs may invent names with a dot."""
         key = name.lower()
@@ -287,7 +307,7 @@ class SessionSettings:
         if len(key) + len(text or "") > _LENGTH_MAX or is_full:
             message = f"a session has at most {_COUNT_MAX} settings of its own, each of {_LENGTH_MAX:,} characters"
             raise errors.error(errors.LIMIT, message)
-        value = self.first.get(key, "") if text is None else _read(SETTINGS.get(key) or Setting(key, "", str), text)
+        value = self.first.get(key, "") if text is None else self._spelt(key, text)
         if key == "datestyle" and (text or "").upper() == "ISO":  # the order stays
             value = self.values[key]
         if key in ("transaction_isolation", "default_transaction_isolation") and not self.follows_isolation:

@@ -108,6 +108,26 @@ def test_settings_follow_transactions(con):
         con.execute("SET statement_timeout = 20; " + ENDLESS)
 
 
+@pytest.mark.parametrize(
+    "name", ["work_mem", "maintenance_work_mem", "random_page_cost", "max_parallel_workers_per_gather"]
+)
+def test_some_settings_for_tuning_only_warn_of_an_invalid_value(con, name):
+    told = []
+
+    def tell(notice):
+        told.append((notice.severity, name in notice.message_primary))
+
+    con.add_notice_handler(tell)
+    con.execute(f"SET {name} = 2048")
+    assert told == []
+    con.execute(f"SET {name} = 'lots'")
+    con.remove_notice_handler(tell)
+    assert told == [("WARNING", True)]
+    assert firsts(con, f"SHOW {name}") == ["lots"]
+    assert firsts(con, f"SELECT setting FROM pg_settings WHERE name = '{name}'") == ["lots"]
+    con.execute(f"RESET {name}")
+
+
 def test_all_up_to_a_sync_is_one_transaction(con):
     with fails("23505") as raised:
         con.cursor().executemany("INSERT INTO t VALUES (%s, 'x')", [(4,), (1,), (5,)])
