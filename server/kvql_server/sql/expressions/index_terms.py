@@ -26,7 +26,7 @@ from kvql.values import EPOCH, Json, Type, display, to_interval_micros
 from kvql.values.sql_types import named
 from kvql.values.texts import shorten
 from kvql_server.catalog.records import BY_MEMBERS, Field, Index, formula_in
-from kvql_server.engines.index_entries import NULL, PART, Definition
+from kvql_server.engines.index_entries import END, NULL, PART, Definition
 from kvql_server.engines.row_layouts import Conversion, Step
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.sql.expressions import member_terms
@@ -105,8 +105,12 @@ def definition(index: Index, fields: tuple[Field, ...], conversion: Conversion |
     if not (positions := member_terms.listed(index, fields)):
         return made
     term = _term_function(paths, list(functions.items()), partial(member_terms.term, part, positions))
+    if member_terms.is_sorted(index, fields):
+        term = _with_members(made.term, term)
+    elif index.condition:
+        term = _partial(term, test(index.condition, fields, dialect))
     return made._replace(
-        term=_partial(term, test(index.condition, fields, dialect)) if index.condition else term,
+        term=term,
         form=_hash(f"{form} members {member_terms.VERSION} {positions}"),
         many_terms=None,
         has_several=True,
@@ -181,6 +185,17 @@ def _with_equal_nulls(term: TermOf) -> TermOf:
         return found and PART.join([_EQUAL_NULL if one == NULL else one for one in found.split(PART)])
 
     return own
+
+
+def _with_members(ordinary: TermOf, of_members: TermOf) -> TermOf:
+    def both(key: str, value: Any) -> str | None:
+        own = ordinary(key, value)
+        if own is None:  # the index is partial
+            return None
+        members = of_members(key, value)
+        return own if members == NULL else f"{own}{END}{members}"
+
+    return both
 
 
 def _partial(term: TermOf, holds: Callable[[str, Any], bool]) -> TermOf:

@@ -3,6 +3,9 @@
 A term has a letter for the indexed field, the names that lead to the member, and its value. Each is a part as in
 ``index_terms``. Positions in arrays are left out. So ``{"a": [1, {"b": 2}]}`` has the terms ``a, 1`` and ``a, b, 2``,
 and the pairs that have a member ``a`` are a range of entries.
+
+If the first field can be a plain value, a pair also has the term of an ordinary index (see ``is_sorted``). Such a term
+begins with a digit, so it comes before all those of members.
 """
 
 from __future__ import annotations
@@ -27,7 +30,7 @@ from kvql_server.sql.expressions.partial import column_of
 Part: TypeAlias = Callable[[Any], str]
 """``index_terms.part``."""
 
-VERSION: Final = 1
+VERSION: Final = 2
 """Increase this if a stored value gets other terms."""
 LEAVES_MAX: Final = 1024
 """A field with more members and items has only the term ``UNLISTED``, so that no commit takes long."""
@@ -61,14 +64,27 @@ def listed(index: Index, fields: tuple[Field, ...]) -> tuple[int, ...]:
 def _listed(index: Index, fields: tuple[Field, ...]) -> tuple[int, ...]:
     positions = []
     for at, path in enumerate(index.paths):
-        if formula := formula_in(path):
-            field: Field | None = column_of(formula, fields, dialect_of(index))
-        else:
-            field = next((one for one in fields if (one.name,) == path[:1]), None)
+        field = _declared(index, path, fields)
         operators = index.operators[at].rpartition(".")[2].lower() if index.operators else ""
         if operators in _CLASSES and (field is None or has_members(named(field.type))):
             positions.append(at)
     return tuple(positions)
+
+
+def is_sorted(index: Index, fields: tuple[Field, ...]) -> bool:
+    """Return whether an index has the terms of an ordinary one, alone or beside those of members."""
+    if 0 not in listed(index, fields):
+        return True
+    first = index.paths[0]
+    is_member = len(first) > 1 and not formula_in(first)
+    return is_member or (first != () and _declared(index, first, fields) is None)
+
+
+def _declared(index: Index, path: tuple[str, ...], fields: tuple[Field, ...]) -> Field | None:
+    """Return the column that contains an indexed field, or one with the type of an indexed expression."""
+    if formula := formula_in(path):
+        return column_of(formula, fields, dialect_of(index))
+    return next((one for one in fields if (one.name,) == path[:1]), None)
 
 
 def letter(position: int) -> str:

@@ -354,7 +354,7 @@ def index_for(scan: Scan, node: Node) -> Index | None:
     if field is None or not scan.table.is_current or not is_stored_as_read(field):
         return None
     usable = [index for index in scan.table.record.indexes if index.paths[0] == field.path and not index.condition]
-    usable = [index for index in usable if not member_terms.listed(index, scan.table.record.fields)]
+    usable = [index for index in usable if member_terms.is_sorted(index, scan.table.record.fields)]
     return min(usable, key=lambda index: len(index.paths), default=None)
 
 

@@ -9,6 +9,7 @@ from operator import eq
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Index
 from kvql_server.sql.expressions.index_terms import sortable_terms
+from kvql_server.sql.expressions.member_terms import is_sorted
 from kvql_server.sql.expressions.plain_columns import compare_as_stored
 from kvql_server.sql.expressions.restrictions import MIRRORED
 from kvql_server.sql.expressions.trees import Node, Slot, terms_of
@@ -81,6 +82,7 @@ def _seeker(join: HashJoin, after: Sequence[Operator], last: Operator, keys: Seq
         if origin is None or not (fields := ordering_of(origin, keys).fields):
             return None
     usable = [index for index in scan.table.record.indexes if not (index.condition or index.nulls_equal)]
+    usable = [index for index in usable if is_sorted(index, scan.table.record.fields)]
     parts = [part for index in usable if (part := _part(index, equal, ends, keys, fields))]
     best = max(parts, key=lambda one: (len(one.equal), bool(one.ends), -len(one.declared.paths)), default=None)
     if best is None or (is_joined and not best.equal):

@@ -26,7 +26,7 @@ def indexed(record: Namespace, items: Mapping[Node, Item], rules: Rules) -> dict
     """Return the nodes among ``items`` whose texts, integers or JSON an index has, each with its path in the index."""
     members = _members(record, items)
     _pin(members, items)
-    ordinary = [one for one in record.indexes if not member_terms.listed(one, record.fields)]
+    ordinary = [one for one in record.indexes if member_terms.is_sorted(one, record.fields)]
     return members | of_indexes(record, ordinary, items, rules, _has_one_term)
 
 

@@ -19,7 +19,7 @@ from kvql_server.sql.expressions import Scope, index_terms, partial
 from kvql_server.sql.expressions.fields import shown
 from kvql_server.sql.expressions.library import twins
 from kvql_server.sql.expressions.library.types import class_of
-from kvql_server.sql.expressions.member_terms import listed
+from kvql_server.sql.expressions.member_terms import is_sorted, letter
 from kvql_server.sql.expressions.restrictions import Condition, Restriction, Written, restricted
 from kvql_server.sql.expressions.scope import type_of_field
 from kvql_server.transaction import Transaction
@@ -298,8 +298,8 @@ def for_order(record: Namespace, where: Condition, chosen: Lookup | None, orderi
 
 
 def _ordinary(record: Namespace, where: Condition, found: Sequence[Restriction]) -> list[Index]:
-    """Return those of the usable indexes that have one entry for each pair."""
-    return [one for one in _usable(record, where, found) if not (one.method and listed(one, record.fields))]
+    """Return those of the usable indexes that have the pairs in the order of their fields."""
+    return [one for one in _usable(record, where, found) if not one.method or is_sorted(one, record.fields)]
 
 
 def _usable(record: Namespace, where: Condition, found: Sequence[Restriction]) -> Sequence[Index]:
@@ -342,7 +342,8 @@ def _lookup(index: Index, equal: Sequence[Sequence[str]], rest: Sequence[Restric
     whole = len(equal) == len(index.paths)
     terms_found = [PART.join(parts) for parts in product(*equal)]
     if not rest:
-        ranges: list[_Range] = [("", None)]
+        last = letter(0) if index.method == "gin" else None  # the terms of members begin there
+        ranges: list[_Range] = [("", last)]
         if equal:
             ranges = [entries_of(term) if whole else (term + PART, term + index_terms.UNTIL) for term in terms_found]
         most = _NULLS_MAX if terms_found == [NULL] else FOUND_MAX

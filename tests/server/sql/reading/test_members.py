@@ -4,6 +4,7 @@ import json
 
 import pytest
 from kvql_server.sql.expressions import member_terms
+from kvql_server.sql.operators import tables
 from kvql_server.statements.admin import indexes
 
 import kvql
@@ -68,6 +69,52 @@ def test_a_document_with_very_many_members_is_found():
         )
         assert read(con, f"tags @> [{member_terms.LEAVES_MAX + 5}]", "main") == ("index main (value), by members", 1, 1)
         assert read(con, f"value @> {json.dumps(deep)}", "main")[1:] == (2, 1)
+
+
+@pytest.fixture(scope="module", params=["table", "documents"])
+def with_plain_field(request):
+    """Return a connection whose index begins with a field that has numbers. ``6 / n`` fails for the first row."""
+    with kvql.connect(":memory:", autocommit=True) as con:
+        if request.param == "table":
+            con.execute("CREATE TABLE t (n integer, labels text[])")
+            con.execute("INSERT INTO t SELECT n, ARRAY['l' || n] FROM generate_series(0, 299) AS g (n)")
+        else:
+            document = "jsonb_build_object('n', n, 'labels', ARRAY['l' || n])"
+            con.execute(f"INSERT INTO t (key, value) SELECT 'k' || n, {document} FROM generate_series(0, 299) AS g (n)")
+        con.execute("CREATE INDEX ON t USING gin (n, labels)")
+        yield con
+
+
+@pytest.mark.parametrize(
+    ("clauses", "found"),
+    [("n = 7", [7]), ("n > 297", [298, 299]), ("n BETWEEN 3 AND 4", [3, 4]), ("labels @> ARRAY['l7']", [7])],
+)
+def test_a_plain_first_field_is_searched_as_in_an_ordinary_index(with_plain_field, clauses, found):
+    rows = with_plain_field.execute(f"SELECT n FROM t WHERE 6 / n >= 0 AND {clauses}").fetchall()
+    assert sorted(rows) == [(n,) for n in found]
+
+
+@pytest.mark.parametrize(("order", "found"), [("", [0, 1]), ("DESC", [299, 298])])
+def test_a_plain_first_field_is_read_in_order(with_plain_field, order, found):
+    query = f"SELECT n FROM t ORDER BY n {order} LIMIT 2"
+    assert with_plain_field.execute(f"EXPLAIN {query}").fetchall()[0][1].endswith(" order")
+    assert with_plain_field.execute(query).fetchall() == [(n,) for n in found]
+
+
+@pytest.mark.parametrize("index", ["n, labels", "labels, n", "meta"])
+def test_a_subquery_that_stops_early_finds_its_rows(monkeypatch, index):
+    monkeypatch.setattr(tables, "ROWS_FEW", 0)
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.execute("CREATE TABLE t (n integer, labels text[], meta jsonb)")
+        con.execute("INSERT INTO t SELECT n, ARRAY['l' || n], to_jsonb(ARRAY[n]) FROM generate_series(0, 299) AS g (n)")
+        con.execute(f"CREATE INDEX ON t USING gin ({index})")
+        for subquery, found in (
+            ("SELECT n FROM t WHERE n > g.i ORDER BY n LIMIT 1", [2, 3]),
+            ("SELECT max(n) FROM t WHERE n < g.i", [0, 1]),
+            ("SELECT n FROM t WHERE labels = ARRAY['l' || g.i] LIMIT 1", [1, 2]),
+        ):
+            rows = con.execute(f"SELECT ({subquery}) FROM generate_series(1, 2) AS g (i) ORDER BY i").fetchall()
+            assert rows == [(n,) for n in found]
 
 
 def test_a_new_match_is_a_conflict_and_another_row_is_not(tmp_path):
