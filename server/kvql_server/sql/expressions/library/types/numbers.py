@@ -105,6 +105,10 @@ class Signed(Integer):
     safe_digits: ClassVar[int]
     """Each number with so many digits is within the limits."""
 
+    def adapter(self, source: DataType) -> Conversion | None:
+        # a large ``real`` is stored with fewer digits than its exact value has
+        return _single if isinstance(source, Float4) and source.narrows else None
+
     def format_all(self, values: Sequence[int]) -> str:
         self._check_all(values)
         return ("%d\0" * len(values) % tuple(values))[:-1]
