@@ -195,6 +195,8 @@ def _arguments(call: Node, operands: Operands) -> Operands:
         return ()
     fitting = [taken for taken in possible if all(map(_fits, operands, taken))] or possible[:1]
     parameters = max(fitting, key=partial(_open_texts, operands))
+    if call.name.lower() == "overlaps":  # the end of a period can be its length, but a parameter is a time
+        parameters = [parameters[0]] * len(parameters)
     alike = _common([sql for sql, parameter in zip(operands, parameters, strict=False) if parameter.is_alike])
     element = next((one.element for one in operands if one and one.element_oid), None)
     typed = [(sql, one.sql) for sql, one in zip(operands, parameters, strict=False) if sql is not None]

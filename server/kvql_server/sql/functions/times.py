@@ -770,12 +770,9 @@ def _sum(builder: Builder, operands: list[Item]) -> Item:
     return computed(builder, operators.add, MOMENT, *operands)
 
 
-_END: Final = either(INTERVAL, TIME)._replace(sql=TIME.sql)
-"""The end of a period, or its length. A parameter without a type is the end."""
-
 define(
     "overlaps",
-    [Signature([*[or_null(TIME), or_null(_END)] * 2], Type.BOOLEAN, overlaps)],
+    [Signature([*[or_null(TIME), or_null(either(INTERVAL, TIME))] * 2], Type.BOOLEAN, overlaps)],
     _help(
         "overlaps(start, end, start, end)",
         "Whether two periods overlap. NULL if this depends on an end that is NULL.",
