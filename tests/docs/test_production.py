@@ -36,7 +36,8 @@ systemctl() {
         server=$!
         until kvql-server health >/dev/null 2>&1; do kill -0 $server; command sleep 0.3; done
         eval "$(unit ExecStartPost)" ;;
-    kill) kill -KILL $(sed -n 's/.*process \([0-9]*\) writes the backup.*/\1/p' "$LOG" | tail -n 1) $server ;;
+    kill) # the server comes first, or it could log the end of its backup as an error
+        kill -KILL $server $(sed -n 's/.*process \([0-9]*\) writes the backup.*/\1/p' "$LOG" | tail -n 1) ;;
     stop) kill $server 2>/dev/null || true; wait $server || true ;;
     *) return 1 ;;
     esac

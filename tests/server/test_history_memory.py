@@ -21,7 +21,7 @@ def test_history_leaves_the_memory_and_stays_readable(tmp_path):
                 connection.execute(f"USE n{number}")
                 for version in range(10):
                     connection.execute("UPSERT k ?", (str(version) * 40_000,))
-            wait_until(lambda: history_bytes(connection) <= LIMIT, 30)
+            wait_until(lambda: history_bytes(connection) <= LIMIT)
             for number in range(8):
                 cursor = connection.execute(f"SELECT value FROM HISTORY OF n{number}")
                 assert sorted(row[0] for row in cursor) == [str(version) * 40_000 for version in range(10)]

@@ -154,7 +154,9 @@ class Run:
         """Restore until it works. Return the index of the state, which must not be before the revision ``least``."""
         for attempt in itertools.count():
             assert attempt < 100, "no restore succeeds"
-            process = self.launch("restore", self.url, to, killing=0.02 / (1 + attempt) ** 2)
+            # the seeds of the processes depend on timing, and a short run must have a killed restore with any of them
+            killing = 0.02 / (1 + attempt) ** 2 if self.counts["restore kills"] else 0.2
+            process = self.launch("restore", self.url, to, killing=killing)
             code = process.wait(WAIT_S)
             assert code in (0, -signal.SIGKILL) or (code == exits.FOLDER and "planted" in process.log.read_text()), (
                 process.log.read_text()

@@ -90,14 +90,13 @@ def test_a_frozen_server(own: Server, admin: Any, warned: list[Any], monkeypatch
     with opened(own, "shop") as store, opened(own, "shop", max_stale=1) as strict:
         with frozen(own):
             warned.clear()
-            wait_until(lambda: store["a"] == 1 and store.age > 2)
+            wait_until(lambda: store["a"] == 1 and store.age > 2 and strict.age > 1)
             assert (store["a"], len(warned), outcome(lambda: strict["a"])) == (1, 1, "OperationalError 08006")
         wait_until(lambda: store.age < 1 and outcome(lambda: strict["a"]) == "1")
 
 
-def test_another_server_takes_over(own: Server, admin: Any, warned: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_another_server_takes_over(own: Server, admin: Any, warned: list[Any]) -> None:
     """The first address hangs. ``test_run`` has real takeovers."""
-    monkeypatch.setattr(feed, "SILENCE_S", 1.0)
     first = Proxy(own.port)
     url = f"kvql://admin@localhost:{first.port},localhost:{own.port}/shop"
     with kvql.open(url, password=PASSWORD, ca=own.ca, replica=True) as store:

@@ -16,11 +16,11 @@ from typing import Any
 import pytest
 
 import kvql
-from kvql.replica import local_reads
+from kvql.replica import feed, local_reads
 from kvql.replica.pairs import different_keys
 from tests.kvql.client.proxy import Proxy
 from tests.kvql.replica.parts import opened, outcome, wait_for_error, wait_for_pairs
-from tests.servers import Server, wait_until
+from tests.servers import WAIT_S, Server, wait_until
 
 VALUES = [
     None, True, False, 0, 1, -(2**63), 2**63, 1.0, -0.0, 1e300, float("nan"), float("inf"), Decimal("1.10"), "", "null",
@@ -36,6 +36,13 @@ class Name(enum.StrEnum):
 
 
 ODD_KEYS = [Name.FIRST, "", " ", "absent", "a\0", "\ud800", "x" * 600, "1", "000000000001", 1, None, b"a", ("a",)]
+
+
+@pytest.fixture(autouse=True)
+def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
+    """On a busy machine, a server can be silent for seconds. The warning about that would count as a fault here."""
+    monkeypatch.setattr(feed, "SILENCE_S", WAIT_S)
+    monkeypatch.setattr(local_reads, "WARNS_S", WAIT_S)
 
 
 @pytest.fixture
@@ -343,22 +350,22 @@ def test_wrong_options(options: dict[str, Any]) -> None:
         kvql.open(":memory:", replica=True, **options)
 
 
-def our_threads() -> list[str]:
-    return [thread.name for thread in threading.enumerate() if thread.name.startswith("kvql ")]
+def our_threads() -> set[threading.Thread]:
+    return {thread for thread in threading.enumerate() if thread.name.startswith("kvql ")}
 
 
 @pytest.mark.long
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
 @pytest.mark.parametrize("closes", [True, False])
 def test_no_thread_outlives_its_store(target: dict[str, Any], closes: bool) -> None:
-    before = our_threads()
+    before = our_threads()  # those of earlier tests may end at any time
     store = kvql.open(**target, replica=True)
     store.on_change(lambda change, store=store: store.get("a"))
-    assert len(our_threads()) == len(before) + 2
+    assert len(our_threads() - before) == 2
     if closes:
         store.close()
         assert {outcome(read) for read in (store.popitem, store.__len__, lambda s=store: s["a"])} == {
             "InterfaceError 08003"
         }
     del store
-    wait_until(lambda: gc.collect() >= 0 and our_threads() == before)
+    wait_until(lambda: gc.collect() >= 0 and our_threads() <= before)

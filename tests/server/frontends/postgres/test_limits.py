@@ -81,10 +81,10 @@ def test_another_user_is_warned_and_shown_the_limit_that_holds(server):
 @pytest.mark.long
 def test_the_limits_of_a_user_hold_on_all_ports(server):
     with connect(server) as admin:
-        admin.execute(f"ALTER USER other SET (statement_timeout = '300ms', {IDLE} = 0)")
+        admin.execute(f"ALTER USER other SET (statement_timeout = '700ms', {IDLE} = 0)")
     with connect(server, "other") as by_postgres, server.connect("n", "other") as by_grpc:
         assert value(by_postgres, f"SHOW {IDLE}") == "0"
-        assert value(by_grpc, "SELECT current_setting('statement_timeout')") == "300ms"
+        assert value(by_grpc, "SELECT current_setting('statement_timeout')") == "700ms"
         assert code(by_postgres, "SELECT pg_sleep(1.5)") == code(by_grpc, "SELECT pg_sleep(1.5)") == "57014"
         by_redis = redis.Redis(port=server.redis_port, username="other", password=PASSWORDS["other"])
         with closing(by_redis), pytest.raises(redis.ResponseError, match=r"57014|timeout"):
@@ -183,6 +183,7 @@ def test_lists_of_any_length_have_one_shape(server):
 @pytest.mark.long
 def test_a_shape_that_sessions_share_follows_the_table_that_each_sees(server):
     with connect(server) as one, connect(server) as other:
+        one.execute(f"SET {IDLE} = 0")  # a busy machine can pause this test for longer than the server's limit
         one.execute("CREATE TABLE shared (id int PRIMARY KEY); INSERT INTO shared VALUES (1)")
         with one.transaction(force_rollback=True):
             one.execute("ALTER TABLE shared ADD v int DEFAULT 7")
