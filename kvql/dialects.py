@@ -90,6 +90,8 @@ class Dialect:
     """ON CONFLICT without a target covers the unique indexes, even in a namespace without constraints."""
     assigns_rows_apart: bool = False
     """Each row of INSERT … VALUES is converted to the columns by itself, even if one has a subquery."""
+    numbers_rows_in_turn: bool = False
+    """In INSERT … VALUES, ``currval`` and ``lastval`` see the numbers that defaults have taken before them."""
     returns_all_sources: bool = False
     """After UPDATE … FROM and DELETE … USING, ``RETURNING *`` also has the columns of the other sources."""
 
@@ -175,6 +177,7 @@ class _Postgres(Dialect):
     insert_creates_namespaces = False
     conflicts_on_any_index = True
     assigns_rows_apart = True
+    numbers_rows_in_turn = True
     returns_all_sources = True
 
     has_implicit_from = False

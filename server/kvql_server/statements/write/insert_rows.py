@@ -146,6 +146,16 @@ class Converter:
         self._ignored = [f.name for f in given if f.identity and command.overriding == "USER"]
         self.reserved = [f for f in given if f.generated or (f.identity == ALWAYS and not command.overriding)]
         """The columns that take only DEFAULT."""
+        self._early: dict[str, list[Any]] = {}
+
+    async def take_early(self, transaction: Transaction, call: Call, name: str) -> None:
+        """Take the number for a column of the next row now, if the column has a sequence."""
+        from kvql_server.statements.write.sequences import fill
+
+        for field in self.counted:
+            if field.name == name and VALUE not in self.named:
+                self._early[name] = [None]
+                await fill(transaction, call, field.sequence, self._early[name], None)
 
     async def rows(self, transaction: Transaction, call: Call, rows: Sequence[Any], step: int = 0) -> list[Proposed]:
         """Convert rows with the ``named`` columns. With ``step`` 1, errors count them."""
@@ -211,6 +221,8 @@ class Converter:
                 column = columns[field.name]
             if field.identity == ON_NULL:
                 column[:] = [missing if one is None else one for one in column]
+            if field.name in self._early:
+                column[:] = self._early.pop(field.name)
             if missing in column:
                 await fill(transaction, call, field.sequence, column, missing)
                 for (at, whole), number in zip(wholes.items(), column, strict=False):
@@ -342,6 +354,7 @@ class Values:
         self._transaction, self._call, self._now = transaction, call, transaction.time
         self._convert = Converter(transaction, call, namespace, record, command.width)
         self._has_fields = bool(record.fields)
+        self._declared = record.fields
         self._values = values
         self._rows: list[Proposed] = []
         self._answers: Answers = {}
@@ -363,12 +376,36 @@ class Values:
 
             computed = [one for one in values if type(one) is pb.Expression]
             self._answers = await insert_queries.of_values(self._transaction, self._call, computed, self.notices)
-        for at, value in enumerate(values if self._call.request.insert.values.expressions else ()):
+        given = self._call.request.insert.values.expressions
+        if self._convert.counted and self._call.dialect.numbers_rows_in_turn and any(map(_reads_numbers, given)):
+            await self._read_in_turn(values)
+            return
+        for at, value in enumerate(values if given else ()):
             await self._work.turn()
             if type(value) is pb.Expression:
                 values[at] = await aside(self._work, costs([value]), partial(self._computed, value, at))
         rows = list(zip(*[iter(values)] * len(self._convert.named), strict=True))
         self._rows = await self._convert.rows(self._transaction, self._call, rows, 1)
+
+    async def _read_in_turn(self, values: list[Any]) -> None:
+        """Finish each row before the next one, so that ``currval`` sees the numbers of its defaults."""
+        convert, width = self._convert, len(self._convert.named)
+        # PostgreSQL computes one row in the order of the table, and several in the order of the statement
+        order = [field.name for field in self._declared] if len(values) == width else convert.named
+        for start in range(0, len(values), width):
+            row = values[start : start + width]
+            cells = dict(zip(convert.named, row, strict=True))
+            for name in order:
+                cell = cells.get(name, defaults.DEFAULT)
+                if type(cell) is pb.Expression and _reads_numbers(cell):
+                    break
+                if cell is defaults.DEFAULT or (type(cell) is pb.Expression and defaults.is_word(cell)):
+                    await convert.take_early(self._transaction, self._call, name)
+            for at, cell in enumerate(row):
+                await self._work.turn()
+                if type(cell) is pb.Expression:
+                    row[at] = await aside(self._work, costs([cell]), partial(self._computed, cell, at))
+            self._rows += await convert.rows(self._transaction, self._call, [tuple(row)], 1)
 
     async def _adapted(self) -> list[Any]:
         """Return the values, after the first step of the assignment for those that are constants."""
@@ -528,6 +565,10 @@ def row_caster(
         return None
     cast = builder.run(f"def row(k, e):\n return ({builder.spread(codes)})\n", "row")
     return lambda rows: [cast(None, row) for row in rows]
+
+
+def _reads_numbers(expression: pb.Expression) -> bool:
+    return any(node.name in ("currval", "lastval") for node in nodes_with(expression, (pb.OP_CALL,)))
 
 
 def _close(result: Result) -> None:
