@@ -1,0 +1,221 @@
+"""Define the functions that report what a user may do, and which writes a table or view accepts."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any, Final
+
+from kvql import errors
+from kvql.full_names import DATABASE, PUBLIC
+from kvql.functions import Volatility
+from kvql.values import Json
+from kvql.values.sql_types import named
+from kvql.values.texts import shorten
+from kvql_server.catalog.auth import ADMIN, READ, WRITE
+from kvql_server.catalog.schemas import no_schema
+from kvql_server.request.context import Call
+from kvql_server.sql.expressions.library import arrays
+from kvql_server.sql.expressions.library.functions import define_rows
+from kvql_server.sql.expressions.library.operand_types import of_type
+from kvql_server.sql.expressions.library.signatures import ARRAY, BOOLEAN, INTEGER, TEXT, Signature
+from kvql_server.sql.functions.texts import quote_ident
+from kvql_server.sql.schemas import access_lists
+from kvql_server.sql.schemas.functions.base import NAME_MAX, OBJECT, OID, catalog_help, define_reading, schema_of
+from kvql_server.sql.schemas.functions.names import read_procedure, read_type, relation_of, schema_names, user_name
+from kvql_server.sql.schemas.objects import SCHEMAS, TABLE, VIEW
+
+_UPDATE_BIT: Final = 4
+_INSERT_BIT: Final = 8
+_DELETE_BIT: Final = 16
+
+
+def possible_writes(call: Call, which: str | int, with_triggers: bool) -> int:
+    one = relation_of(call, which)
+    columns = schema_of(call).writable_columns(one) if one is not None and one.kind in (TABLE, VIEW) else None
+    if columns is None:
+        return 0
+    return _UPDATE_BIT | _INSERT_BIT | _DELETE_BIT if columns else _DELETE_BIT
+
+
+define_reading(
+    "pg_relation_is_updatable",
+    [Signature([OBJECT, BOOLEAN], "integer", possible_writes)],
+    catalog_help(
+        "pg_relation_is_updatable(table, with_triggers)",
+        "The writes that a table or view accepts, as a sum: 4 for UPDATE, 8 for INSERT and 16 for DELETE.",
+    ),
+)
+
+
+def is_column_writable(call: Call, which: str | int, at: int, with_triggers: bool) -> bool:
+    one = relation_of(call, which)
+    if one is None or one.kind not in (TABLE, VIEW):
+        return False
+    columns = schema_of(call).columns(one)
+    return 0 < at <= len(columns) and columns[at - 1].name in (schema_of(call).writable_columns(one) or ())
+
+
+define_reading(
+    "pg_column_is_updatable",
+    [Signature([OBJECT, INTEGER, BOOLEAN], "boolean", is_column_writable)],
+    catalog_help(
+        "pg_column_is_updatable(table, number, with_triggers)",
+        "Whether UPDATE can reach the column with this number, in a table or through a view.",
+    ),
+)
+
+
+def default_rights(call: Call, kind: str, owner: int) -> Json:
+    letters, name = (
+        {"r": "arwdDxt", "s": "rwU", "n": "UC", "f": "X"}.get(kind, "U"),
+        quote_ident(user_name(call, owner)),
+    )
+    return Json.dump([f"{name}={letters}/{name}"])
+
+
+define_reading(
+    "acldefault",
+    [Signature([TEXT, OID], "aclitem[]", default_rights)],
+    catalog_help("acldefault(kind, owner)", "The rights that PostgreSQL gives the owner of a new object."),
+)
+
+
+def exploded(call: Call, items: Json) -> Iterator[tuple[int, int, str, bool]]:
+    oids = {name: oid for oid, name in schema_of(call).role_names.items()} | {"": 0}
+    for item in arrays.leaves(items):
+        for one in access_lists.privileges_in(arrays.text_of(item) or ""):
+            for name in (one.grantor, one.grantee):
+                if name not in oids:
+                    raise errors.error(errors.NO_SUCH_OBJECT, f'role "{shorten(name)}" does not exist')
+            yield oids[one.grantor], oids[one.grantee], one.name, one.is_grantable
+
+
+define_rows(
+    "aclexplode",
+    [Signature([ARRAY._replace(sql="aclitem[]")], "record", exploded)],
+    catalog_help("aclexplode(rights)", "A row for each privilege in a list of rights, such as `pg_class.relacl`."),
+    columns={
+        "grantor": of_type(named("oid")),
+        "grantee": of_type(named("oid")),
+        "privilege_type": of_type(named("text")),
+        "is_grantable": of_type(named("bool")),
+    },
+    takes_call=True,
+    reads_catalog=True,
+    volatility=Volatility.STABLE,
+)
+
+
+_RIGHTS: Final = {
+    **dict.fromkeys(("SELECT", "USAGE", "CONNECT"), READ),
+    **dict.fromkeys(("INSERT", "UPDATE", "DELETE", "TRUNCATE", "CREATE", "TEMP", "TEMPORARY"), WRITE),
+    **dict.fromkeys(("REFERENCES", "TRIGGER"), ADMIN),
+}
+
+
+def _check_own_user(call: Call, arguments: tuple[Any, ...]) -> None:
+    if arguments[2:] and schema_of(call).role_names.get(arguments[0], arguments[0]) != call.principal.name:
+        raise errors.error(errors.NOT_SUPPORTED, "the privileges of other users are not supported", hint="SHOW GRANTS")
+
+
+def _least_right(call: Call, arguments: tuple[Any, ...]) -> int:
+    """Return the right that the arguments ``[user,] object, privileges`` ask for."""
+    _check_own_user(call, arguments)
+    asked = [one.strip().partition(" WITH GRANT OPTION") for one in str(arguments[-1])[:NAME_MAX].upper().split(",")]
+    if any(word not in _RIGHTS for word, _, _ in asked):
+        raise errors.error(errors.INVALID, f'unrecognized privilege type: "{shorten(str(arguments[-1]))}"')
+    return min(ADMIN if grants else _RIGHTS[word] for word, grants, _ in asked)
+
+
+def may_use_table(call: Call, *arguments: Any) -> bool | None:
+    one = relation_of(call, arguments[-2])
+    return None if one is None else one.right >= _least_right(call, arguments)
+
+
+define_reading(
+    "has_table_privilege",
+    [Signature([OBJECT, OBJECT, TEXT], "boolean", may_use_table, optional=1)],
+    catalog_help(
+        "has_table_privilege([user,] table, privilege)", "True if you have this right on a table or sequence."
+    ),
+    aliases=["has_any_column_privilege", "has_sequence_privilege"],
+)
+
+
+def may_use_column(call: Call, *arguments: Any) -> bool | None:
+    *user, table, column, privilege = arguments
+    one = relation_of(call, table)
+    if one is not None and one.record.fields and isinstance(column, str) and not one.position(column):
+        raise errors.error(errors.UNKNOWN_COLUMN, f'column {shorten(column)} of relation "{one.name}" does not exist')
+    return may_use_table(call, *user, table, privilege)
+
+
+define_reading(
+    "has_column_privilege",
+    [Signature([OBJECT, OBJECT, OBJECT, TEXT], "boolean", may_use_column, optional=1)],
+    catalog_help("has_column_privilege([user,] table, column, privilege)", "True if you have this right on the table."),
+)
+
+
+def may_use_built_in(call: Call, *arguments: Any) -> bool:
+    _check_own_user(call, arguments)
+    asked = {one.strip() for one in str(arguments[-1])[:NAME_MAX].upper().split(",")}
+    if any(one.partition(" WITH ")[0] not in ("EXECUTE", "USAGE") for one in asked):
+        raise errors.error(errors.INVALID, f'unrecognized privilege type: "{shorten(str(arguments[-1]))}"')
+    return schema_of(call).subject.is_admin or bool(asked & {"EXECUTE", "USAGE"})
+
+
+def _define_for_everybody(kind: str, read: Callable[[Call, str], int]) -> None:
+    def may_use(call: Call, *arguments: Any) -> bool:
+        if isinstance(arguments[-2], str):
+            read(call, arguments[-2])  # it has the error for an unknown name
+        return may_use_built_in(call, *arguments)
+
+    define_reading(
+        f"has_{kind}_privilege",
+        [Signature([OBJECT, OBJECT, TEXT], "boolean", may_use, optional=1)],
+        catalog_help(
+            f"has_{kind}_privilege([user,] {kind}, privilege)", f"TRUE, because you may use each {kind} that you see."
+        ),
+    )
+
+
+_define_for_everybody("function", read_procedure)
+_define_for_everybody("type", read_type)
+
+
+def has_role(call: Call, *arguments: Any) -> bool:
+    _check_own_user(call, arguments)
+    schema = schema_of(call)
+    asked = {one.strip() for one in str(arguments[-1])[:NAME_MAX].upper().split(",")}
+    if any(one.partition(" WITH ")[0] not in ("MEMBER", "USAGE") for one in asked):
+        raise errors.error(errors.INVALID, f"unrecognized privilege type: {shorten(str(arguments[-1]))}")
+    is_member = schema.role_names.get(arguments[-2], arguments[-2]) in dict(schema.subject.names)
+    return schema.subject.is_admin or (is_member and bool(asked & {"MEMBER", "USAGE"}))
+
+
+define_reading(
+    "pg_has_role",
+    [Signature([OBJECT, OBJECT, TEXT], "boolean", has_role, optional=1)],
+    catalog_help("pg_has_role([user,] role, privilege)", "True if you have this role, or are an administrator."),
+)
+
+
+def may_use_schema(call: Call, *arguments: Any) -> bool:
+    creates = arguments[-2] in (DATABASE, PUBLIC, SCHEMAS[PUBLIC]) and call.access.may_create(schema_of(call).subject)
+    name = schema_names(call).get(arguments[-2], arguments[-2])
+    if record := schema_of(call).schemas.get(name):
+        creates = record.gives(schema_of(call).subject, WRITE)
+    elif isinstance(name, str) and name not in (DATABASE, *SCHEMAS):
+        raise no_schema(name)
+    return (WRITE if creates else READ) >= _least_right(call, arguments)
+
+
+define_reading(
+    "has_schema_privilege",
+    [Signature([OBJECT, OBJECT, TEXT], "boolean", may_use_schema, optional=1)],
+    catalog_help(
+        "has_schema_privilege([user,] name, privilege)", "True if you have this right on the schema or the database."
+    ),
+    aliases=["has_database_privilege"],
+)
