@@ -82,5 +82,10 @@ class Waiting:
 
 
 def _work(read: int, expected: int, spilled: int) -> str:
-    parts = [f"{read:,} read" + (f" ({100 * read // expected} %)" if read < expected else "")] if read else []
-    return ", ".join(parts + [f"{spilled / 2**20:,.0f} MB spilled"] * (spilled >= 2**20))
+    parts = []
+    if read:
+        share = f" ({100 * read // expected} %)" if read < expected else ""
+        parts.append(f"{read:,} read{share}")
+    if spilled >= 2**20:
+        parts.append(f"{spilled / 2**20:,.0f} MB spilled")
+    return ", ".join(parts)

@@ -144,8 +144,12 @@ class Node:
     @property
     def results(self) -> list[int]:
         """For CASE: the indexes of the children after THEN and ELSE."""
-        flags, count = self.step.flags, len(self.children)
-        return [*range(bool(flags & HAS_OPERAND) + 1, count, 2), *[count - 1] * bool(flags & HAS_ELSE)]
+        count = len(self.children)
+        first = 2 if self.step.flags & HAS_OPERAND else 1
+        results = list(range(first, count, 2))
+        if self.step.flags & HAS_ELSE:
+            results.append(count - 1)
+        return results
 
 
 class _Changing(Node):

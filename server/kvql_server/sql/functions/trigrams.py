@@ -78,7 +78,9 @@ def _hashed(trigram: str) -> str:
 def _of_word(word: str) -> list[str]:
     padded = f"  {word} "
     trigrams = [padded[at : at + 3] for at in range(len(word) + 1)]
-    return trigrams if word.isascii() else [one if one.isascii() else _hashed(one) for one in trigrams]
+    if word.isascii():
+        return trigrams
+    return [one if one.isascii() else _hashed(one) for one in trigrams]
 
 
 def _computed_set(text: str) -> frozenset[str]:
@@ -128,7 +130,9 @@ def word_similarity(part: str, text: str, *, is_strict: bool = False) -> float:
 def _best_parts(wanted: frozenset[str], series: list[str], starts: set[int] | None) -> Iterator[float]:
     """Yield the similarity of the best part that ends at each possible place. As in PostgreSQL, the start of the part
     never moves back. ``starts`` has the places at which words begin, if only these count."""
-    low = 0 if starts is not None else next((at for at, one in enumerate(series) if one in wanted), len(series))
+    low = 0
+    if starts is None:  # the part begins at the first shared trigram
+        low = next((at for at, one in enumerate(series) if one in wanted), len(series))
     last: dict[str, int] = {}  # the different trigrams of the part, each with its last place
     shared = steps = 0
     for high in range(low, len(series)):

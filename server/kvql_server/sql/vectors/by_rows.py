@@ -224,7 +224,8 @@ class ByRows:
             results = vector.dictionary.kept(self._key, Results)
         else:
             key = vector.dictionary.serial, [Same(value) for value in given], [one is vector for one in inputs]
-            self._own = self._own if self._own is not None and self._own[0] == key else (key, Results())
+            if self._own is None or self._own[0] != key:
+                self._own = key, Results()
             results = self._own[1]
 
         async def compute(values: list[Any], dictionary: Dictionary) -> Found:

@@ -154,9 +154,14 @@ def build_all(
             column = [default_of(field, now, rules.zone) for _ in range(count)]
         else:
             column = assigned_all(field, column, rules)
-        pieces[field.name], kinds = column, set(map(type, column))
-        is_ascii = kinds == {str} and all(map(str.isascii, column))
-        columns.append(column if kinds == {int} else map(encode_basestring if is_ascii else member_text, column))
+        pieces[field.name] = column
+        kinds = set(map(type, column))
+        if kinds == {int}:  # the template spells them
+            columns.append(column)
+        elif kinds == {str} and all(map(str.isascii, column)):
+            columns.append(map(encode_basestring, column))
+        else:
+            columns.append(map(member_text, column))
     return list(map(Json, map(f"{{{', '.join(names)}}}".__mod__, zip(*columns, strict=True)))), pieces
 
 
