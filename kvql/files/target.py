@@ -12,7 +12,7 @@ from kvql.errors import Error
 from kvql.files.definition import Definition
 from kvql.files.host import Session
 from kvql.files.pages import Findings
-from kvql.names import TABLE_NAME
+from kvql.names import TABLE_NAME, quoted
 from kvql.node import found
 from kvql.values import display
 from kvql.values.sql_types import TYPE_NAMES
@@ -39,7 +39,11 @@ class Target:
         self._node = ast.Name(name)
         self.exists = any(row[0] == name for row in list(session.run(ast.ShowNamespaces()).rows))
         if must_exist and not self.exists:
-            session.run(ast.Describe(self._node))  # only for its error, which suggests a similar name
+            kinds = {row[0] for row in session.run(ast.Describe(self._node)).rows}  # its error suggests a similar name
+            if "view" in kinds:
+                hint = f"name its table, or write INSERT INTO {quoted(name)} SELECT … FROM 'file'"
+                raise errors.error(errors.NOT_SUPPORTED, f'cannot copy to view "{name}"', hint=hint)
+            self.exists = "field" in kinds  # SHOW NAMESPACES leaves out temporary tables
         if not (self.exists or re.fullmatch(TABLE_NAME, name)):
             session.run(ast.Use(self._node))  # only for its error: the server would remember a valid name
         self.found = Definition.of_namespace(session, self._node, None) if self.exists else Definition()

@@ -81,6 +81,22 @@ def test_a_row_is_never_dropped(load, columns, content, options, told):
     assert load.con.execute("SELECT count(*) FROM t").fetchall() == [(0,)]
 
 
+def test_a_temporary_table_takes_the_cells_by_position(load):
+    (load.folder / "a.csv").write_text("x,1\n")
+    load.con.execute(f"CREATE TEMPORARY TABLE t ({MIXED})")
+    load.con.execute("COPY t FROM 'a.csv' (FORMAT csv)")
+    assert load.con.execute("SELECT * FROM t").fetchall() == [("x", 1)]
+
+
+def test_a_view_is_refused_with_the_way_out(load):
+    (load.folder / "a.csv").write_text("x,1\n")
+    load.con.execute(f"CREATE TABLE t ({MIXED})")
+    load.con.execute("CREATE VIEW v AS SELECT * FROM t")
+    with pytest.raises(kvql.NotSupportedError, match='cannot copy to view "v"') as caught:
+        load.con.execute("COPY v FROM 'a.csv' (FORMAT csv)")
+    assert "INSERT INTO v SELECT" in caught.value.hint
+
+
 @pytest.mark.parametrize("options", ["", "(FORMAT csv)", "(FORMAT csv, HEADER)"])
 def test_copy_reads_what_copy_has_written(load, options):
     rows = [("=1", 1.5), ("", None), (None, None), (" a\r\nb ", float("inf")), ("'-x", float("-inf"))]
