@@ -45,8 +45,10 @@ _AS_OF: Final = re.compile(
 def _earlier_state(m: Mistake) -> str:
     """Explain how to read an earlier state, after an AS OF in the wrong place or in a statement without that clause."""
     first, keywords = m.first(), m.own_keywords()
+    if "SELECT" in keywords and "FROM" in keywords:
+        return "AS OF comes after the table or namespace, before WHERE"
     if "SELECT" in keywords:
-        return "AS OF comes after the namespace, before WHERE" if "FROM" in keywords else "write FROM ns before AS OF"
+        return "write FROM ns before AS OF"
     if first not in ("GET", "HAS", "COUNT", "SHOW"):
         return "only SELECT and RESTORE have AS OF"
     kind, time = found.groups() if (found := _AS_OF.match(m.text, m.start)) else (None, "'1 hour ago'")
@@ -85,8 +87,8 @@ def join_in_write(m: Mistake) -> str | None:
     if m.word not in JOIN_WORDS and not (m.piece == "," and m.last()[0] == "WORD"):
         return None
     if m.verb() == "DELETE" and "FROM" in m.own_keywords():
-        return "to read another namespace, write DELETE FROM a USING b WHERE …"
-    return "to read another namespace, write UPDATE a SET … FROM b WHERE …" if m.verb() == "UPDATE" else None
+        return "to read another table, write DELETE FROM a USING b WHERE …"
+    return "to read another table, write UPDATE a SET … FROM b WHERE …" if m.verb() == "UPDATE" else None
 
 
 def alias_of_write(m: Mistake) -> str | None:

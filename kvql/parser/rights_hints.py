@@ -96,14 +96,18 @@ _MISTAKES: Final[tuple[tuple[re.Pattern[str], Callable[[re.Match[str]], str | No
             r"DROP\s+(?P<kind>USER|ROLE)\s+(?:IF\s+EXISTS\s+)?(?P<who>NAME_)",
             lambda m: f"write DROP {m['kind'].upper()} {_named(m['who'])}",
         ),
-        (r"SHOW\s+GRANTS\s+(?:ON|FOR\s+NAMESPACE)(?!\w)", lambda _: "write SHOW GRANTS; it lists all namespaces"),
+        (
+            r"SHOW\s+GRANTS\s+(?:ON|FOR\s+NAMESPACE)(?!\w)",
+            lambda _: "write SHOW GRANTS; it lists all tables and namespaces",
+        ),
         (
             r"SHOW\s+GRANTS\s+(?:(?:TO|OF|FROM|FOR)\s+)?(?:(?:USER|ROLE)\s+)?(?P<who>NAME_)",
             lambda m: f"write SHOW GRANTS FOR {_named(m['who'])}",
         ),
         (
-            r"ALTER\s+(?:NAMESPACE|TABLE)\s+(?P<namespace>\w+)\s+(?:SET\s+)?OWNER\s+(?:(?:TO|=)\s+)?(?P<who>NAME_)",
-            lambda m: f"write ALTER NAMESPACE {m['namespace']} OWNER TO {_named(m['who'])}",
+            r"ALTER\s+(?P<kind>NAMESPACE|TABLE)\s+(?P<namespace>\w+)\s+"
+            r"(?:SET\s+)?OWNER\s+(?:(?:TO|=)\s+)?(?P<who>NAME_)",
+            lambda m: f"write ALTER {m['kind'].upper()} {m['namespace']} OWNER TO {_named(m['who'])}",
         ),
         (
             r"CHECK\s+ACCESS\s+(?!AS\s)(?:FOR\s+)?(?P<who>NAME_)\s+(?P<verb>GET|HAS|SHOW|COUNT|SELECT|PUT|UPSERT|UPDATE|"

@@ -530,8 +530,9 @@ def is_of_catalog(name: str) -> bool:
 
 def of_view(name: str) -> Error:
     """Return the error 0A000 for a statement that needs the pairs of a view."""
-    hint = f"read it with SELECT * FROM {quoted(name)}; write to its tables"
-    return errors.error(errors.NOT_SUPPORTED, f"{name} is a view, and has no pairs", hint=hint, part=pb.PART_NAMESPACE)
+    message = f"{name} is a view, and stores no rows"
+    hint = f"read it with SELECT * FROM {quoted(name)}; for this statement, name one of its tables"
+    return errors.error(errors.NOT_SUPPORTED, message, hint=hint, part=pb.PART_NAMESPACE)
 
 
 def of_materialized(name: str) -> Error:
@@ -544,7 +545,12 @@ def of_materialized(name: str) -> Error:
 def _check_view_write(principal: Principal, name: str, record: Namespace) -> None:
     """Refuse a write to a view of either kind. The executor sends INSERT, UPDATE and DELETE on to a view's table."""
     if record.view is not None:
-        raise of_view(name).about(written_view=name)
+        message = f'cannot write to view "{name}" with this statement'
+        hint = (
+            "only INSERT, UPDATE and DELETE without BATCHES write through a simple view; in MERGE, COPY and other "
+            f"writes, name its table, which SHOW CREATE VIEW {quoted(name)} shows"
+        )
+        raise errors.error(errors.NOT_SUPPORTED, message, hint=hint, part=pb.PART_NAMESPACE).about(written_view=name)
     if principal.writes_into != name:
         raise of_materialized(name)
 

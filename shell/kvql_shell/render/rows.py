@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from kvql.names import KEY
@@ -15,6 +17,11 @@ ROW: Final = "row"
 _NAMESPACE: Final = "namespace"
 _DESCRIPTION: Final = ["kind", "name", "value"]
 _KINDS: Final = {"field": "column", "pairs": "rows"}
+_PLAN: Final = ["stage", "detail"]
+_SOURCE: Final = re.compile(
+    r"'[^']*'|\b(?P<pairs>every pair |all pairs )?(?P<word>of|from|into) namespace (?P<name>[\w.$-]+)"
+)
+"""Matches the words with which a plan names a namespace. It also matches quoted texts, so that they can be skipped."""
 Naming: TypeAlias = Callable[[str], Sequence[str]]
 """Returns the columns that name a row of a table, and nothing for a namespace of documents. An empty name stands for
 the table of the statement."""
@@ -38,12 +45,14 @@ def title(columns: Sequence[str], key: str | None, *values: Any) -> str | None:
 
 
 def view_of(names: Sequence[str], sample: Sequence[Row], naming: Naming, *, is_whole: bool) -> View:
-    """Return how to show a preview of changes, or the result of DESCRIBE. Other results stay as they are.
+    """Return how to show a preview of changes, a plan, or the result of DESCRIBE. Other results stay as they are.
 
     ``is_whole`` means that ``sample`` has all rows.
     """
     if list(names) == _DESCRIPTION and any(row[0] == "field" for row in sample):
         return View(names, _described)
+    if list(names[:2]) == _PLAN:
+        return View(names, partial(_stage, naming))
     if list(names[:4]) == [CHANGE, KEY, OLD_VALUE, NEW_VALUE]:
         return _of_changes(names, sample, naming, is_whole=is_whole)
     return View(names, tuple)
@@ -54,6 +63,17 @@ def _described(row: Row) -> Row:
     if kind == "history":
         text = text.replace("the namespace", "the table")
     return _KINDS.get(kind, kind), name, text
+
+
+def _stage(naming: Naming, row: Row) -> Row:
+    def for_table(found: re.Match[str]) -> str:
+        if not (found["name"] and naming(found["name"])):
+            return found[0]
+        rows = (found["pairs"] or "").replace("pair", "row")
+        return f"{rows}{found['word']} table {found['name']}"
+
+    stage, detail, *figures = row
+    return stage, detail and _SOURCE.sub(for_table, detail), *figures
 
 
 def _of_changes(names: Sequence[str], sample: Sequence[Row], naming: Naming, *, is_whole: bool) -> View:

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 def naming_for(client: Client, statement: ast.Statement | None) -> Naming | None:
     """Return the function that names the rows in the result of a statement, or None if it has no rows of pairs."""
-    if not isinstance(statement, ast.DryRun | ast.Watch | ast.Describe) or client.foreign is not None:
+    if not isinstance(statement, ast.DryRun | ast.Watch | ast.Describe | ast.Explain) or client.foreign is not None:
         return None
     named = getattr(statement.statement if isinstance(statement, ast.DryRun) else statement, "namespace", None)
     return naming_in(client, client.namespace if named is None else named.text)

@@ -99,6 +99,18 @@ def test_the_last_result_in_other_formats(typed: Typed, tmp_path: Path) -> None:
     assert "name of the file is missing" in typed("\\last csv >")
 
 
+def test_a_plan_speaks_of_the_rows_of_a_table(typed: Typed) -> None:
+    typed.out.resize(LINES, 120)
+    typed.shell.ask = lambda question: True
+    typed("CREATE TABLE t (id int PRIMARY KEY, name text);")
+    shown = typed("EXPLAIN DELETE FROM t WHERE name = 'of namespace t';")
+    assert "every row of table t" in shown and "from table t" in shown
+    assert "name = 'of namespace t'" in shown
+    assert "every pair of namespace main" in typed("EXPLAIN SELECT * FROM main;")
+    typed("\\format csv")
+    assert "every pair of namespace t" in typed("EXPLAIN SELECT * FROM t;")
+
+
 def test_pairs_are_not_written_as_statements_without_their_time_of_expiry(typed: Typed) -> None:
     typed("PUT session 1 TTL 1h; SHOW DATA LIKE 'session'")
     assert "does not contain when pairs expire" in typed("\\last kvql")

@@ -170,7 +170,7 @@ async def restore(transaction: Transaction, call: Call) -> Result:
         options = {name: value for name, value in record.options.items() if name != PUBLIC}
         record = msgspec.structs.replace(record, options=options)
         hint = f"ALTER NAMESPACE {new} SET (public = TRUE)"
-        notices = [Notice(f"namespace {new} is not public any more", hint)]
+        notices = [Notice(f"{record.noun} {new} is not public any more", hint)]
     transaction.put(SYSTEM_NAMESPACE, NAMESPACE + new, encode(record), None)
     if record.fields or "." in new:
         from kvql_server.statements.admin.schemas import restoring as needs

@@ -112,12 +112,11 @@ async def _left(transaction: Transaction, call: Call, record: Namespace, rights:
         return []
     why = "an administrator" if subject.is_admin else "the owner" if subject.owns(record) else ""
     if why:
-        return [Notice(f"{grantee} still has all rights on namespace {name}, as {why}")]
+        return [Notice(f"{grantee} still has all rights on {record.noun} {name}, as {why}")]
     grants = [one for one in subject.grants_on(record) if one.right >= min(rights)]
     text = "; ".join(written(one, name, record, grantee) for one in grants[:3])
-    return [
-        Notice(f"{grantee} still has the right {NAMES[min(rights)]} on namespace {name}", f"it follows from {text}")
-    ]
+    message = f"{grantee} still has the right {NAMES[min(rights)]} on {record.noun} {name}"
+    return [Notice(message, f"it follows from {text}")]
 
 
 def written(grant: Grant, name: str, record: Namespace, holder: str) -> str:

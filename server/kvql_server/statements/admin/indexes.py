@@ -181,7 +181,8 @@ async def _paths(schema: Schema, record: Namespace) -> tuple[tuple[str, ...], ..
         with about(item, pb.PART_COLUMN):
             found = scope.find(list(column.path))
             if found.column != "value":
-                hint = "pairs are always sorted by key" if found.column == "key" else "metadata cannot be indexed"
+                items = "rows" if scope.fields else "pairs"
+                hint = f"{items} are always sorted by key" if found.column == "key" else "metadata cannot be indexed"
                 raise errors.error(errors.NOT_SUPPORTED, f"cannot create an index on {found.column}", hint=hint)
             if found.path in out:
                 name = short(".".join(map(exact, column.path)))

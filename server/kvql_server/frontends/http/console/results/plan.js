@@ -1,10 +1,20 @@
 // Draws the result of EXPLAIN. Rows flow from the top down, and a further input of a stage joins it from the right.
 
 import { el } from "../base/dom.js";
+import { store } from "../base/store.js";
 import { numberOf } from "../base/values.js";
 import { counted, duration } from "../base/words.js";
 
 export const isPlan = ({ columns }) => /^stage,detail(,rows,time_ms)?$/.test(columns.map(({ name }) => name).join());
+
+/** Matches the words with which a plan names a namespace, and quoted texts, so that they can be skipped. */
+const SOURCE = /'[^']*'|\b(every pair |all pairs )?(of|from|into) namespace ([\w.$-]+)/g;
+
+function withTables(detail) {
+  return detail.replace(SOURCE, (whole, pairs = "", word, name) =>
+    store.noun(name) === "row" ? `${pairs.replace("pair", "row")}${word} table ${name}` : whole,
+  );
+}
 
 export function plan({ rows }) {
   const stages = rows.map(([stage, detail, count, time]) => {
@@ -37,7 +47,7 @@ function card({ name, detail, count, ms }, total) {
       el("span.muted", count != null && counted(numberOf(count), "row")),
       el("span", time),
     ),
-    detail && el("code", String(detail)),
+    detail && el("code", withTables(String(detail))),
     time && el("i", { style: { width: `${share}%` } }),
   );
 }
