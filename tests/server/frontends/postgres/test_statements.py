@@ -328,3 +328,11 @@ def test_options_of_copy(con):
     query = "SELECT name FROM t WHERE id > 3 ORDER BY id"
     assert firsts(con, query) == ["a|;b!c", None, "-"]
     assert copied(con, f"COPY ({query}) TO STDOUT ({options}, FORCE_QUOTE *)") == b"name\n|a!|;b!!c|\n-\n|-|\n"
+
+
+def test_copy_into_a_view_names_the_way_out(con):
+    con.execute("CREATE VIEW seen AS SELECT * FROM t")
+    with fails("0A000", "cannot write to view") as raised, con.cursor().copy("COPY seen FROM STDIN") as copy:
+        copy.write_row((7, "g"))
+    con.execute("DROP VIEW seen")
+    assert "name its table" in raised.value.diag.message_hint

@@ -90,6 +90,14 @@ def test_the_chart_is_chosen_from_the_data(console):
             console["#picture :is(.bars, svg, .empty)"].wait_for()
 
 
+def test_the_plan_of_a_table_speaks_of_rows(open_console, admin):
+    admin.run("CREATE TABLE stock (id int PRIMARY KEY)")
+    console = open_console(admin.port)
+    console.run("SELECT * FROM stock, orders", "Control+Shift+Enter")
+    expect(console[".plan"]).to_contain_text("every row of table stock")
+    expect(console[".plan"]).to_contain_text("of namespace orders")
+
+
 def test_the_plan_is_a_picture(console, admin):
     console.run(
         "SELECT * FROM orders o JOIN (SELECT city FROM orders GROUP BY 1) c USING (city)", "Control+Shift+Enter"
