@@ -72,6 +72,7 @@ _WORDS = {
         "SELECT y.id FROM (SELECT y.* FROM {table} y WHERE {tie}) y ORDER BY y.{column}{way}, y.id",
     ),
     "order": ("x.{column}{way}", "x.{column}{way}, x.{column}{way}", "x.up, x.at", "x.n DESC, x.id DESC"),
+    "keys": ("true", "x.s {sign} {text}", "x.id {sign} {int}", "y.m = {int}"),
     "all": ("x.id, x.up, x.n, x.m, x.s, x.at, x.ok",),
 }  # fmt: skip
 _QUERIES = (
@@ -91,7 +92,22 @@ _QUERIES = (
     "SELECT x.id, (SELECT max(y.at) FROM c y WHERE {tie}), (SELECT min(y.{number}) FROM b y WHERE {tie})"
     " FROM a x ORDER BY 1",
     "SELECT min(x.{number}), max(x.at) FROM {source} x WHERE {x}",
+    "SELECT {all}, count(y.id) FROM {table} x {join} c y ON {link} GROUP BY {all} ORDER BY {order} {limit}",
+    "SELECT x.s, y.m, max(x.n) FROM c y {join} {table} x ON {link} GROUP BY x.{column}, x.id, x.s, y.m HAVING {keys}",
+    "SELECT DISTINCT {all}, y.ok FROM c y {join} {table} x ON {link} WHERE {y} ORDER BY {order}, 1, 8 {limit}",
 )
+_PAGED = (
+    "SELECT {all} FROM {source} x WHERE {x} ORDER BY {order}, {all} PAGE",
+    "SELECT x.id, y.id FROM {source} y {join} {table} x ON {link} ORDER BY {order}, 1, 2 PAGE",
+    "SELECT DISTINCT {all} FROM {table} x JOIN c y ON {link} ORDER BY {order}, 1 PAGE",
+    "SELECT x.id, y.id FROM (SELECT * FROM {table} x ORDER BY {order}, id PAGE) x {join} c y ON {link} ORDER BY 1, 2",
+    "SELECT * FROM (SELECT x.id + 1 FROM {table} x WHERE {x} PAGE) x PAGE",
+    "SELECT id, row_number() OVER (ORDER BY at, id) FROM {table} ORDER BY 2 PAGE",
+    "SELECT id FROM a WHERE id IN (SELECT id FROM b ORDER BY id PAGE) OR -id IN (SELECT id FROM b ORDER BY id PAGE)",
+    "SELECT x.id, l.id FROM a x, LATERAL ({first} PAGE) l ORDER BY 1, 2",
+)
+"""These run several times, each with other numbers in place of PAGE."""
+_PAGES = ("LIMIT {} OFFSET {}", "LIMIT {} OFFSET {}", "LIMIT {}::int OFFSET {}::int", "LIMIT {}", "OFFSET {}")
 _OF_TIES = (
     "SELECT x.id, (SELECT y.id FROM c y WHERE {tie} LIMIT 1) FROM a x ORDER BY 1",
     "SELECT x.id, (SELECT y.id FROM c y WHERE {tie} ORDER BY y.{column}{way} LIMIT 1) FROM a x ORDER BY 1",
@@ -122,6 +138,11 @@ def _filled(random: Random, template: str) -> str:
     return re.sub(r"\{(\w+)\}", word, template)
 
 
+def _pages(random: Random) -> list[str]:
+    text = _filled(random, random.choice(_PAGED)).replace("PAGE", random.choice(_PAGES))
+    return [re.sub(r"\{\}", lambda _: random.choice("0112359"), text) for _ in range(6)]
+
+
 def _row(random: Random, number: int) -> str:
     up, m = (random.choice(("NULL", 1, 1, *range(14))) for _ in range(2))
     s, ok = random.choice(("NULL", *_WORDS["text"])), random.choice(("NULL", "true", "false"))
@@ -141,6 +162,7 @@ def of_pages(random: Random, forms: tuple[bool, ...], *, is_postgres: bool = Fal
         if random.random() < 0.4:
             some = ["BEGIN", _filled(random, random.choice(_WRITES)), *some, random.choice(("COMMIT", "ROLLBACK"))]
         statements += some
+    statements += [*_pages(random), *_pages(random)]
     columns = [random.choice(("up", "up, at")), "m", "at", *random.sample(_INDEXES, 5)]
     indexes = [f"CREATE INDEX ON {table} ({one})" for table in _TABLES for one in dict.fromkeys(columns)]
     return Case(tuple(map(Sent, [*setup, _VIEW])), tuple(map(Sent, statements)), tuple(indexes), is_postgres)

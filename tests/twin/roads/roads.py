@@ -15,7 +15,7 @@ from kvql_server.request import memory
 from kvql_server.sql.expressions import restrictions
 from kvql_server.sql.operators import awaited, leading, sources, spilling, spools, stopping, subqueries, tables
 from kvql_server.sql.operators.columnar import evaluation
-from kvql_server.sql.planning import access, narrowing
+from kvql_server.sql.planning import access, dependent, narrowing, paging
 from kvql_server.sql.reading import index_choice, indexed, members
 from kvql_server.sql.vectors import stored
 from kvql_server.statements.prepared import kept
@@ -44,6 +44,7 @@ NO_FAST_PATH: Changes = {
     templates: {"template_of": _nothing},
     repeating.Repeated: {"of": _nothing},
     Frames: {"of": _nothing},
+    dependent: {"columns_in": lambda *_: set()},
     copied_rows.Speller: {"of": _nothing},
     copy_formats.Rows: {"take_many": lambda _: []},
 }
@@ -192,7 +193,11 @@ _WITH_INDEXES = (
     replace(_BY_MEMBERS, name="members, port", door=doors.Port, changes=_PREPARED),
 )
 
-_EARLY: Changes = {tables: {"ROWS_FEW": 0}, stopping: {"FIRST_PARTNERS": 1, "PARTNERS_FEW": 0}}
+_EARLY: Changes = {
+    tables: {"ROWS_FEW": 0},
+    stopping: {"FIRST_PARTNERS": 1, "PARTNERS_FEW": 0},
+    dependent: {"columns_in": dependent.columns_in},
+}
 _STOPPING = Road(
     "pages",
     (
@@ -202,6 +207,7 @@ _STOPPING = Road(
         (subqueries.Apply, "_should_ask"),
         (awaited.Awaited, "_values"),
         (narrowing, "_values"),
+        (dependent, "_exact_key"),
     ),
     changes=_EARLY,
     adds_indexes=True,
@@ -211,7 +217,13 @@ _STOPPING = Road(
 _STOPPING_EARLY = (
     _STOPPING,
     replace(_STOPPING, name="pages, columns", changes=_EARLY | _COLUMNS, door=doors.Port),
-    replace(_STOPPING, name="pages, kept plans", changes=_EARLY | _PREPARED, door=doors.Port),
+    replace(
+        _STOPPING,
+        name="pages, kept plans",
+        proofs=(*_STOPPING.proofs, (paging, "_turn_to")),
+        changes=_EARLY | _PREPARED,
+        door=doors.Port,
+    ),
 )
 
 ROADS = (

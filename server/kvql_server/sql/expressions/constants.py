@@ -77,6 +77,8 @@ class Constants:
         self.parameters = parameters
         self.derived: list[Known[Any]] = []
         """Values that were computed from parameters or the time, each after those that it needs."""
+        self.bounds: dict[tuple[int, str], Known[Any]] = {}
+        """For a kept plan: the parameters that are a ``limit`` or an ``offset``, after the ``id`` of their query."""
         self.is_reusable = True
         self.reads_session = False
         """Whether a function has got the request. Its results can change even if its arguments do not."""

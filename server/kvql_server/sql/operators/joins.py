@@ -47,7 +47,7 @@ PAIRS_MAX: Final = 1_000_000_000
 """The maximum number of combinations of rows that a join without an equality may try."""
 _LOOK_UP_COST: Final = 100
 """How many pairs can be put into a hash table of vectors in the time that it takes to look up one."""
-_INDEX_COST: Final = 50
+_INDEX_COST: Final = 32
 """How many pairs can be put into a hash table in the time that it takes to find those of one value by an index."""
 _LISTED_COST: Final = 20
 """How many rows can be put into a hash table in the time that it takes to read a table of the catalog once more."""
@@ -237,10 +237,10 @@ class HashJoin(Join):
 
     def _choose_pairs(self, batch: Batch, scan: Scan, searches: dict[Scan, Probe]) -> None:
         transaction, namespace = self.context.transaction, scan.table.namespace
-        self._looked_up += batch.size
-        is_few = batch.size <= index_choice.TERMS_MAX and self._looked_up * _INDEX_COST <= max(
-            scan.table.size, _INDEX_FREE
-        )
+        is_few = batch.size <= index_choice.TERMS_MAX
+        values = [probe.values for probe in searches.values()]
+        self._looked_up += len(set(batch.keys(values))) if is_few and not batch.is_columnar else batch.size
+        is_few &= self._looked_up * _INDEX_COST <= max(scan.table.size, _INDEX_FREE)
         is_few &= len(transaction.writes.of(transaction.storage(namespace))) <= index_choice.TERMS_MAX
         is_few = is_few and not any(dates.needs_all_partners(batch) for dates in self.dates)
         most = index_choice.worth_finding(transaction, scan.table.size)

@@ -132,6 +132,9 @@ class Leading(Operator):
         self._walks = walks
         self._narrowed = narrowed
 
+    def set_count(self, count: int) -> None:
+        self._count = count
+
     async def run(self) -> Batches:
         if self._walks:
             counts = self.context.builder.skipped

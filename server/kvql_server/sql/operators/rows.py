@@ -101,15 +101,25 @@ class Limit(Operator):
         super().__init__(source.context, [source], [each] if each else [])
         limit, offset = command.limit if command.HasField("limit") else None, command.offset
         self.command = command
-        self._start, self._end, self._each = offset, float("inf") if limit is None else offset + limit, each
+        self._each = each
+        self._stopping: list[Operator] = []
+        """The operators that get the end of the LIMIT as their ``most``."""
         self.detail = " ".join([f"limit {limit}"] * (limit is not None) + [f"offset {offset}"] * bool(offset))
-        self.size = self.size if each else min(self.size, self._end)
         if limit is not None and each is None:
             source.stream()[0].may_stop = True
             while isinstance(source, Compute | Pass):
-                source.most, source = offset + limit, source.inputs[0]
-            source.most = offset + limit
+                self._stopping.append(source)
+                source = source.inputs[0]
+            self._stopping.append(source)
             (source.inputs[0] if isinstance(source, Filter) else source).slow_down()  # these stop by ``most``
+        self.set_bounds(limit, offset)
+        self.size = self.size if each else min(self.size, self._end)
+
+    def set_bounds(self, limit: int | None, offset: int) -> None:
+        self._start = offset
+        self._end = float("inf") if limit is None else offset + limit
+        for operator in self._stopping:
+            operator.most = None if limit is None else offset + limit
 
     async def run(self) -> Batches:
         start, end, seen, counts = self._start, self._end, 0, Counter[int]()

@@ -56,6 +56,10 @@ class Sort(Operator):
         self.leave_index: Callable[[], None] = lambda: None
         """Lets this scan read the pairs as it would without ORDER BY."""
 
+    def set_count(self, count: int) -> None:
+        """Change the ``count`` of a sort that has one."""
+        self.count = self.received.wanted = count
+
     async def run(self) -> Batches:
         skipped = dict(self.context.builder.skipped.types)
         with suppress(TooFar):

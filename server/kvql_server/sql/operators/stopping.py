@@ -139,6 +139,10 @@ class Seeker:
         part = self.part
         table = self.scan.table
         width = len(part.equal)
+        # one search takes as long as to read a pair by an index, and that takes far longer than a row in columns
+        worth = index_choice.worth_finding(self.scan.context.transaction, table.size) if self.takes_any else FOUND_MAX
+        if not part.ends and len(set(batch.keys(self.reads))) > worth:
+            raise TooFar
         needing: dict[tuple[str, str | None], list[int]] = {}
         for row, values in enumerate(batch.rows([*self.reads, *hashed])):
             await self.scan.work.turn()

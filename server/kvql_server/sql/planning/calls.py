@@ -41,6 +41,7 @@ from kvql_server.sql.operators.rows import Filter
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import Count, Given, Once, Scan
 from kvql_server.sql.operators.windows import End, Frame, Window
+from kvql_server.sql.planning import dependent
 from kvql_server.sql.planning.binding import refuse
 from kvql_server.sql.planning.flow import Flow
 from kvql_server.sql.planning.names import Names, Nest, Pairs
@@ -66,6 +67,9 @@ def group(
     carried = _carried_slots(names, grouped.intersection(*sets))
     marks = _calls_of_grouping(later, grouped)
     _check_aggregates(aggregates, names.nest)
+    if not (sets or marks):
+        needless = dependent.columns_in(by, names)
+        by = [key for key in by if key.identity not in needless]
     flow.expand(by)
     source = flow.last
     slots = flow.slots([*by, *[value for node in aggregates for value in _inputs(flow, node)]])[: len(by)]

@@ -6,6 +6,7 @@ from collections.abc import Hashable, Iterator, Sequence
 from contextlib import contextmanager
 from copy import copy
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvql import errors
@@ -18,6 +19,7 @@ from kvql_server.request import expiry
 from kvql_server.sql.costing import count_steps, expressions_of, starts, total_steps, uses
 from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions.comparands import note
+from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.decoding import calls_without_window, lone, nodes_with
 from kvql_server.sql.expressions.items import PLACE, malformed
 from kvql_server.sql.expressions.library import functions
@@ -30,6 +32,7 @@ from kvql_server.sql.planning.binding import Aliases, refuse
 from kvql_server.sql.planning.joining import Group, Joiner
 from kvql_server.sql.planning.names import Named, Names, Nest, Pairs
 from kvql_server.sql.planning.opening import STATEMENT, Query
+from kvql_server.sql.planning.paging import Page
 from kvql_server.sql.planning.sources import From
 
 if TYPE_CHECKING:
@@ -65,6 +68,8 @@ class Clauses(NamedTuple):
     distinct_on: Sequence[Node]
     bounds: Sequence[Node]
     """LIMIT and OFFSET, if only the rows tell where the result ends."""
+    page: Page | None
+    """LIMIT and OFFSET, if a kept plan may get other values for them."""
     optional: Sequence[Reference]
     """The fields that need no notice if no pair has them."""
     has_documents: bool
@@ -116,6 +121,9 @@ class ClauseBinder:
         self._nest = nest
         self._command = command = query.command
         self._is_statement = index == STATEMENT
+        self._is_in_expression = queries.is_in_expression
+        self._counts: dict[str, Known[int | None]] = {}
+        """The values of the constant expressions after LIMIT and OFFSET."""
         _check(command)
         if self._has_no_sources(query, outer):
             query = query._replace(sources=())
@@ -176,7 +184,9 @@ class ClauseBinder:
         sets = self._sets(keys or ())
         if keys and sets:
             having = self._keep_constants(having, keys)
+        written = self._command
         bounds = self._bounds()
+        page = self._page(written, is_known=not bounds)
         orders = self._order_by()
         distinct_on = self._distinct_on()
         if self._context.describes:
@@ -196,6 +206,7 @@ class ClauseBinder:
             orders=orders,
             distinct_on=distinct_on,
             bounds=bounds,
+            page=page,
             optional=[*self._unless_missing, *starred],
             has_documents=self._has_documents,
             is_statement=self._is_statement,
@@ -267,12 +278,32 @@ class ClauseBinder:
                 node = self._binder.bind(expression, base, Names(self._nest, self._names.outer))
             refuse([node], _NOT_FOR_ROWS, name.upper())
             item = None if node.slots or node.contains else context.builder.translate(node)
-            if item is None or not item.is_constant:
-                is_known = False
-            elif (count := count_of(item.value, name.upper())) is not None:
-                setattr(self._command, name, count)
             bounds.append(node)
+            if item is None or item.known is None:
+                is_known = False
+                continue
+            known = context.builder.constants.derive(partial(count_of, clause=name.upper()), item.known)
+            if (count := known.peek()) is not None:  # ``_page`` decides whether the plan is tied to it
+                setattr(self._command, name, count)
+            if count_steps(expression):
+                self._counts[name] = known
         return [] if is_known else bounds
+
+    def _page(self, written: pb.SelectCommand, *, is_known: bool) -> Page | None:
+        """Return LIMIT and OFFSET if a kept plan can follow their values. Otherwise tie the plan to these."""
+        constants = self._context.builder.constants
+        if not (self._counts or constants.bounds):
+            return None
+        each = []
+        for name in ("limit", "offset"):
+            fixed = Known("", getattr(written, name) if written.HasField(name) else None)
+            each.append(self._counts.get(name) or constants.bounds.get((id(written), name), fixed))
+        page = Page(*each)
+        # equal subqueries of expressions share one plan, whichever values their holes get later
+        if is_known and not (constants.is_for_function or self._is_in_expression or constants.stay(page)):
+            return page
+        page.fix()
+        return None
 
     def _fields_needed(self, place: Hashable, node: Node, where: list[Node]) -> Exception:
         """Return a plan for a value in all rows that the result may have."""

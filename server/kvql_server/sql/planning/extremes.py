@@ -94,7 +94,7 @@ def _end(whole: Scan, call: Call, calls: Sequence[Call]) -> Side:
             flow.filter([nodes.operator(pb.OP_IS_NULL, [node], flags=NEGATED)])
         keys = [SortKey(slot, ordering.descending), *([] if ordering.takes_any else [SortKey(scan.keys)])]
         flow.last = sort = Sort(flow.last, keys, 1)
-        sort.command, sort.received.most = one_row, SPARE_MAX
+        sort.command, sort.received.spare = one_row, SPARE_MAX
         sort.name, sort.detail = "top", f"1 by {flow.context.text([node])}" + " DESC" * ordering.descending
         if (lookup := access.index_in_order(scan, ordering)) is not None:
             access.read_in_order(scan, ordering, lookup, sort)

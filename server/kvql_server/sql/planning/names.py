@@ -227,13 +227,17 @@ class Pairs(Member):
 
     def is_decided_by(self, identities: Collection[int]) -> bool:
         """Return whether rows that are equal in these expressions have the same pair."""
+        primary = self.primary_key()
+        unique = [[self.key], primary] if primary and self.table.is_current else [[self.key]]
+        return not self.table.is_history and any(all(one.identity in identities for one in each) for each in unique)
+
+    def primary_key(self) -> list[Node]:
+        """Return the columns of the primary key, if the query sees them all."""
         declared = self.table.record.primary_key
         earlier = {field.name: old for old, field in self.renamed.items()}
         columns = [earlier.get(name, name) for name in declared.columns] if declared else []
         is_seen = all(map(self.declares, columns))
-        primary = [self.column([names.part(name)], [name]) for name in columns] if is_seen else []
-        unique = [[self.key], primary] if primary and self.table.is_current else [[self.key]]
-        return not self.table.is_history and any(all(one.identity in identities for one in each) for each in unique)
+        return [self.column([names.part(name)], [name]) for name in columns] if is_seen else []
 
 
 class Rows(Member):

@@ -53,11 +53,13 @@ class _Numbering(NamedTuple):
             one.source.need(frozenset(one.slots))  # the new operator must learn which columns are wanted
 
 
-def by_limit(last: Operator, count: int) -> None:
-    """Use the fact that only the first ``count`` rows of a plan are needed."""
+def by_limit(last: Operator, count: int) -> bool:
+    """Use the fact that only the first ``count`` rows of a plan are needed. Return whether the plan may rely on it."""
     found = _numbering(last.inputs[0] if isinstance(last, Sort) else last)
-    if found is not None and (not isinstance(last, Sort) or found.has_order_of(last)):
-        found.stop_after(count)
+    if found is None or (isinstance(last, Sort) and not found.has_order_of(last)):
+        return False
+    found.stop_after(count)
+    return True
 
 
 def by_conditions(last: Operator, conditions: Sequence[Node]) -> None:

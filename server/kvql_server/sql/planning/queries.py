@@ -92,6 +92,11 @@ class Planner:
         select, self._bound = self._bound or self._bind(STATEMENT, self.top, None), None
         return self._finish(select.clauses(), STATEMENT, self.top)
 
+    @property
+    def is_in_expression(self) -> bool:
+        """Whether the query that is being planned is a subquery of an expression, or a part of one."""
+        return self._repeats > 0
+
     def nest_in(self, parent: Nest) -> Nest:
         return Nest(self.context, parent)
 
@@ -152,7 +157,7 @@ class Planner:
         if index not in self._shapes:
             command, text = pb.SelectCommand(), index.to_bytes(4)
             self._shapes[index] = 0  # in a damaged request, a query can name itself
-            if index in self._planned and steps_of(self.queries[index].command) <= _COMPARED_STEPS_MAX:
+            if index in self._planned and self._may_share(self.queries[index].command):
                 command.CopyFrom(self.queries[index].command)
                 encoding.renumber_subqueries(command, self._shape)
                 for source in [one for one in command.sources if one.kind in (pb.Source.QUERY, pb.Source.LATERAL)]:
@@ -160,6 +165,12 @@ class Planner:
                 text = b"query" + command.SerializeToString(deterministic=True)
             self._shapes[index] = self._texts.setdefault(text, len(self._texts) + 1)
         return self._shapes[index]
+
+    def _may_share(self, command: pb.SelectCommand) -> bool:
+        """Return whether one plan can serve a query and others with the same text."""
+        if self.context.is_prepared and (command.HasField("limit") or command.HasField("offset")):
+            return False  # the function gets these numbers for each of the queries, and they may differ later
+        return steps_of(command) <= _COMPARED_STEPS_MAX
 
     def named(self, index: int, name: str, parent: Nest) -> tuple[Plan, Nest]:
         """Plan a reference to a query of WITH. All references share its rows, unless it reads outer values."""

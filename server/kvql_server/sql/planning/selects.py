@@ -17,7 +17,7 @@ from kvql_server.sql.operators.rows import Compute, Distinct, Filter, Limit, Pas
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import OneRow, Scan
 from kvql_server.sql.operators.subqueries import Apply
-from kvql_server.sql.planning import access, calls, leading, narrowing, numbered, stopping
+from kvql_server.sql.planning import access, calls, dependent, leading, narrowing, numbered, paging, stopping
 from kvql_server.sql.planning.clauses import Clauses, Order
 from kvql_server.sql.planning.flow import Flow
 from kvql_server.sql.planning.joining import Joiner
@@ -57,6 +57,7 @@ def plan(clauses: Clauses, *, is_ordered: bool, is_stable: bool) -> Plan:
     flow.filter(clauses.qualify, "qualify")
     late = _late(flow, clauses)
     projected = _project(flow, clauses, late)
+    before_bounds = flow.last
     if clauses.command.distinct:
         flow.distinct([*each, *projected.columns])
     if clauses.orders:
@@ -66,12 +67,16 @@ def plan(clauses: Clauses, *, is_ordered: bool, is_stable: bool) -> Plan:
         flow.distinct([*each, *projected.distinct_on])
         flow.last.detail = "on " + flow.context.text(clauses.distinct_on)
     is_limited = flow.last.name == "top"
+    is_numbered = False
     if is_stable and not clauses.bounds and not any(node.contains & ROWS for node in late):
-        _stop_early(flow, clauses, each)
+        is_numbered = _stop_early(flow, clauses, each)
     if any(node.contains & (EFFECT | ROWS) for node in late):
         is_limited = False
         _compute(flow, clauses, late)  # as in PostgreSQL, the rows that OFFSET skips have their effects
     _limit(flow, clauses, projected.orders, each, is_limited=is_limited)
+    if clauses.page is not None:
+        is_plain = is_stable and not (each or is_numbered or lock or flow.last.has_effects)
+        paging.follow(clauses.page, flow.last, before_bounds, may_change=is_plain)
     if lock is not None:
         flow.last = lock(flow.last)
     columns = flow.slots(clauses.values) if late else projected.columns
@@ -105,7 +110,8 @@ def _group(flow: Flow, clauses: Clauses, *, is_ordered: bool) -> list[SortKey]:
 def _order_groups(flow: Flow, clauses: Clauses) -> list[SortKey]:
     """Sort the groups by their keys. If ORDER BY can do this too, only return the keys."""
     nulls_first = False if clauses.sets else None
-    ties = [flow.sort_key(flow.known[key.identity], False, nulls_first) for key in clauses.keys or ()]
+    compared = [flow.known[key.identity] for key in clauses.keys or () if key.identity in flow.known]
+    ties = [flow.sort_key(slot, False, nulls_first) for slot in compared]
     has_windows = any(one.contains & WINDOW for one in (*clauses.computed, *clauses.qualify))
     if not ties or (clauses.orders and not clauses.command.distinct and not has_windows):
         return ties
@@ -119,13 +125,15 @@ def _late(flow: Flow, clauses: Clauses) -> list[Node]:
     are the ones for which it matters: they have effects, multiply the rows, run a subquery, or can fail. Before a short
     LIMIT, it also pays to read the columns of tables late."""
     command = clauses.command
+    if command.distinct:
+        return _after_distinct(clauses)
     is_short = command.HasField("limit") and command.limit <= _SHORT_ROWS
     values = [
         node
         for node in clauses.values
         if node.contains or (node.slots and (node.children or (is_short and node.field)))
     ]
-    if command.distinct or not values:
+    if not values:
         return []
     keys = [*[order.node for order in clauses.orders], *clauses.distinct_on]
     has_limit = command.HasField("limit") or bool(clauses.bounds)
@@ -140,6 +148,16 @@ def _late(flow: Flow, clauses: Clauses) -> list[Node]:
         for node in values
         if (node.contains & kinds or (takes_all and not node.contains & ROWS)) and node.identity not in in_keys
     ]
+
+
+def _after_distinct(clauses: Clauses) -> list[Node]:
+    """Return the result columns that neither DISTINCT nor ORDER BY must compare. Those of a subquery stay in DISTINCT,
+    because a condition outside can only narrow a scan by the columns that DISTINCT compares."""
+    if not clauses.is_statement or clauses.is_grouped or any(node.contains for node in clauses.computed):
+        return []
+    needless = dependent.columns_in(clauses.values, clauses.names)
+    needless -= {order.node.identity for order in clauses.orders}
+    return [node for node in clauses.values if node.identity in needless]
 
 
 def _expands_late(flow: Flow, keys: Sequence[Node]) -> bool:
@@ -263,20 +281,22 @@ def _may_reorder(scan: Scan, sort: Sort, nodes: Sequence[Node], between: Sequenc
 
 
 def _expect_few_rows(sort: Sort, between: Sequence[Operator]) -> None:
-    sort.received.most = sort.received.wanted + SPARE_MAX
+    sort.received.spare = SPARE_MAX
     for join in between:
         if isinstance(join, HashJoin) and join.for_few_rows is not None:
             join.look_up(*join.for_few_rows)
 
 
-def _stop_early(flow: Flow, clauses: Clauses, each: Sequence[Slot]) -> None:
-    """Let the sources give little more than the rows that LIMIT or EXISTS needs."""
+def _stop_early(flow: Flow, clauses: Clauses, each: Sequence[Slot]) -> bool:
+    """Let the sources give little more than the rows that LIMIT or EXISTS needs. Return whether ``row_number`` relies
+    on this number of rows."""
     command, last = clauses.command, flow.last
     count = command.offset + command.limit if command.HasField("limit") else 0
     takes_any = clauses.names.nest.has_unread_list
+    is_numbered = False
     if not each:
         if count and not (flow.context.is_prepared or flow.context.describes):
-            numbered.by_limit(last, count)
+            is_numbered = numbered.by_limit(last, count)
             flow.last = leading.first_rows(last, count)
     elif takes_any:
         flow.last = stopping.first_rows(last, each[0], None, command.offset + 1)
@@ -284,6 +304,7 @@ def _stop_early(flow: Flow, clauses: Clauses, each: Sequence[Slot]) -> None:
         last.inputs = [stopping.first_rows(last.inputs[0], each[0], last.keys, count)]
     elif count:
         flow.last = stopping.first_rows(last, each[0], [], count)
+    return is_numbered
 
 
 def _stop_at_extreme(flow: Flow, number: Slot) -> None:

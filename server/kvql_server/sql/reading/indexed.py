@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from math import inf
 from typing import Final
 
 from kvql_server.engines.base import Order, Page
@@ -17,6 +18,7 @@ from kvql_server.transaction import Transaction
 _PAGE: Final = 256
 _RANGES_MAX: Final = 512
 _SAMPLE: Final = 100
+_ROUND_MIN: Final = 100
 SPARE_MAX: Final = 1000
 """The number of needless pairs that are read by an index in about the time of a small scan."""
 GIVEN_UP: Final = Page((), ())
@@ -31,13 +33,13 @@ class Rows:
     """Counts the rows of a statement that satisfy its condition. Reading in the order of ORDER BY stops when there are
     enough."""
 
-    __slots__ = ("count", "most", "wanted")
+    __slots__ = ("count", "spare", "wanted")
 
     def __init__(self, wanted: int = 0) -> None:
         self.wanted = wanted
         self.count = 0
-        self.most = FOUND_MAX
-        """The number of pairs after which the index is given up."""
+        self.spare = FOUND_MAX
+        """The number of pairs beyond ``wanted`` after which the index is given up, unless the end is near."""
 
 
 async def read(
@@ -137,10 +139,8 @@ async def _in_order(
     # these include the transaction's own writes, which may belong anywhere in the order, so their rows do not count
     rounds = Rounds(lookup.search, lookup.tied, rows.wanted + rows.count, lambda: rows.count)
     rounds.seen.update(others)
-    while (
-        len(rounds.seen) <= rows.most
-        and (found := await transaction.indexes.find(namespace, rounds.search)) is not None
-    ):
+    most = min(rows.wanted + rows.spare, FOUND_MAX)
+    while rounds.is_worth(most) and (found := await transaction.indexes.find(namespace, rounds.search)) is not None:
         for keys in rounds.keys(found):
             async for page in pages(transaction, namespace, path, keys):
                 yield page
@@ -174,6 +174,20 @@ class Rounds:
         self.seen.update(new)
         return new
 
+    def _expected(self) -> float:
+        """Estimate the number of further entries that give the missing rows."""
+        count = self._count()
+        return max(0, self._wanted - count) * len(self.seen) / count if count else inf
+
+    def is_worth(self, most: int) -> bool:
+        """Return whether to go on: up to ``most`` entries, and a little further if the query has nearly all rows."""
+        seen = len(self.seen)
+        return seen <= most or (seen <= most + 3 * SPARE_MAX and self._expected() <= SPARE_MAX)
+
+    def _next_limit(self, limit: int) -> int:
+        likely = max(_ROUND_MIN, len(self.seen) // 4, 1.25 * self._expected())
+        return int(min(4 * limit, FOUND_MAX, likely))
+
     def advance(self, last: str | None) -> bool:
         """Let ``search`` find the entries after ``last``. Return False if the query needs none of them."""
         has_enough = last is not None and self._count() >= self._wanted and is_ordered(last)
@@ -185,6 +199,6 @@ class Rounds:
             end = start + UNTIL
         rest = ((last + "\0", end) if order == "first" else (start, last),)
         self.search = (
-            Search(name, rest, SPARE_MAX) if has_enough else Search(name, rest, min(4 * limit, FOUND_MAX), order)
+            Search(name, rest, SPARE_MAX) if has_enough else Search(name, rest, self._next_limit(limit), order)
         )
         return True

@@ -131,9 +131,12 @@ class KeptPlan:
             command = own.request.select
             with ExitStack() as closing:
                 try:
-                    numbers = _tag(own.request, values, changing, ties=ties)
+                    places = [*holes.places(own.request)]
+                    numbers = _tag(places, values, changing, ties=ties)
+                    bounds = _number_bounds(places, changing, numbers)
                     known = {n: Known(f"p{n}", values[at], is_fixed=False) for at, n in numbers.items()}
                     own.constants = Constants(transaction.time, [*known.values()], is_for_function=False)
+                    own.constants.bounds = {place: known[numbers[hole]] for place, hole in bounds.items()}
                     planner, plan = await planned.unprepared(
                         transaction, own, command, range(steps_of(command)), closing, planned.of_select
                     )
@@ -181,6 +184,9 @@ class KeptPlan:
         if any(value != FULL for _, _, value in state.of_constants):  # nobody knows which constants they contain
             for known in knowns:
                 known.is_read = True
+        followed = {operand for known in constants.derived for operand in known.operands}
+        for known in set(constants.bounds.values()) - followed:  # the planner has read it from the request
+            known.is_read = True
         self._tests = list(map(_test_of, knowns))
         self.size = _PLAN_BYTES + _STEP_BYTES * builder.steps + _KNOWN_BYTES * len(knowns) + 8 * call.request.ByteSize()
         self._state = state
@@ -322,18 +328,33 @@ class KeptPlan:
         call.lane = call.work = call.schema = None
 
 
-def _tag(request: pb.Request, values: Sequence[Any], changing: set[int], *, ties: bool) -> dict[int, int]:
+def _tag(places: Sequence[holes.Place], values: Sequence[Any], changing: set[int], *, ties: bool) -> dict[int, int]:
     """Mark the constants in the holes ``changing`` as ``Constants`` expects it, and return the index of the parameter
     for each of these holes. With ``ties``, equal constants are one parameter."""
     numbers: dict[int, int] = {}
     known: dict[Hashable, int] = {}
-    for step, hole in constant_steps(holes.places(request)):
+    for step, hole in constant_steps(places):
         step.arity = 0
         if hole in changing:
             same = (type(values[hole]), repr(values[hole])) if ties else hole
             numbers[hole] = known.setdefault(same, len(known))
             step.arity = numbers[hole] + 1
     return numbers
+
+
+def _number_bounds(
+    places: Sequence[holes.Place], changing: set[int], numbers: dict[int, int]
+) -> dict[tuple[int, str], int]:
+    """Add a parameter to ``numbers`` for each LIMIT and OFFSET that has changed. Return their holes, with the keys of
+    ``Constants.bounds``. These are valid while ``places`` exists."""
+    found: dict[tuple[int, str], int] = {}
+    hole = 0
+    for place in places:
+        if place.name in ("limit", "offset") and hole in changing:
+            found[id(place.message), place.name] = hole
+            numbers[hole] = len(set(numbers.values()))
+        hole += len(place.read())
+    return found
 
 
 def _test_of(known: Known[Any]) -> Callable[[Any], bool]:

@@ -8,6 +8,7 @@ from kvql_server.engines.sorted_texts import SortedTexts
 from kvql_server.request import time_slices
 from kvql_server.sql.operators import subqueries
 from kvql_server.sql.planning import access
+from kvql_server.sql.reading import index_choice
 
 import kvql
 from tests.server.statements.prepared.test_plans import ask
@@ -111,6 +112,46 @@ def test_few_rows_are_read(con, text, monkeypatch):
 )
 def test_later_rows_are_read_if_they_matter(con, text, monkeypatch):
     assert con.execute(text).fetchall() == without_seeking(con, text, monkeypatch)
+
+
+def test_a_page_with_a_rare_filter_stays_with_its_index(con):
+    text = (
+        "SELECT p.id FROM posts p JOIN users u ON u.id = p.author WHERE p.at % 50 = 1 ORDER BY p.at, p.id DESC LIMIT 22"
+    )
+    assert con.execute(f"EXPLAIN ANALYZE {text}").fetchone()[1] == "index posts (at), in order"
+    assert con.execute(text).fetchall() == [(n,) for n in sorted(range(1, 1201), key=at) if at(n) % 50 == 1][:22]
+
+
+def at(post):
+    return post * 7 % 1201
+
+
+def test_a_join_counts_a_repeated_value_as_one_look_up(con):
+    assert read(con, "SELECT name FROM signed ORDER BY id LIMIT 26") == 26 + 13
+
+
+def test_exists_for_very_many_rows_does_not_search_for_each(con, monkeypatch):
+    text = "SELECT count(*) FROM users u WHERE id < 31 AND NOT EXISTS (SELECT FROM posts WHERE author = u.id)"
+
+    def seeks():
+        return any("for each outer row" in row[1] for row in con.execute(f"EXPLAIN ANALYZE {text}"))
+
+    assert seeks()
+    monkeypatch.setattr(index_choice, "worth_finding", lambda *_: 29)
+    assert not seeks()
+
+
+@pytest.mark.parametrize(
+    ("keys", "compared"),
+    [
+        ("u.id, u.name, p.author, u.seen", "u.id, p.author"),
+        ("u.seen, u.id, u.name, u.seen, u.seen + 1", "u.seen, u.id, u.seen, u.seen + 1"),
+        ("u.name, u.seen", "u.name, u.seen"),
+    ],
+)
+def test_groups_do_not_compare_the_columns_after_a_primary_key(con, keys, compared):
+    text = f"EXPLAIN SELECT count(*) FROM users u JOIN posts p ON p.author = u.id GROUP BY {keys}"
+    assert [row[1] for row in con.execute(text) if row[0] == "group"] == [f"by {compared}: count"]
 
 
 def test_a_kept_plan_follows_the_last_row_number(con):

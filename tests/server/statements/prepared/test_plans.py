@@ -142,6 +142,60 @@ def test_a_plan_that_stops_early_is_kept(con, plannings, monkeypatch, text):
     test_a_query_is_planned_until_its_constants_have_changed(con, plannings, text)
 
 
+PAGES = [(3, 0), (4, 2), (2, 9), (20, 1), (1, 29), (5, 40), (3, 0)]
+
+
+@pytest.mark.parametrize("bounds", ["LIMIT $1 OFFSET $2", "LIMIT $1::integer OFFSET $2::integer"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "SELECT id + 1 FROM pets WHERE id % 3 > 0 {}",
+        "SELECT id, name FROM pets ORDER BY name DESC {}",
+        "SELECT p.id FROM pets p JOIN owners o ON o.id = p.owner ORDER BY o.name, p.id {}",
+        "SELECT p.id, o.name FROM (SELECT * FROM pets ORDER BY name {}) p LEFT JOIN owners o ON o.id = p.owner",
+    ],
+)
+def test_one_plan_serves_all_pages(con, plannings, monkeypatch, text, bounds):
+    monkeypatch.setattr(tables, "ROWS_FEW", 0)
+    answers = [ask(con, text.format(bounds), *page) for page in PAGES]
+    assert len(plannings) == 2
+    whole = ask(con, text.format(""))
+    assert answers == [whole[offset : offset + limit] for limit, offset in PAGES]
+
+
+@pytest.mark.parametrize("cast", ["", "::integer"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "SELECT id FROM pets ORDER BY name LIMIT $1 OFFSET $2",
+        "SELECT 1 / (id - 9) FROM pets LIMIT $1 OFFSET $2",
+        "SELECT row_number() OVER (ORDER BY name) FROM pets ORDER BY 1 LIMIT $1 OFFSET $2",
+        "SELECT ARRAY(SELECT id FROM pets LIMIT $1), ARRAY(SELECT id FROM pets LIMIT $2) FROM owners WHERE id = 1",
+        "SELECT p.id FROM owners o, LATERAL (SELECT id FROM pets WHERE owner = o.id ORDER BY id LIMIT $1 OFFSET $2) p",
+        "SELECT owner FROM pets ORDER BY owner OFFSET $2 FETCH FIRST ($1) ROWS WITH TIES",
+        "SELECT id FROM pets ORDER BY id LIMIT $1 OFFSET $2 FOR UPDATE",
+    ],
+)
+def test_other_bounds_give_the_answer_of_a_new_plan(con, plannings, monkeypatch, text, cast):
+    def answer(page):
+        try:
+            return ask(con, text.replace("$1", f"$1{cast}").replace("$2", f"$2{cast}"), *page)
+        except kvql.Error as e:
+            return e.sqlstate
+
+    monkeypatch.setattr(tables, "ROWS_FEW", 0)
+    pages = [(1, 1), (2, 2), (3, 1), (1, 3), (0, 1), (5, 4), (200, 0), (None, 2), (2, None), (-1, 1), (2, 2)]
+    for page, kept_answer in [(page, answer(page)) for page in pages]:
+        executor_of(con).kept._shares.clear()
+        assert kept_answer == answer(page)
+
+
+def test_a_function_keeps_the_bounds_of_equal_subqueries_apart(con):
+    text = "SELECT (SELECT id FROM pets LIMIT 1 OFFSET ?), (SELECT id FROM pets LIMIT 1 OFFSET ?) FROM owners LIMIT 1"
+    for first, second in [*[(1, 1)] * 2 * kept.AFTER, (2, 1), (1, 3)]:
+        assert con.execute(text, (first, second)).fetchall() == [(first + 1, second + 1)]
+
+
 def warmed(con, text, **more):
     for number in (1, 2, 3):
         ask(con, text, number, **more)
