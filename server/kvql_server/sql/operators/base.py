@@ -104,6 +104,8 @@ class Context:
         """For a result column that shows a type such as ``regclass`` as a name: the slot with this type."""
         self.quoted: set[Slot] = set()
         """Under PostgreSQL's rules: the slots of quoted constants, whose type is still open."""
+        self.late_fields: set[tuple[str, tuple[Any, ...]]] = set()
+        """The keys in ``builder.paths`` of the fields that are read only for the few rows after a LIMIT."""
         self.scans: list[Any] = []
         """The scans that must still be prepared."""
         self.explains = call.request.mode in (pb.MODE_EXPLAIN, pb.MODE_EXPLAIN_ANALYZE)
@@ -151,9 +153,10 @@ class Context:
         item = self.builder.translate(node)
         return self.slot(item.type, name_of(item))
 
-    def fields_of(self, slot: Slot, head: str) -> list[tuple[Any, ...]]:
+    def fields_of(self, slot: Slot, head: str, *, with_late: bool = True) -> list[tuple[Any, ...]]:
         """Return the paths to the fields that the statement reads in a slot, each after ``head``."""
-        paths = [steps for code, steps in self.builder.paths if code.lstrip("(").startswith(slot.code)]
+        read = [place for place in self.builder.paths if with_late or place not in self.late_fields]
+        paths = [steps for code, steps in read if code.lstrip("(").startswith(slot.code)]
         parents = {steps[:end] for steps in paths for end in range(len(steps))}
         return [(head, *steps) for steps in dict.fromkeys(paths) if steps not in parents]
 

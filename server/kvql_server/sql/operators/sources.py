@@ -220,7 +220,7 @@ class Scan(Operator):
             self.slow["pairs that differ too much from the columns"] += self.table.size
             return None
         self._view = None if path else view
-        wishes = self.context.fields_of(self.entries, "value")
+        wishes = self.context.fields_of(self.entries, "value", with_late=False)
 
         async def batches() -> Batches:
             how = {"reverse": self.order == "reverse", "is_alone": not (self.work.yields or self.may_stop)}

@@ -27,6 +27,7 @@ from kvql_server.sql.reading.indexed import SPARE_MAX
 
 _SHORT_ROWS: Final = 4096
 """For a LIMIT up to this, the pairs are read sooner than their columns are made."""
+_PAGE_ROWS: Final = 256
 
 
 class _Projected(NamedTuple):
@@ -79,7 +80,7 @@ def plan(clauses: Clauses, *, is_ordered: bool, is_stable: bool) -> Plan:
         paging.follow(clauses.page, flow.last, before_bounds, may_change=is_plain)
     if lock is not None:
         flow.last = lock(flow.last)
-    columns = flow.slots(clauses.values) if late else projected.columns
+    columns = _after_limit(flow, clauses) if late else projected.columns
     for field in clauses.optional:
         if (path := flow.context.builder.paths.get(field.location)) is not None:
             path.found = True
@@ -330,6 +331,16 @@ def _limit(flow: Flow, clauses: Clauses, orders: Sequence[Slot], each: Sequence[
         flow.last.detail = f"limit {flow.context.text(clauses.bounds, ' offset ')}{ties}"
     elif command.HasField("offset") or (command.HasField("limit") and not is_limited):
         flow.last = Limit(flow.last, command, *each)
+
+
+def _after_limit(flow: Flow, clauses: Clauses) -> list[Slot]:
+    """Compute the late result columns. For a few rows, a scan need not make columns of the fields that they read."""
+    command, paths = clauses.command, flow.context.builder.paths
+    early = set(paths)
+    columns = flow.slots(clauses.values)
+    if command.HasField("limit") and command.limit <= _PAGE_ROWS and not clauses.names.nest.imports:
+        flow.context.late_fields.update(paths.keys() - early)
+    return columns
 
 
 def _counts(flow: Flow, bounds: Sequence[Node]) -> list[Slot]:
