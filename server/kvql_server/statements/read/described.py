@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from copy import copy
 from dataclasses import replace
 from datetime import timedelta
+from functools import partial
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from kvql import ast, compiler, values
 from kvql.dialects import POSTGRES, copy_rules
 from kvql.errors import Error
 from kvql.node import Node as Syntax
-from kvql.node import changed, found
+from kvql.node import changed, found, replaced
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType, named
@@ -48,6 +50,7 @@ _OPERANDS: Final[dict[str, tuple[SqlType, Any]]] = {
 _READ_FIRST: Final = {"with_": -2, "source": -1}
 """PostgreSQL reads these clauses before the others, and the first use of a parameter decides its type."""
 _ROUNDS_MAX: Final = 8
+_LIST_MAX: Final = 64
 
 Meaning: TypeAlias = frozenset[tuple[str, str]]
 """The tables and columns from which a value comes unchanged."""
@@ -106,9 +109,20 @@ async def describe(
     transaction: Transaction, call: Call, statement: ast.Statement, given: Sequence[SqlType | None] = ()
 ) -> Description:
     """Describe a statement under the rules of ``call.request``. ``given`` are the types that the client has chosen."""
+    if len(given) > _LIST_MAX:
+        with suppress(Error):  # only the whole statement gives an error its position
+            return await _described(transaction, call, statement, given, shortens=True)
+    return await _described(transaction, call, statement, given, shortens=False)
+
+
+async def _described(
+    transaction: Transaction, call: Call, statement: ast.Statement, given: Sequence[SqlType | None], *, shortens: bool
+) -> Description:
     weight = 0 if statement.span is None else statement.span.end - statement.span.start
     parameters = Parameters(given)
-    inner, request = await time_slices.aside(call.work, weight, lambda: _compiled(statement, parameters, call))
+    inner, request = await time_slices.aside(
+        call.work, weight, lambda: _compiled(statement, parameters, call, shortens=shortens)
+    )
     if request.resolves or call.lane.path.is_active:
         await (await Resolver.of(transaction, call)).request(request)
     copy_rules(call.request, request)
@@ -144,7 +158,9 @@ async def _with_types(transaction: Transaction, call: Call, request: pb.Request,
     return await _columns(transaction, call, request, parameters)
 
 
-def _compiled(statement: ast.Statement, parameters: Parameters, call: Call) -> tuple[Any, pb.Request]:
+def _compiled(
+    statement: ast.Statement, parameters: Parameters, call: Call, *, shortens: bool
+) -> tuple[Any, pb.Request]:
     """Return the part of a statement that can be planned, and its request with a mark for each parameter."""
     count = max([one.name + 1 for one in found(statement, ast.Param) if isinstance(one.name, int)], default=0)
     parameters.types += [None] * (count - len(parameters.types))
@@ -152,6 +168,8 @@ def _compiled(statement: ast.Statement, parameters: Parameters, call: Call) -> t
     while (part := getattr(inner, "statement", None) or getattr(inner, "query", None)) is not None:
         inner = part
     plain = _without_operands(inner, parameters) if count else inner
+    if shortens:
+        plain = replaced(plain, ast.In, partial(_shortened, parameters.types))
     if isinstance(plain, ast.Watch | ast.Restore | ast.PurgeRows) and plain.namespace is not None and count:
         inner, plain = None, ast.Delete(plain.namespace, plain.where)
     if isinstance(plain, ast.RestoreRevision) and plain.where is not None and count:
@@ -165,6 +183,20 @@ def _compiled(statement: ast.Statement, parameters: Parameters, call: Call) -> t
     marks = compiler.Parameters(range(MARK, MARK + count))
     marks.dialect = POSTGRES
     return inner, pb.Request() if plain is None else compiler.compile_statement(plain, marks)
+
+
+def _shortened(types: Sequence[SqlType | None], test: ast.In) -> ast.In:
+    """Leave out of a list the parameters that have the same types and casts as many earlier ones."""
+    counts = Counter[object]()
+    kept = []
+    for item in test.items:
+        cast, operand = (item.type, item.operand) if isinstance(item, ast.Cast) else (None, item)
+        sql = types[operand.name] if isinstance(operand, ast.Param) and isinstance(operand.name, int) else None
+        counts[cast, sql] += 1
+        if sql is None or counts[cast, sql] <= _LIST_MAX:
+            kept.append(item)
+    made: ast.In = changed(test, items=tuple(kept))
+    return made
 
 
 def _without_operands(node: Any, parameters: Parameters, field: str = "") -> Any:

@@ -14,6 +14,7 @@ from kvql_server.statements.read.described import describe
 from kvql_server.transaction import Transaction
 
 from kvql import parser
+from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values.sql_types import named
 from tests.rights.people import add_user
@@ -94,6 +95,19 @@ async def test_hidden_pairs_do_not_show_in_the_types(store: TimedStore) -> None:
     assert await described(ann, "SELECT n, mixed FROM docs") == "-> int8 int8"
     store("""INSERT INTO docs VALUES ('c', {"n": "hidden"})""")
     assert await described(ann, "SELECT n, mixed FROM docs") == "-> int8 int8"
+
+
+def test_a_long_list_with_given_types_keeps_its_rare_items_and_the_places_of_errors(store: TimedStore) -> None:
+    given = ["int2", "int4"] * 100
+    items = ", ".join(["?::integer"] * 200)
+    found = step(described(store.first, f"SELECT day FROM t WHERE id IN ({items}, ?) AND day = ?", *given))
+    assert found == " ".join([*given, "int4 date -> date"])
+    places = []
+    for types in (given, []):
+        with pytest.raises(Error, match="absent") as caught:
+            step(described(store.first, f"SELECT day FROM t WHERE id IN ({items}) AND absent", *types))
+        places.append(caught.value.item)
+    assert places[0] == places[1] > 400
 
 
 def test_each_open_parameter_of_a_long_list_gets_its_type(store: TimedStore) -> None:
