@@ -14,7 +14,7 @@ from kvql.errors import Error
 from kvql.names import CLOCKS, exact, short
 from kvql.result import WarningNotice
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import INTEGER_MAX
+from kvql.values import INTEGER_MAX, sql_types
 from kvql_server.request import expiry
 from kvql_server.sql.costing import count_steps, expressions_of, starts, total_steps, uses
 from kvql_server.sql.expressions import encoding
@@ -257,7 +257,14 @@ class ClauseBinder:
             raise malformed("a grouping set has an unknown key")
         if not all(sets):
             self._nest.number = None
-        return [{keys[at].identity for at in one} for one in sets]
+        if not sets or not self._context.dialect.resolves_overloads:
+            return [{keys[at].identity for at in one} for one in sets]
+        # for PostgreSQL, a column and its cast to its own type are one key
+        meant = [_without_idle_cast(key).identity for key in keys]
+        spellings: dict[int, set[int]] = {}
+        for identity, key in zip(meant, keys, strict=True):
+            spellings.setdefault(identity, set()).add(key.identity)
+        return [{identity for at in one for identity in spellings[meant[at]]} for one in sets]
 
     def _bounds(self) -> list[Node]:
         """Return LIMIT and OFFSET if only the rows tell where the result ends. Otherwise put them into the command."""
@@ -532,6 +539,15 @@ class ClauseBinder:
                 errors.INVALID_REFERENCE, message, item=base + count_steps(expression), part=pb.PART_STEP
             )
         return [whole_rows.as_record(nodes, node) if self._context.dialect.has_records else node]
+
+
+def _without_idle_cast(node: Node) -> Node:
+    """Return the column of a cast that gives it the type that it has. Return any other node as it is."""
+    if node.op != pb.OP_CAST or len(node.children) != 1 or (column := node.children[0].reference) is None:
+        return node
+    own = (column.slot.type if column.columns is None else column.found.type).sql
+    is_idle = own is not None and not own.arguments and own == sql_types.find(node.name)
+    return node.children[0] if is_idle else node
 
 
 def _check(command: pb.SelectCommand) -> None:

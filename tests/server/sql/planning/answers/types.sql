@@ -75,3 +75,4 @@ SELECT jsonb_object_agg(x, x)::text, jsonb_build_object(1e7::real, 1)::text FROM
 SELECT (ARRAY[i + 1.5, i::float8]::int[])::text, (ARRAY[date '2024-01-01', timestamp '2024-01-01']::text[])[1] FROM sized -- {3,1}|2024-01-01
 SELECT (ARRAY[[i * 9007199254740993, 1::float8]]::numeric[])::text FROM sized -- {{9007199254740993,1}}
 SELECT (i * 33554448)::real::int, 5e18::real::bigint FROM sized -- 33554448|4999999990253223936
+SELECT grouping(i::int, i), grouping(i::bigint) FROM sized GROUP BY GROUPING SETS ((i::int, i::bigint), (i)) ORDER BY 2 -- 0|0;0|1
