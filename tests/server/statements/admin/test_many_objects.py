@@ -26,7 +26,7 @@ def changes(count: int) -> list[str]:
         "DROP SCHEMA z CASCADE PURGE",
         "CREATE TABLE w (id int); ALTER TABLE w " + each("ADD c{n} int", count, ","),
         "ALTER TABLE w " + each("ALTER c{n} SET DEFAULT 1, ALTER c{n} SET NOT NULL", count, ","),
-        "ALTER TABLE w " + each("DROP c{n}", count, ","),
+        "CREATE VIEW v AS SELECT id FROM w; ALTER TABLE w " + each("DROP c{n}", count, ","),
     ]
 
 
@@ -123,6 +123,31 @@ def test_a_series_of_actions_has_the_result_of_single_ones(monkeypatch, seed):
     expected = _after(statement)
     monkeypatch.setattr(many_columns, "MANY", 1)
     assert _after(statement) == expected, statement
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("drops", ["c, DROP e, DROP f", "a, DROP c", "c, DROP d CASCADE, DROP a", "f, DROP b CASCADE"])
+def test_views_follow_a_series_of_drops_as_they_follow_single_ones(monkeypatch, drops):
+    def after():
+        with kvql.connect(":memory:", autocommit=True) as connection:
+            connection.executescript("""CREATE TABLE t (a int, old int, c int, d int, e int);
+                INSERT INTO t VALUES (1, 2, 3, 4, 5); CREATE TABLE u (f int); INSERT INTO u VALUES (7);
+                CREATE VIEW v AS SELECT a, old FROM t; CREATE VIEW w AS SELECT d, f FROM t, u;
+                ALTER TABLE t RENAME old TO b; ALTER TABLE t ADD f int""")
+            seen = []
+            for text in (f"ALTER TABLE t DROP {drops}", "ALTER TABLE t ADD f int", "RESTORE REVISION {}"):
+                for one in (text, "SELECT * FROM t", "SELECT * FROM v", "SELECT * FROM w", "SHOW CREATE VIEW w"):
+                    [last] = connection.execute("SHOW HISTORY LIMIT 1")
+                    try:
+                        cursor = connection.execute(one.format(last[0]))
+                        seen += cursor.fetchall() if one is not text else []
+                    except kvql.Error as e:
+                        seen.append(e.message)
+            return seen
+
+    expected = after()
+    monkeypatch.setattr(many_columns, "MANY", 1)
+    assert after() == expected
 
 
 def test_show_history_does_not_read_tables_whose_commits_are_older(monkeypatch):

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Field, Namespace, formula_in
 from kvql_server.sql.expressions import Scope
-from kvql_server.statements.admin.tables import column_changes, columns, fields, formulas, rows, sequences
+from kvql_server.statements.admin.tables import column_changes, columns, fields, formulas, rows, sequences, views
 from kvql_server.statements.admin.tables.schema import Schema
 
 MANY = 8
@@ -60,7 +60,7 @@ async def _change(schema: Schema, table: str, record: Namespace, actions: Sequen
         if action.action in (_DO.DROP_COLUMN, _DO.DROP_NOT_NULL) and field.name in needed:
             break
         if action.action == _DO.DROP_COLUMN:
-            if record.readers or len(current) == 1:
+            if len(current) == 1:
                 break
             del current[field.name]
         elif action.action == _DO.SET_NOT_NULL:
@@ -73,6 +73,11 @@ async def _change(schema: Schema, table: str, record: Namespace, actions: Sequen
         else:
             current[field.name] = await _changed(schema, field, action)
         count += 1
+    dropped = [field.name for field in record.fields if field.name not in current]
+    if dropped and record.readers:
+        if await views.reading(schema, table, *dropped):
+            return 0
+        await views.remove_field(schema, table, *dropped)
     if count:
         await schema.change(table, fields=tuple(current.values()))
         await column_changes.follow(schema, table, record.fields)

@@ -21,7 +21,7 @@ from kvql_server.request.context import Call
 from kvql_server.sql.expressions import encoding
 from kvql_server.statements import formats
 from kvql_server.statements.admin import dropped, options
-from kvql_server.statements.admin.tables.schema import INVALID_DEFINITION, VIEW, Schema, kind_of, without, wrong_kind
+from kvql_server.statements.admin.tables.schema import INVALID_DEFINITION, VIEW, Schema, kind_of, wrong_kind
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
@@ -237,15 +237,16 @@ async def follow_columns(schema: Schema, table: str, before: Sequence[Field]) ->
         schema.put(name, record.with_query(followed))
 
 
-async def remove_field(schema: Schema, table: str, column: str) -> None:
-    """Remove a column from the record of its table, and from what the views see of it."""
+async def remove_field(schema: Schema, table: str, *columns: str) -> None:
+    """Remove columns from the record of their table, and from what the views see of it."""
     record = await schema.get(table)
-    schema.put(table, replace(record, fields=without(record.fields, column)))
+    removed = set(columns)
+    schema.put(table, replace(record, fields=tuple([one for one in record.fields if one.name not in removed])))
     await follow_columns(schema, table, record.fields)
 
 
-async def reading(schema: Schema, table: str, column: str) -> list[str]:
-    """Return the views that read a column: those that cannot be planned without it.
+async def reading(schema: Schema, table: str, *columns: str) -> list[str]:
+    """Return the views that read one of these columns: those that cannot be planned without them.
 
     A view also counts if one of its names would mean something else, such as an outer column."""
     record = await schema.get(table)
@@ -253,7 +254,7 @@ async def reading(schema: Schema, table: str, column: str) -> list[str]:
         return list(record.readers)
     earlier = await meanings(schema, table)
     before = {name: await schema.get(name) for name in (table, *record.readers)}
-    await remove_field(schema, table, column)
+    await remove_field(schema, table, *columns)
     await schema.change(table, indexes=tuple([one for one in record.indexes if not one.condition]), keyed=False)
     later = await meanings(schema, table)
     for name, one in before.items():
