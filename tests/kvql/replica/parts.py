@@ -14,9 +14,11 @@ import kvql
 from tests.servers import ADMIN, BIN, PASSWORDS, Server, wait_until
 
 
-def opened(server: Server, namespace: str, user: str = ADMIN, *, port: int = 0, **options: Any) -> kvql.Store:
+def opened(
+    server: Server, namespace: str, user: str = ADMIN, *, host: str = "localhost", port: int = 0, **options: Any
+) -> kvql.Store:
     options = {"replica": True, "password": PASSWORDS.get(user), **options}
-    return kvql.open(f"kvql://{user}@localhost:{port or server.port}/{namespace}", ca=server.ca, **options)
+    return kvql.open(f"kvql://{user}@{host}:{port or server.port}/{namespace}", ca=server.ca, **options)
 
 
 def outcome(read: Callable[[], Any]) -> str:

@@ -13,6 +13,7 @@ import sys
 import time
 import warnings
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -257,9 +258,11 @@ def test_a_dropped_user(own: Server, admin: Any, warned: list[Any]) -> None:
 
 def test_a_dropped_user_with_many_workers(own: Server, admin: Any, warned: list[Any]) -> None:
     admin.executescript("CREATE USER bob PASSWORD 'a long password'; GRANT READ ON NAMESPACE shop TO bob")
-    with opened(own, "shop", "bob", password="a long password") as store:
+    # failures count for each address, and gRPC goes on to the other address of localhost if the first one is slow
+    as_bob = partial(opened, own, "shop", "bob", host="127.0.0.1")
+    with as_bob(password="a long password") as store:
         for _ in range(Throttle.PER_NAME.at_once):  # the other workers have used up the attempts
-            assert outcome(lambda: opened(own, "shop", "bob", password="the old password")).endswith("28P01")
+            assert outcome(lambda: as_bob(password="the old password")).endswith("28P01")
         admin.execute("DROP USER bob")
         wait_for_error(store, "53400")
         assert store._replica._copy.pairs == {}
