@@ -176,6 +176,11 @@ def _any_case(case: Case, difference: Difference) -> bool:
     return is_unknown and "name in another case" in tree.labels(case.sql)
 
 
+def _metadata(case: Case, difference: Difference) -> bool:
+    """The table has the alias ``key``, and no longer has a column ``version``."""
+    return difference.expected.message == "column key.version does not exist" and not difference.found.error
+
+
 UNIQUE_AT_END: Final = Entry("11.3", "Uniqueness is checked after the statement", lambda case, difference: False)
 """The answers alone cannot show this difference, so the runner asks PostgreSQL again."""
 ENTRIES: Final = (
@@ -189,6 +194,7 @@ ENTRIES: Final = (
     Entry("12.7", "an array of JSON has one dimension", _one_dimension),
     Entry("12.7", "No time is before the year 1", _first_year),
     Entry("12.7", "stay right for huge numbers", _overflow_in_postgres),
+    Entry("4.372", "`key.version` and its relatives stay the pair's", _metadata),
     Entry("4.73", "Names of declared fields can be written in any case", _any_case),
 )
 
