@@ -80,14 +80,14 @@ def choosing(builder: Builder, choose: Callable[..., Any], items: Sequence[Item]
     if record is None or (convert := record.sortable) is None:
         return choose
     builder.needs_rows = True
-    if record.equal_item is not None and not builder.rules.dialect.folds_intervals:
+    if builder.rules.dialect.resolves_overloads and (record.equal_item or record.category in "AP"):
         return partial(_first_chosen, choose, convert, record.equal_item)
     return lambda *values: record.restored(choose(*map(convert, values)))
 
 
-def _first_chosen(choose: Callable[..., Any], convert: Conversion, equal_form: Conversion, *values: Any) -> Any:
+def _first_chosen(choose: Callable[..., Any], convert: Conversion, equal_form: Conversion | None, *values: Any) -> Any:
     """Choose the first of equal values that have different spellings, as PostgreSQL does."""
-    forms = [convert(equal_form(value)) for value in values]
+    forms = [convert(value if equal_form is None else equal_form(value)) for value in values]
     return values[forms.index(choose(*forms))]
 
 

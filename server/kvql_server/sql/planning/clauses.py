@@ -543,11 +543,13 @@ class ClauseBinder:
 
 def _without_idle_cast(node: Node) -> Node:
     """Return the column of a cast that gives it the type that it has. Return any other node as it is."""
-    if node.op != pb.OP_CAST or len(node.children) != 1 or (column := node.children[0].reference) is None:
+    if node.op != pb.OP_CAST or (column := node.children[0].reference) is None:
         return node
     own = (column.slot.type if column.columns is None else column.found.type).sql
-    is_idle = own is not None and not own.arguments and own == sql_types.find(node.name)
-    return node.children[0] if is_idle else node
+    wanted = sql_types.find(node.name)
+    if own is None or wanted is None or own.name != wanted.name:
+        return node
+    return node.children[0] if own.arguments == tuple([one.value for one in node.children[1:]]) else node
 
 
 def _check(command: pb.SelectCommand) -> None:

@@ -110,3 +110,8 @@ def test_an_index_on_the_text_of_bytes_serves_only_their_usual_spelling(con):
     with con.transaction():
         con.execute("SET LOCAL bytea_output = 'escape'")
         assert firsts(con, "SELECT count(*) FROM docs WHERE x::text = 'a'") == [1]
+
+
+def test_in_takes_the_json_of_a_subquery_as_a_field(con):
+    text = "SELECT n FROM (VALUES (1), (2)) v (n) WHERE n IN (SELECT jsonb_array_elements('[2, 3]'))"
+    assert firsts(con, text) == [2]

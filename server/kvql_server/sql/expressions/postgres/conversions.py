@@ -362,6 +362,8 @@ def as_plain(builder: Builder, item: Item) -> Item:
         return item
     if item.known is not None:
         return builder.known(builder.constants.derive(json_scalars.without_null, item.known))
+    if not (item.code or item.parts):  # a column of a subquery has only a type
+        return replace(item, type=FIELD_TYPE)
     builder.settle(item)
     code = f"{builder.bind(json_scalars.without_null)}({item.code})"
     return replace(item, code=code, depth=item.depth + 1, type=FIELD_TYPE, parts=[])
