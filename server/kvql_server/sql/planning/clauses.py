@@ -549,6 +549,8 @@ def _without_idle_cast(node: Node) -> Node:
     wanted = sql_types.find(node.name)
     if own is None or wanted is None or own.name != wanted.name:
         return node
+    if "bpchar" in own.name and not own.arguments and "bpchar" not in node.name:
+        return node  # ``char`` means ``char(1)``
     return node.children[0] if own.arguments == tuple([one.value for one in node.children[1:]]) else node
 
 
