@@ -9,7 +9,7 @@ import pytest
 
 pytestmark = [
     pytest.mark.long,
-    pytest.mark.timeout(600),
+    pytest.mark.timeout(400),
     pytest.mark.sampled(2),
     pytest.mark.parametrize("plugin", ["with_columns", "with_indexes"]),
 ]
