@@ -92,6 +92,8 @@ def _has_own_name(node: ast.Expression | None) -> bool:
     """Return whether PostgreSQL prefers the name of an expression to that of a cast or a CASE around it."""
     while isinstance(node, ast.Index | ast.Cast | ast.Case):
         node = node.otherwise if isinstance(node, ast.Case) else node.operand
+    if isinstance(node, ast.Call) and node.name == "array_slice" and len(node.arguments) == 3:
+        return _has_own_name(node.arguments[0])
     return isinstance(node, ast.Subquery) or (node is not None and column_name(ast.Item(node), POSTGRES) != "?column?")
 
 

@@ -530,7 +530,7 @@ def _object(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain)
 
 
 def _as_json_number(number: float) -> int | float:
-    return int(number) if number.is_integer() and abs(number) < 1e15 else number
+    return int(number) if number.is_integer() and abs(number) < 1e16 else number
 
 
 _RULES: Final[dict[int, Callable[[Any, pb.Step, list[Item], Plain], Item]]] = {
