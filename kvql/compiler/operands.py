@@ -10,7 +10,7 @@ from kvql.compiler.expressions import compile_expression, constant_array
 from kvql.compiler.parameters import Parameters, encodable, text_of
 from kvql.dialects import KVQL, POSTGRES, Dialect
 from kvql.full_names import parts_in
-from kvql.node import changed
+from kvql.node import changed, found
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, from_python, type_of
 
@@ -85,7 +85,11 @@ def _first_name(select: ast.Select, dialect: Dialect) -> str:
     while dialect.names_columns_internally and isinstance(select.source, ast.Combined):
         select = select.source.first
     first = select.items[0]
-    return "?column?" if isinstance(first.expression, ast.Star) else column_name(first, dialect)
+    name = "?column?" if isinstance(first.expression, ast.Star) else column_name(first, dialect)
+    if name.startswith("key.") and first.alias is None and dialect.prefers_sources:
+        has_source = any(one.text == "key" for one in found(select.source, ast.Name))
+        return name.removeprefix("key.") if has_source else name
+    return name
 
 
 def _has_own_name(node: ast.Expression | None) -> bool:

@@ -415,7 +415,7 @@ class ClauseBinder:
         own = projection.name.removeprefix("key.")
         if own == projection.name or projection.aliased or not self._context.dialect.prefers_sources:
             return projection.name
-        member = self._names.member("key")
+        member = self._names.nearest_member("key")
         return own if member is not None and member.lists(own) else projection.name
 
     def _position(self, expression: pb.Expression, base: int, clause: str) -> Node | None:

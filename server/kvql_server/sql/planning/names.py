@@ -615,6 +615,10 @@ class Names:
             found = [one for one in self.members if own_name(one.name).lower() == name.lower()]
         return found[0] if found else None
 
+    def nearest_member(self, name: str) -> Member | None:
+        """Do the same as ``member``, but also search the queries around this one."""
+        return next(filter(None, [level.member(name) for level in self._levels()]), None)
+
     def _by_source(self, parts: Sequence[str]) -> Node | None:
         """Return the column if the name begins with that of a source."""
         member = None if parts[0].lower() in RESERVED else self.member(parts[0])

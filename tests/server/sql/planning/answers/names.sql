@@ -48,3 +48,5 @@ ALTER TABLE lone RENAME key TO k; SELECT * FROM beside -- 7|1|2
 
 UPDATE lone SET k = (t IS NOT NULL)::int FROM team t WHERE t.id = 3 RETURNING k, t IS NULL, t IS NOT NULL -- 0|f|f
 DELETE FROM lone USING team a, (SELECT 1 AS x, 'a'::text AS y) b WHERE a.id = 1 RETURNING a = b, a <> b -- t|f
+SELECT x.version FROM (VALUES (4)) key (version), LATERAL (SELECT key.version FROM pair) x -- 4
+SELECT x.version FROM (SELECT (SELECT key.version FROM (VALUES (4)) key (version))) x -- 4
