@@ -148,8 +148,8 @@ class Runner:
             self._shrink_statement(finding)
             if self._is_intended(finding.case, finding.difference):
                 return Verdict.INTENDED
-            if difference.expected.error == "23505" and self._is_unique_at_end(case):
-                self.results.intended[intended.UNIQUE_AT_END] += 1
+            if entry := self._proven_entry(case, difference):
+                self.results.intended[entry] += 1
                 return Verdict.INTENDED
             # PostgreSQL checks keys and cascades row by row, so its verdict can depend on their order
             may_vary = difference.verdict is Verdict.SILENT or difference.aspect.startswith(("23503", "23505"))
@@ -259,6 +259,24 @@ class Runner:
         else:
             finding.history = shrink.script(finding.history, still_differs, 30)
 
+    def _proven_entry(self, case: Case, difference: Difference) -> intended.Entry | None:
+        """Return the intended difference that other statements on PostgreSQL show to be the cause."""
+        if difference.expected.error == "23505" and self._is_unique_at_end(case):
+            return intended.UNIQUE_AT_END
+        if difference.aspect.startswith("23503 insert") and self._is_checked_again(case, difference):
+            return intended.UNCHANGED_KEY
+        return None
+
+    def _is_checked_again(self, case: Case, difference: Difference) -> bool:
+        """Return whether PostgreSQL refuses a later execution only inside one transaction, beside a NOT VALID key."""
+        is_later = case.is_undone and difference.where not in ("", "execution 1")
+        if not is_later or not any(re.search("FOREIGN KEY.*NOT VALID", str(one.sql)) for one in self._history):
+            return False
+        self._refresh()
+        self._is_stale = True
+        apart = replace(case, is_undone=False)
+        return compare.difference(apart, self.theirs.run(apart), self.ours.run(apart)) is None
+
     def _is_unique_at_end(self, case: Case) -> bool:
         """Return whether PostgreSQL has KVQL's outcome if it checks no unique index, and its rows then satisfy all."""
         if case.executions > 1 or "; " in str(case.sql):
@@ -275,12 +293,23 @@ class Runner:
         return is_unique and compare.difference(case, expected, self.ours.run(case)) is None
 
     def _is_undecided(self, finding: Finding) -> bool:
+        if _has_lost_sort_key(finding):
+            return True
         if self.mirror is None or not re.search(r"\b(FROM|UPDATE)\b", str(finding.case.sql)):
             return False
         self._refresh()
         _fill([self.mirror], self._history)
         case = replace(finding.case, is_undone=finding.case.changes)
         return compare.difference(case, self.theirs.run(case), self.mirror.run(case)) is not None
+
+
+def _has_lost_sort_key(finding: Finding) -> bool:
+    """Return whether a shrunk query differs only in its order, and only with an ``=`` in WHERE. PostgreSQL 15 then
+    takes the column for a constant and does not sort by it, although a grouping set makes it NULL."""
+    expected, found = finding.difference.expected, finding.difference.found
+    has_pattern = re.search(r" WHERE .*( = | IN ).* GROUP BY (ROLLUP|CUBE|GROUPING SETS)", str(finding.case.sql))
+    is_order = finding.difference.aspect == "rows" and Counter(expected.rows) == Counter(found.rows)
+    return bool(has_pattern) and is_order
 
 
 def _fill(sides: Sequence[Side], history: Sequence[Case]) -> bool:
