@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from kvql.v1 import kvql_pb2 as pb
+from kvql_server.sql.expressions.items import DISTINCT
 from kvql_server.sql.expressions.trees import Node, Nodes
 from kvql_server.sql.expressions.weights import COMPARISONS
 
@@ -42,5 +43,11 @@ def take_apart(nodes: Nodes, node: Node, written: Sequence[Node]) -> None:
     elif node.op == pb.OP_IS_NULL and rows[0] is not None:
         node.children = [nodes.operator(pb.OP_IS_NULL, [one], flags=node.step.flags) for one in rows[0].columns]
         node.step = pb.Step(op=pb.OP_AND, arity=len(node.children))
-    elif node.op in _COMPARING and all(rows):
+    elif (node.op in _COMPARING and all(rows)) or _finds_equal_rows(node):
         node.children = [as_record(nodes, child) for child in node.children]
+
+
+def _finds_equal_rows(node: Node) -> bool:
+    """Return whether a node only tells its operands apart. An object has the same member for NULL and JSON's null."""
+    counts_distinct = node.op == pb.OP_CALL and node.name.lower() == "count" and bool(node.step.flags & DISTINCT)
+    return counts_distinct or node.op == pb.OP_WINDOW

@@ -49,3 +49,5 @@ SELECT least('{b,B}', a)::text, greatest(a, '{"b     "}')::text, concat(greatest
 SELECT (c || v)::text, array_prepend(c, v)::text, ARRAY[[(c)], [(a[1])]]::text FROM codes -- {"b ",x}|{"b ",x}|{{"b "},{"b  "}}
 SELECT id FROM (VALUES (1, interval '1 day'), (2, '24 hours')) t (id, i) ORDER BY ROW(ARRAY[i], id) -- 1;2
 SELECT CASE n + 0 WHEN 9007199254740992 THEN 'a' WHEN 0.5::float8 THEN 'b' ELSE 'c' END FROM codes -- c
+SELECT count(DISTINCT s) FROM (VALUES (NULL::jsonb), ('null')) s (a) -- 2
+SELECT count(*) OVER (PARTITION BY s) FROM (VALUES (NULL::jsonb), ('null')) s (a) -- 1;1
