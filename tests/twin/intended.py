@@ -162,8 +162,11 @@ def _overflow_in_postgres(case: Case, difference: Difference) -> bool:
             return has_long_bound and theirs.isdigit() and str(int(theirs) - 1) == ours
         if "to_char(int4, text)" in labels:
             is_scaled = any("V" in text for text in texts)
-            return is_scaled and "#" in ours and not texts.isdisjoint(("2147483647", "-2147483648"))
-        return "-(inet, int8)" in labels and "-9223372036854775808" in texts and ":" in theirs
+            has_limit = not texts.isdisjoint(("2147483647", "-2147483648"))
+            # ten times a limit wraps round to 0 or -10, which shows that a column has such a value
+            has_wrapped = re.fullmatch(r"0+|0*10", re.sub(r"\D", "", theirs)) is not None
+            return is_scaled and "#" in ours and (has_limit or has_wrapped)
+        return "-(inet, int8)" in labels and ":8000:" in theirs and ":8000:" in ours
 
     theirs, ours = ([cell for row in one.rows for cell in row] for one in (difference.expected, difference.found))
     if len(theirs) != len(ours):
