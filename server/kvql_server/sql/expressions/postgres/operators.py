@@ -152,6 +152,9 @@ def _cast_items(builder: Builder, items: Sequence[Item], sql: SqlType) -> Item:
     step = pb.Step(op=pb.OP_JSON_ARRAY, flags=AS_WRITTEN)
     has_rows = any(sql_of(item).element for item in items)
     wanted = sql if has_rows else sql.element or sql
+    for item in items:
+        if item.known is not None:
+            builder.variable(item.known)  # a constant array has freed the variables of its items
     each = [_written_cast(builder, trimmed(builder, item), wanted) for item in items]
 
     def plain(operands: list[Item]) -> Item:
