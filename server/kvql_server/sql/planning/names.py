@@ -146,6 +146,11 @@ class Member(ABC):
         """Return whether a name is a column, or a field of some document."""
 
 
+def _is_other_table(member: Member) -> bool:
+    """Return whether a source is a table under the alias of another name."""
+    return isinstance(member, Pairs) and bool(member.table.alias) and member.table.namespace != member.name
+
+
 def _numbered(columns: Sequence[Named]) -> list[Named]:
     left = Counter([name for name, _ in columns])
     out = []
@@ -545,7 +550,7 @@ class Names:
         name = exact(part)
         levels = [[one for one in level.members if own_name(one.name) == name] for level in self._levels()]
         inner, *outer_levels = [members for members in levels if members] or [[]]
-        outer = [one for members in outer_levels for one in members if one.name == name]
+        outer = [one for members in outer_levels for one in members if one.name == name and not _is_other_table(one)]
         inner_tables = {one.table.namespace for one in inner if isinstance(one, Pairs)}
         outer_tables = {one.table.namespace for one in outer if isinstance(one, Pairs)}
         # in a view, a renamed table still has its old name

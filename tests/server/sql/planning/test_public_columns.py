@@ -34,6 +34,7 @@ def test_a_hidden_table_is_refused(store, inner):
         ("SELECT 1 FROM s.t WHERE EXISTS (SELECT 1 FROM public.t WHERE s.t.id < public.t.id)", 1),
         ("SELECT 1 FROM t WHERE EXISTS (SELECT 1 FROM s.t, t WHERE s.t.id = public.t.id)", 2),
         ("SELECT 1 FROM v WHERE EXISTS (SELECT 1 FROM v WHERE public.v.id = 1)", 1),
+        ("SELECT (SELECT public.v.id FROM public.v) FROM t AS v", 2),
         ("CREATE VIEW w AS SELECT (SELECT max(public.t.id) FROM t) FROM t; ALTER TABLE t RENAME TO u; TABLE w", 2),
     ],
 )
