@@ -35,6 +35,8 @@ from kvql_server.sql.operators.subqueries import Subquery
 from kvql_server.sql.planning import long_lists, whole_rows
 from kvql_server.sql.planning.names import Names
 
+_MARKED_MAX: Final = 30
+"""The number of items of IN that have a bit in the argument of its step."""
 _SIGNS: Final[dict[int, Any]] = {pb.OP_ADD: pb.OP_PLUS, pb.OP_SUBTRACT: pb.OP_NEGATE}
 _READ_NUMBERS: Final = ("currval", "lastval")
 _ALL: Final = Node(pb.Step())
@@ -196,6 +198,7 @@ class Binder:
         elif step.op == pb.OP_IN and self.parameter is not None:
             long_lists.shorten(node, self._typed_parameters)
         elif step.op == pb.OP_IN and self._builder.rules.dialect.resolves_overloads:
+            _mark_rowless_items(node)
             long_lists.to_array(self._nodes, node)
         elif step.op == pb.OP_CALL:
             node.kind = _kind(node, takes_numbers=self._takes_numbers)
@@ -209,6 +212,17 @@ class Binder:
         if is_membership and rows.value.variants is not None and column.reference is not None and column.slots:
             rows.value.sought = column
             rows.identity = self._nodes.of_both(rows, column)
+
+
+def _mark_rowless_items(node: Node) -> None:
+    """Set a bit in the argument of IN for each computed item that reads no column of this query, such as ``count(*)``
+    or an outer column. PostgreSQL treats it like a constant."""
+    bits = 0
+    for at, item in enumerate(node.children[1 : 1 + _MARKED_MAX]):
+        if (item.slots or item.contains) and all(slot.origin is not None for slot in item.slots):
+            bits |= 1 << at
+    if bits and len(node.children) > 2:
+        node.step = pb.Step(op=pb.OP_IN, arity=node.step.arity, flags=node.step.flags, argument=bits)
 
 
 def _check_places(parent: int, operands: Sequence[Node]) -> None:

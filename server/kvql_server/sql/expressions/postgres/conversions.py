@@ -153,6 +153,21 @@ def with_typed_constants(builder: Builder, operands: Sequence[Item], *, is_list:
     return [subject, *others]
 
 
+def with_rowless_items_alike(builder: Builder, operands: list[Item], bits: int) -> list[Item]:
+    """Give one type to the constants of IN and to the items that ``bits`` marks, as PostgreSQL does."""
+    subject, *items = operands
+    places = [at for at, item in enumerate(items) if item.is_constant or bits >> at & 1]
+    listed = [subject, *[items[at] for at in places]]
+    sql = common(listed)
+    names = {sql_of(item).name for item in listed}
+    if len(places) < 2 or sql.category not in "NS" or names.isdisjoint(("float4", "float8", "bpchar")):
+        return operands  # no other cast changes which values are equal
+    for at in places:
+        is_rounded = sql.stored is Type.FLOAT and sql_of(items[at]).stored is Type.INTEGER
+        items[at] = cast(builder, items[at], sql) if is_rounded else _listed(builder, items[at], sql)
+    return [subject, *items]
+
+
 def _listed(builder: Builder, constant: Item, sql: SqlType) -> Item:
     item = placed(builder, constant, sql)
     return marked(item, sql) if (sql_of(item).name, sql.name) == ("bpchar", "varchar") else item

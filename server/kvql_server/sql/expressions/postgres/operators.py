@@ -66,6 +66,7 @@ from kvql_server.sql.expressions.postgres.conversions import (
     sql_of,
     trimmed,
     typed_null,
+    with_rowless_items_alike,
     with_typed_constants,
 )
 
@@ -205,6 +206,8 @@ def _compared(builder: Builder, operands: list[Item], sign: str = "=", *, is_lis
 
 def _comparison(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
     is_list = step.op == pb.OP_IN
+    if is_list and step.argument:
+        operands = with_rowless_items_alike(builder, operands, step.argument)
     if not _needs_two_forms(builder, operands, is_list=is_list):
         return plain(_compared(builder, operands, _COMPARISONS[step.op], is_list=is_list))
     subject, *others = with_typed_constants(builder, operands, is_list=is_list)
