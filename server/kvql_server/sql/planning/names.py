@@ -493,7 +493,7 @@ class Names:
     def _has_members(self, word: str) -> bool:
         """Return whether ``key`` or ``value`` can be a document or a JSON column."""
         members = [one for level in self._levels() for one in level.members]
-        return any(one.has_documents or (one.lists(word) and Type.JSON in one.type_of(word).stored) for one in members)
+        return any(one.has_documents or (one.lists(word) and _can_have_fields(one.type_of(word))) for one in members)
 
     def _exact_column(self, parts: Sequence[str]) -> Node | None:
         name = exact(parts[0])
@@ -533,7 +533,7 @@ class Names:
                 message = f"{short('.'.join(parts))} means a field of the column {first}, not a column of the source"
                 note(self.nest.outer.context.builder, message, f"give the source another name: {first} AS other")
             return None
-        if not has_members and self._dialect.prefers_sources and all(one.declared for one in types):
+        if self._dialect.prefers_sources and all(one.declared and not _can_have_fields(one) for one in types):
             self._check_source(parts)
             raise missing_source(exact(first))
         return None
@@ -709,6 +709,11 @@ class Names:
                 return [(name, self.nest.imported(level.nest, node)) for name, node in member.star()]
         renamed = {one.table.namespace: one.name for one in self.members if isinstance(one, Pairs)}
         raise Scope(renamed=renamed).unread(qualifier, [member.name for member in self.members])
+
+
+def _can_have_fields(column: OperandType) -> bool:
+    is_array = column.sql is not None and column.sql.element is not None
+    return Type.JSON in column.stored and not is_array
 
 
 def _ambiguous(parts: Sequence[str], owners: Sequence[Member]) -> Error:

@@ -50,3 +50,7 @@ UPDATE lone SET k = (t IS NOT NULL)::int FROM team t WHERE t.id = 3 RETURNING k,
 DELETE FROM lone USING team a, (SELECT 1 AS x, 'a'::text AS y) b WHERE a.id = 1 RETURNING a = b, a <> b -- t|f
 SELECT x.version FROM (VALUES (4)) key (version), LATERAL (SELECT key.version FROM pair) x -- 4
 SELECT x.version FROM (SELECT (SELECT key.version FROM (VALUES (4)) key (version))) x -- 4
+
+CREATE TABLE lists (id int, value int[], tags text[])
+SELECT value.absent FROM lists AS value -- 42703
+DELETE FROM lists WHERE tags.id IS NULL -- 42P01
