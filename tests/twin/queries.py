@@ -9,7 +9,7 @@ from kvql.functions import Kind
 from tests.twin.aggregates import DIRECTIONS, Aggregates
 from tests.twin.expressions import COMPARISONS, Expressions, label_of
 from tests.twin.model import ALIASES, COLUMN_NAMES, Column, Dice, Scope, Source, Table
-from tests.twin.tree import Sql, Trait, joined, labels, listed, optional, rewritten, sql
+from tests.twin.tree import Sql, Trait, joined, labels, listed, optional, rewritten, sql, traits
 from tests.twin.vocabulary import FAMILIES, family, is_ordered, narrower
 
 _JOINS: Final = ("JOIN", "JOIN", "INNER JOIN", "LEFT JOIN", "LEFT JOIN", "LEFT OUTER JOIN", "RIGHT JOIN", "FULL JOIN")
@@ -147,8 +147,8 @@ class Queries:
             dice.pick((" LIMIT ALL", " LIMIT NULL", " LIMIT (SELECT 2)")),
         )
         limit = dice.maybe(0.5 if is_top else 0.9, lambda: optional(dice.pick(limits), label="LIMIT"))
-        traits = Trait.CHOOSES | Trait.ORDERED if is_top else Trait.CHOOSES
-        return optional(" ORDER BY ", order, limit, label="ORDER BY", traits=traits)
+        own = Trait.CHOOSES | Trait.ORDERED if is_top else Trait.CHOOSES
+        return optional(" ORDER BY ", order, limit, label="ORDER BY", traits=own)
 
     def _subquery(self, scope: Scope, types: Sequence[str], is_single: bool) -> Sql:
         self._spend()
@@ -403,7 +403,11 @@ class Queries:
         named: list[Sql] = []
         # grouping sets make rows that no order can tell apart
         if shape == "windows" or (group and group.label == "GROUP BY" and dice.chance(0.15)):
-            preferred = [*preferred, *[self.aggregates.window(scope, named) for _ in range(dice.pick((1, 1, 2)))]]
+            windows = [self.aggregates.window(scope, named) for _ in range(dice.pick((1, 1, 2)))]
+            may_repeat = scope.terms is None and not all(one.key for one in sources)
+            if may_repeat and all(Trait.FIXED in traits(one) for one in windows):
+                del windows[1:]  # two orders can give equal rows their places in different ways
+            preferred = [*preferred, *windows]
         items = self._items(scope, types, preferred)
         window = optional(" WINDOW ", listed(named)) if named else None
         columns, select_list = self._named(items)
