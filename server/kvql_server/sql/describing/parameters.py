@@ -156,7 +156,8 @@ def _wanted(node: Node, operands: Operands) -> Operands:
     if op == pb.OP_INDEX:
         return [JSONB, INT4 if alike and alike.element_oid else TEXT]
     if op == pb.OP_CONCAT:
-        return [alike if alike and alike.stored in (Type.JSON, Type.BYTES) else TEXT] * count
+        has_own_operator = alike and alike.stored in (Type.JSON, Type.BYTES) and alike.name != "json"
+        return [alike if has_own_operator else TEXT] * count
     if op == pb.OP_PLUS:
         return [named("float8")]
     if alike is not None and (op == pb.OP_JSON_ARRAY or (_is_choice(node) and node.name.lower() != "nullif")):

@@ -98,6 +98,8 @@ def test_round_takes_a_parameter_as_a_float(con):
         ("(date '2024-03-01', date '2024-03-05') OVERLAPS (%s, %s)", ["2024-02-01", "2024-02-03 00:00:00"], "false"),
         ("(time '10:00', time '12:00') OVERLAPS (%s, %s)", ["09:00", "09:30"], "false"),
         ("array_replace(%s, %s, 2.0)", ["{1.0,3}", "1"], "{2.0,3}"),
+        ("%s || json '[]'", ["1"], "1[]"),
+        ("%s::bpchar[]", ['{"a "}'], '{"a "}'),
         ("inet '10.0.0.9' << %s", ["10.0.0.0/8"], "true"),
     ],
 )

@@ -11,7 +11,7 @@ from typing import Any, Final
 from kvql import errors
 from kvql.values import Json, Type
 from kvql.values.json_text import is_object
-from kvql.values.sql_types import BY_OID, SqlType
+from kvql.values.sql_types import BY_OID, SQL_TYPES, SqlType
 from kvql.values.texts import shorten
 from kvql_server.sql.expressions.library import arrays
 from kvql_server.sql.expressions.library.environment import Rules
@@ -194,6 +194,8 @@ class Array(DataType):
         return value
 
     def parse_parameter(self, data: bytes) -> Any:
+        if self.element.sql.name == "bpchar" and not self.sql.arguments:
+            return of(SQL_TYPES["text"].array, self.rules).parse_parameter(data)  # the items keep their padding
         return self.element.parse_parameter(data) if self.sql.has_labels else super().parse_parameter(data)
 
     def pack(self, value: Json) -> bytes:
