@@ -13,11 +13,13 @@ from kvql_server.sql.vectors.dictionary import FIRST, Dictionary
 from kvql_server.sql.vectors.kernels import searches
 from kvql_server.sql.vectors.kernels.searches import Texts, pattern_of, search
 
+import kvql
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from tests.server.sql.vectors.test_columns import MANY, without_columns
 from tests.server.sql.vectors.test_columns import store as store
 from tests.server.timed import TimedStore
+from tests.soak import columns
 
 
 @pytest.mark.long
@@ -100,3 +102,12 @@ def test_a_table_records_its_longest_value(store: TimedStore, is_bulk: bool, sou
     if source != "memory":
         store.reopen()
     assert store.engine._store.tables["main"].longest == len(long.text)
+
+
+@pytest.mark.long
+def test_a_text_that_is_too_long_for_a_column_is_contained(tmp_path) -> None:
+    member = Json.dump({"name": "x" * 200})
+    with columns.forced(columns.SMALL), kvql.connect(str(tmp_path), autocommit=True) as con:
+        con.execute("CREATE TABLE t (id int PRIMARY KEY, meta jsonb)")
+        con.execute("INSERT INTO t VALUES (1, ?), (2, '{}')", (member,))
+        assert con.execute("SELECT id FROM t WHERE meta @> ?", (member,)).fetchall() == [(1,)]

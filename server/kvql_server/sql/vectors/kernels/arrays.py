@@ -13,6 +13,7 @@ from kvql_server.engines.columns.frame import as_array
 from kvql_server.engines.columns.growing import Array
 from kvql_server.request.context import Work
 from kvql_server.sql.expressions.library.ordering import json_python
+from kvql_server.sql.vectors import decoding
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.decoding import NESTED, UNREADABLE
 from kvql_server.sql.vectors.dictionary import TRUE
@@ -80,9 +81,15 @@ async def _contain(documents: Documents, part: Any, work: Work) -> tuple[Array, 
         else:
             out = answer[0].codes == TRUE
         # an item that is an array can be a dimension, whose items count under PostgreSQL's rules
-        doubtful = NESTED if documents.path == ("",) else UNREADABLE
+        may_be_nested = documents.path == ("",) or _may_be_long(part)
+        doubtful = NESTED if may_be_nested else UNREADABLE
         aside = None if states is None else some(states >= doubtful)
     return out, aside
+
+
+def _may_be_long(part: Any) -> bool:
+    """Return whether a text can be too long for a column. With escapes, a character takes up to 12 bytes."""
+    return type(part) is str and 12 * len(part) + 2 > decoding.LENGTH_MAX
 
 
 def _leaves(part: Any, path: Path) -> Iterator[Path]:
