@@ -50,3 +50,17 @@ def test_show_create_warns_of_columns_that_differ_only_in_case(con):
     [notice] = con.execute("SHOW CREATE TABLE twins").notices
     assert "differ only in case" in notice.message
     assert not con.execute("SHOW CREATE TABLE plain").notices
+
+
+@pytest.mark.parametrize("action", ["RENAME n TO m", "RENAME TO u"])
+def test_a_rename_never_breaks_a_view_that_uses_the_type_of_its_rows(con, action):
+    con.executescript("""
+        CREATE TABLE t (id int, n int, other int);
+        INSERT INTO t VALUES (1, 2, 3);
+        CREATE VIEW v AS SELECT p.n FROM t, jsonb_populate_record(NULL::t, '{"n": 5}'::jsonb) AS p;
+        ALTER TABLE t RENAME other TO unused;
+    """)
+    with pytest.raises(kvql.Error) as raised:
+        con.execute(f"ALTER TABLE t {action}")
+    assert raised.value.sqlstate == "2BP01"
+    assert con.execute("SELECT * FROM v").fetchall() == [(5,)]

@@ -257,6 +257,7 @@ async def rename(schema: Schema, name: str, new: str) -> None:
     transaction.names.forget(name)
     transaction.open(new, storage, None, record.conversion)
     await views.replace_reader(schema, record.query, name, new)
+    await views.check_row_types(schema, new)
     for owned in await sequences.owned(schema, new) if schema_of(new) != schema_of(name) else ():
         await sequences.rename(schema, owned, beside(new, own_name(owned)))
 

@@ -209,6 +209,7 @@ async def rename(schema: Schema, table: str, old: str, new: str) -> None:
     for name, sequence in (await sequences.owned(schema, table, old)).items():
         sequences.put(schema, name, replace(sequence, column=new))
     await views.follow_columns(schema, table, record.fields)
+    await views.check_row_types(schema, table)
     if record.view is not None:
         return
     await column_changes.follow(schema, table, record.fields)

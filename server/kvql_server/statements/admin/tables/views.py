@@ -237,6 +237,18 @@ async def follow_columns(schema: Schema, table: str, before: Sequence[Field]) ->
         schema.put(name, record.with_query(followed))
 
 
+async def check_row_types(schema: Schema, table: str) -> None:
+    """Raise 2BP01 if a rename has broken a view with ``jsonb_populate_record(NULL::table, …)``, which cannot follow."""
+    for name, _, view in await _readers(schema, table):
+        try:
+            if "_populate_record" in view.text.lower():
+                await check_fit(schema, name)
+        except Error as e:
+            if not e.sqlstate.startswith(("42", errors.NO_SUCH_NAMESPACE)):
+                raise
+            check_none([name], "rename it")
+
+
 async def remove_field(schema: Schema, table: str, *columns: str) -> None:
     """Remove columns from the record of their table, and from what the views see of it."""
     record = await schema.get(table)
