@@ -108,6 +108,8 @@ class Dialect:
     """A lone INTEGER PRIMARY KEY counts by itself, as in SQLite."""
     replaces_view_types: bool = True
     """CREATE OR REPLACE VIEW can change the type of a column, unless another view reads it."""
+    retypes_sequence_limits: bool = False
+    """In ALTER SEQUENCE … AS, a limit at the end of the old type follows the new one even after NO MINVALUE."""
     drops_including_indexes: bool = False
     """DROP COLUMN also drops an index that has the column only after INCLUDE."""
     prints_standard_sql: bool = False
@@ -186,6 +188,7 @@ class _Postgres(Dialect):
     has_records = True
     numbers_integer_keys = False
     replaces_view_types = False
+    retypes_sequence_limits = True
     drops_including_indexes = True
     prints_standard_sql = True
     copies_keys = False

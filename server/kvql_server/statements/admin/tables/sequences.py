@@ -8,6 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvql import errors
+from kvql.dialects import Dialect
 from kvql.full_names import own_name, written_name
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import sql_types
@@ -105,7 +106,7 @@ async def last_of(schema: Schema, sequence: Sequence) -> int | None:
 
 
 async def _with_options(schema: Schema, old: Sequence, options: pb.SequenceOptions, *, is_new: bool) -> Sequence:
-    new = _limited(old, options, is_new=is_new)
+    new = _limited(old, options, schema.dialect, is_new=is_new)
     if options.HasField("table"):
         new = replace(new, table="", column="")
     if options.table:
@@ -125,7 +126,7 @@ async def _with_options(schema: Schema, old: Sequence, options: pb.SequenceOptio
     return new
 
 
-def _limited(old: Sequence, options: pb.SequenceOptions, *, is_new: bool) -> Sequence:
+def _limited(old: Sequence, options: pb.SequenceOptions, dialect: Dialect, *, is_new: bool) -> Sequence:
     """Return a sequence with its new type, step, limits and start."""
     kind = sql_types.named(options.type or old.type).title
     if kind not in BITS:
@@ -135,9 +136,10 @@ def _limited(old: Sequence, options: pb.SequenceOptions, *, is_new: bool) -> Seq
         raise errors.error(errors.INVALID, "INCREMENT must not be zero")
     end, old_end = 1 << BITS[kind], 1 << BITS[old.type]
     low, high = -end if old.minimum == -old_end else old.minimum, end - 1 if old.maximum == old_end - 1 else old.maximum
-    if is_new or options.no_minimum:
+    follows_type = bool(options.type) and dialect.retypes_sequence_limits
+    if is_new or (options.no_minimum and not (follows_type and old.minimum == -old_end)):
         low = 1 if step > 0 else -end
-    if is_new or options.no_maximum:
+    if is_new or (options.no_maximum and not (follows_type and old.maximum == old_end - 1)):
         high = end - 1 if step > 0 else -1
     low = options.minimum if options.HasField("minimum") else low
     high = options.maximum if options.HasField("maximum") else high

@@ -40,3 +40,6 @@ INSERT INTO twig (root) VALUES (currval('twig_id_seq')) RETURNING * -- |1|1
 INSERT INTO twig (root, before) VALUES (5, lastval()) RETURNING * -- 1|2|5
 INSERT INTO twig (id, root) VALUES (DEFAULT, lastval()), (DEFAULT, 0), (DEFAULT, lastval()) RETURNING id, root -- 3|3;4|0;5|5
 INSERT INTO twig (root) VALUES (lastval()), (lastval()) RETURNING id, root -- 6|5;7|6
+
+CREATE SEQUENCE turned INCREMENT -3 MAXVALUE 50; ALTER SEQUENCE turned AS smallint CYCLE INCREMENT 9 NO MINVALUE
+SELECT nextval('turned') FROM generate_series(1, 2) -- 50;-32768
