@@ -186,10 +186,12 @@ def _metadata(case: Case, difference: Difference) -> bool:
 
 UNIQUE_AT_END: Final = Entry("11.3", "Uniqueness is checked after the statement", lambda case, difference: False)
 UNCHANGED_KEY: Final = Entry("12.7", "a foreign key with NOT VALID that it leaves", lambda case, difference: False)
-"""The answers alone cannot show these two differences, so the runner asks PostgreSQL again."""
+OTHER_KEY_ACTS: Final = Entry("12.7", "and another one would refuse", lambda case, difference: False)
+"""The answers alone cannot show these three differences, so the runner asks PostgreSQL again."""
 ENTRIES: Final = (
     UNIQUE_AT_END,
     UNCHANGED_KEY,
+    OTHER_KEY_ACTS,
     Entry("12.7", "`json` without its spaces and repeated names", _json_text),
     Entry("12.7", "Integers are computed in 64 bits", _wide_integers),
     Entry("12.7", "The row of a table is a `jsonb` object", _row_as_object),

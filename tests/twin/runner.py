@@ -265,7 +265,28 @@ class Runner:
             return intended.UNIQUE_AT_END
         if difference.aspect.startswith("23503 insert") and self._is_checked_again(case, difference):
             return intended.UNCHANGED_KEY
+        if difference.aspect.startswith("23503 update or delete") and self._is_freed_by_other_key(case, difference):
+            return intended.OTHER_KEY_ACTS
         return None
+
+    def _is_freed_by_other_key(self, case: Case, difference: Difference) -> bool:
+        """Return whether PostgreSQL has KVQL's outcome without the key that refuses, and that key then holds."""
+        found = re.search(r'constraint "(\w+)" on table "(\w+)"', difference.expected.message)
+        if found is None or case.executions > 1 or re.search("INSERT|UPDATE |; ", str(case.sql)):
+            return False  # a parent that comes back must not escape RESTRICT
+        name, table = found.groups()
+        self._refresh()
+        self._is_stale = True
+        where = f"conname = '{name}' AND conrelid = '\"{table}\"'::regclass"
+        [(key,)] = self.theirs.ask(f"SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE {where}").rows
+        self.theirs.ask(f'ALTER TABLE "{table}" DROP CONSTRAINT "{name}"')
+        return self._agrees_before(case, [f'ALTER TABLE "{table}" ADD {str(key).removesuffix(" NOT VALID")}'])
+
+    def _agrees_before(self, case: Case, checks: Sequence[str]) -> bool:
+        """Return whether the case succeeds alike on both sides, and PostgreSQL then accepts these statements."""
+        expected = self.theirs.run(replace(case, probes=(*case.probes, *checks)))
+        has_passed = not expected.has_failed and not any(one.error for one in expected.probes)
+        return has_passed and compare.difference(case, expected, self.ours.run(case)) is None
 
     def _is_checked_again(self, case: Case, difference: Difference) -> bool:
         """Return whether PostgreSQL refuses a later execution only inside one transaction, beside a NOT VALID key."""
@@ -288,9 +309,7 @@ class Runner:
             self.theirs.ask(f'CREATE TABLE "copy of {table}" (LIKE "{table}" INCLUDING INDEXES)')
             self.theirs.ask(f"UPDATE pg_index SET indisunique = false WHERE indrelid = '\"{table}\"'::regclass")
             copying.append(f'INSERT INTO "copy of {table}" SELECT * FROM "{table}"')
-        expected = self.theirs.run(replace(case, probes=(*case.probes, *copying)))
-        is_unique = not expected.has_failed and not any(one.error for one in expected.probes)
-        return is_unique and compare.difference(case, expected, self.ours.run(case)) is None
+        return self._agrees_before(case, copying)
 
     def _is_undecided(self, finding: Finding) -> bool:
         if _has_lost_sort_key(finding):
