@@ -138,6 +138,18 @@ def _one_dimension(case: Case, difference: Difference) -> bool:
     return is_read and has_dimensions and _same_after(case, difference, change)
 
 
+def _inside_item(case: Case, difference: Difference) -> bool:
+    """PostgreSQL gives NULL for the second subscript of an array of JSON, and KVQL a part of the item."""
+    expected = difference.expected
+    places = [at for at, type in enumerate(expected.types) if type in ("json", "jsonb")]
+    are_null = all(row[at] is None for row in expected.rows for at in places)
+    if not (places and are_null and "second subscript" in tree.labels(case.sql)):
+        return False
+    rows = tuple(tuple(None if at in places else cell for at, cell in enumerate(row)) for row in difference.found.rows)
+    is_of_rows = difference.verdict is Verdict.SILENT and difference.aspect == "rows"
+    return is_of_rows and have_same_rows(expected, difference.found._replace(rows=rows), tree.traits(case.sql))
+
+
 def _first_year(case: Case, difference: Difference) -> bool:
     """A text without a year is read as the year 1, and not as 1 BC."""
     is_parsed = any(label.startswith(("to_date(", "to_timestamp(text")) for label in tree.labels(case.sql))
@@ -199,6 +211,7 @@ ENTRIES: Final = (
     Entry("12.7", "`pg_typeof` returns `text`", _name_of_type),
     Entry("12.7", "`-0` is 0 inside an array", _zero_in_array),
     Entry("12.7", "an array of JSON has one dimension", _one_dimension),
+    Entry("12.7", "`a[1][0]` reads inside its first item", _inside_item),
     Entry("12.7", "No time is before the year 1", _first_year),
     Entry("12.7", "stay right for huge numbers", _overflow_in_postgres),
     Entry("4.372", "`key.version` and its relatives stay the pair's", _metadata),

@@ -319,7 +319,15 @@ class Runner:
         self._refresh()
         _fill([self.mirror], self._history)
         case = replace(finding.case, is_undone=finding.case.changes)
-        return compare.difference(case, self.theirs.run(case), self.mirror.run(case)) is not None
+        expected = self.theirs.run(case)
+        if compare.difference(case, expected, self.mirror.run(case)) is not None:
+            return True
+        # a merge join loses rows if a timestamp that the clocks skip becomes a later moment than the next one
+        self.theirs.ask("SET enable_mergejoin = off")
+        without_merging = self.theirs.run(case)
+        self.theirs.ask("RESET enable_mergejoin")
+        is_ours = compare.difference(case, without_merging, self.ours.run(case)) is None
+        return is_ours and compare.difference(case, expected, without_merging) is not None
 
 
 def _has_lost_sort_key(finding: Finding) -> bool:

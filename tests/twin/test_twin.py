@@ -80,3 +80,16 @@ def test_a_duplicate_is_excused_only_if_the_statement_removes_it(postgres, monke
     runner.play([setup, update])
     assert runner.results.intended[intended.UNIQUE_AT_END] == is_excused
     assert bool(runner.results.of(Verdict.ACCEPTS)) != is_excused
+
+
+def test_rows_that_only_a_merge_join_loses_have_no_single_answer(postgres, ours):
+    theirs, mirror = postgres
+    zone = Case(sql("SET TimeZone = 'America/New_York'"), "setup", changes=True)
+    query = """
+        WITH a (x) AS (VALUES ('2024-03-10 07:00Z'::timestamptz), ('2024-03-31')),
+            b (x) AS (VALUES ('2024-03-10 03:00'::timestamp), ('2024-03-10 02:30'))
+        SELECT * FROM a JOIN b ON a.x = b.x"""
+    runner = Runner(theirs, ours, mirror)
+    runner.play([zone, Case(sql(query), "queries")])
+    assert runner.results.of(Verdict.UNDECIDED)
+    assert not runner.results.of(Verdict.SILENT)
