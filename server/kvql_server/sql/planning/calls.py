@@ -389,6 +389,11 @@ def _computes_in_double(node: Node) -> bool:
     return Type.FLOAT in accepted and Type.TEXT not in accepted and node.name != "sum"
 
 
+def _names_objects(slot: Slot) -> bool:
+    """Return whether a slot has a type such as ``regclass``, whose ``min`` and ``max`` are those of ``oid``."""
+    return slot.type.declared is not None and record_of(slot.type.declared).names_objects
+
+
 def _call(flow: Flow, node: Node) -> Call:
     """Return a call whose ``_inputs`` are computed."""
     arguments, condition, order = _parts(flow, node)
@@ -403,6 +408,8 @@ def _call(flow: Flow, node: Node) -> Call:
         slots = flow.cast(
             slots, [SQL_TYPES["float8"] if slot.type.sql is SQL_TYPES["float4"] else None for slot in slots]
         )
+    if context.dialect.resolves_overloads and node.name in ("min", "max") and _names_objects(slots[0]):
+        slots = flow.cast(slots, [SQL_TYPES["oid"]])
     if not _takes_any_type(node):
         slots = [flow.as_text(slot) for slot in slots]
     result = _result(flow, node, slots)

@@ -77,3 +77,4 @@ SELECT (ARRAY[[i * 9007199254740993, 1::float8]]::numeric[])::text FROM sized --
 SELECT (i * 33554448)::real::int, 5e18::real::bigint FROM sized -- 33554448|4999999990253223936
 SELECT grouping(i::int, i), grouping(i::bigint) FROM sized GROUP BY GROUPING SETS ((i::int, i::bigint), (i)) ORDER BY 2 -- 0|0;0|1
 SELECT (ARRAY['pg_class'::regclass, 1259::oid]::text[])::text, (ARRAY[1::int8, 2]::int8[])::text -- {pg_class,1259}|{1,2}
+SELECT pg_typeof(max(t))::text, min(t) FROM (VALUES ('int4'::regtype), ('bool')) v (t) -- oid|16
