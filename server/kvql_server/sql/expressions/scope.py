@@ -219,7 +219,7 @@ class Scope:
             declared = self._field(first)
             if declared is None:
                 raise self.unknown(first)
-            if rest and self.dialect.prefers_sources and Type.JSON not in type_of_field(declared).stored:
+            if rest and self.dialect.prefers_sources and not can_have_fields(type_of_field(declared)):
                 raise missing_source(first)
             return Found("value", entry, nullable, (declared.name, *rest), None if rest else declared)
         return Found("value", entry, nullable, (first, *rest))
@@ -298,6 +298,11 @@ class Scope:
             f"column {short(name)} does not exist",
             hint=f"did you mean {near}?" if near else f"the columns are {listed(known)}",
         )
+
+
+def can_have_fields(column: OperandType) -> bool:
+    is_array = column.sql is not None and column.sql.element is not None
+    return Type.JSON in column.stored and not is_array
 
 
 def retired_names(record: Namespace, dialect: Dialect) -> frozenset[str]:

@@ -31,7 +31,15 @@ from kvql_server.sql.expressions.library.operand_types import (
     exactly,
     united,
 )
-from kvql_server.sql.expressions.scope import COLUMNS, Found, Scope, missing_source, retired, retired_names
+from kvql_server.sql.expressions.scope import (
+    COLUMNS,
+    Found,
+    Scope,
+    can_have_fields,
+    missing_source,
+    retired,
+    retired_names,
+)
 from kvql_server.sql.expressions.trees import Node, Reference, Slot, WholeRow
 from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.sources import Given
@@ -193,6 +201,9 @@ class Pairs(Member):
 
     def column(self, parts: Sequence[str], written: Sequence[str]) -> Node:
         found = self.scope.find(parts)
+        is_in_column = len(found.path) > 1 and not self.has_documents and found.path[0] == written[0]
+        if is_in_column and self._context.dialect.prefers_sources and not can_have_fields(self.type_of(written[0])):
+            raise missing_source(written[0])
         if found.clock and len(written) > len(parts):  # after the name of a namespace, it is always a field
             found = self.scope.find(["key", "value", *parts])
         if self.renamed and found.path and (field := self.renamed.get(found.path[0])) is not None:
@@ -493,7 +504,7 @@ class Names:
     def _has_members(self, word: str) -> bool:
         """Return whether ``key`` or ``value`` can be a document or a JSON column."""
         members = [one for level in self._levels() for one in level.members]
-        return any(one.has_documents or (one.lists(word) and _can_have_fields(one.type_of(word))) for one in members)
+        return any(one.has_documents or (one.lists(word) and can_have_fields(one.type_of(word))) for one in members)
 
     def _exact_column(self, parts: Sequence[str]) -> Node | None:
         name = exact(parts[0])
@@ -533,7 +544,7 @@ class Names:
                 message = f"{short('.'.join(parts))} means a field of the column {first}, not a column of the source"
                 note(self.nest.outer.context.builder, message, f"give the source another name: {first} AS other")
             return None
-        if self._dialect.prefers_sources and all(one.declared and not _can_have_fields(one) for one in types):
+        if self._dialect.prefers_sources and all(one.declared and not can_have_fields(one) for one in types):
             self._check_source(parts)
             raise missing_source(exact(first))
         return None
@@ -586,6 +597,8 @@ class Names:
     def _whole(self, name: str, reader: Nest, *, is_json: bool = False) -> Node:
         member = self.member(name)
         assert member is not None
+        if isinstance(member, Rows) and member.is_scalar and self._dialect.has_records:
+            return reader.imported(self.nest, member.nodes.of_slot(member.slots[0], parts=[name]))
         return member.whole(partial(reader.imported, self.nest), is_json=is_json)
 
     def has(self, name: str) -> bool:
@@ -709,11 +722,6 @@ class Names:
                 return [(name, self.nest.imported(level.nest, node)) for name, node in member.star()]
         renamed = {one.table.namespace: one.name for one in self.members if isinstance(one, Pairs)}
         raise Scope(renamed=renamed).unread(qualifier, [member.name for member in self.members])
-
-
-def _can_have_fields(column: OperandType) -> bool:
-    is_array = column.sql is not None and column.sql.element is not None
-    return Type.JSON in column.stored and not is_array
 
 
 def _ambiguous(parts: Sequence[str], owners: Sequence[Member]) -> Error:

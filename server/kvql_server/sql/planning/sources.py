@@ -278,13 +278,19 @@ class From:
             raise malformed("a source must be a call")
         context, name = self._context, source.alias or call.name
         function = functions.find(call.name)
+        # the number of a row also shows that an outer join has found one
+        is_marked = self._is_nullable and context.dialect.nulls_missing_rows
+        is_numbered = source.option or is_marked
         if source.definitions or (isinstance(function, RowFunction) and function.has_open_columns):
             from kvql_server.sql.planning.records import records
 
             unit, slots = self._expanding(
-                lambda flow: [records(flow, call, source)], [call], has_ordinality=source.option
+                lambda flow: [records(flow, call, source)], [call], has_ordinality=is_numbered
             )
-            return _side(Rows(context, name, slots, [*source.columns, *["ordinality"] * source.option]), unit)
+            columns = [*source.columns, *["ordinality"] * source.option]
+            member = Rows(context, name, slots[: len(columns)], columns)
+            member.presence = slots[-1] if is_marked else None
+            return _side(member, unit)
         calls, own = [call], [call.name]
         if call.name == "unnest" and len(call.children) > 1:
             calls = [context.nodes.operator(pb.OP_CALL, [child], "unnest") for child in call.children]
@@ -299,12 +305,14 @@ class From:
             [slot] = flow.slots([call])  # any other function returns one row
             return [Producer(lambda value: (value,), [slot], [context.like(slot)], call)]
 
-        unit, slots = self._expanding(producers, [call], has_ordinality=source.option)
+        unit, slots = self._expanding(producers, [call], has_ordinality=is_numbered)
         # in PostgreSQL, the alias renames only a column that has no name of its own, unlike ``value``
         keeps_name = own != [call.name] and context.dialect.names_columns_internally and not self._reads_documents()
         is_renamed = len(own) == 1 and bool(source.alias) and not keeps_name
         columns = [name] if is_renamed else own
-        member = Rows(context, name, slots, renamed([*columns, *["ordinality"] * source.option], source.columns, name))
+        columns = renamed([*columns, *["ordinality"] * source.option], source.columns, name)
+        member = Rows(context, name, slots[: len(columns)], columns)
+        member.presence = slots[-1] if is_marked else None
         if len(own) == 1:
             member.item, member.is_scalar = slots[0], not source.option
             if source.alias and not source.columns:

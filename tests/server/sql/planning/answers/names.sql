@@ -54,3 +54,10 @@ SELECT x.version FROM (SELECT (SELECT key.version FROM (VALUES (4)) key (version
 CREATE TABLE lists (id int, value int[], tags text[])
 SELECT value.absent FROM lists AS value -- 42703
 DELETE FROM lists WHERE tags.id IS NULL -- 42P01
+SELECT value.id FROM lists -- 42P01
+DELETE FROM lists WHERE value.id IS NULL -- 42P01
+SELECT key.absent FROM pair -- 42P01
+
+SELECT to_jsonb(r) IS NULL, count(r) FROM pair LEFT JOIN jsonb_to_record('{}') r (a int) ON false GROUP BY 1 -- t|0
+SELECT count(e), count(*) FROM team LEFT JOIN jsonb_each('{"a": 1}') e ON id = 1 -- 1|3
+SELECT to_jsonb(n.*)::text FROM generate_series(4, 4) n -- 4
