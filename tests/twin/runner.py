@@ -311,8 +311,19 @@ class Runner:
             copying.append(f'INSERT INTO "copy of {table}" SELECT * FROM "{table}"')
         return self._agrees_before(case, copying)
 
+    def _has_lost_sort_key(self, case: Case) -> bool:
+        """Return whether PostgreSQL has KVQL's answer once its planner cannot look into WHERE. Version 15 does not sort
+        by a column that ``=`` fixes there, although a grouping set makes it NULL."""
+        if case.changes or tree.labels(case.sql).isdisjoint(("ROLLUP", "CUBE", "GROUPING SETS")):
+            return False
+        clauses = [node for node in tree.walk(case.sql) if node.label == "WHERE"]
+        hidden = tree.rewritten(case.sql, {one: tree.sql(" WHERE (", *one.parts[1:], ") IS TRUE") for one in clauses})
+        self._refresh()
+        expected = self.theirs.run(replace(case, sql=hidden))
+        return bool(clauses) and compare.difference(case, expected, self.ours.run(case)) is None
+
     def _is_undecided(self, finding: Finding) -> bool:
-        if _has_lost_sort_key(finding):
+        if self._has_lost_sort_key(finding.case):
             return True
         if self.mirror is None or not re.search(r"\b(FROM|UPDATE)\b", str(finding.case.sql)):
             return False
@@ -328,15 +339,6 @@ class Runner:
         self.theirs.ask("RESET enable_mergejoin")
         is_ours = compare.difference(case, without_merging, self.ours.run(case)) is None
         return is_ours and compare.difference(case, expected, without_merging) is not None
-
-
-def _has_lost_sort_key(finding: Finding) -> bool:
-    """Return whether a shrunk query differs only in its order, and only with an ``=`` in WHERE. PostgreSQL 15 then
-    takes the column for a constant and does not sort by it, although a grouping set makes it NULL."""
-    expected, found = finding.difference.expected, finding.difference.found
-    has_pattern = re.search(r" WHERE .*( = | IN ).* GROUP BY (ROLLUP|CUBE|GROUPING SETS)", str(finding.case.sql))
-    is_order = finding.difference.aspect == "rows" and Counter(expected.rows) == Counter(found.rows)
-    return bool(has_pattern) and is_order
 
 
 def _fill(sides: Sequence[Side], history: Sequence[Case]) -> bool:

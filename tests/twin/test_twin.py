@@ -10,7 +10,7 @@ from tests.twin import intended, report, scenes, sides, vocabulary
 from tests.twin.compare import Verdict
 from tests.twin.model import Case
 from tests.twin.runner import REFUSED_SHARE_MAX, Runner
-from tests.twin.tree import sql
+from tests.twin.tree import Trait, sql
 
 pytestmark = pytest.mark.long
 COUNT = 3_000
@@ -93,3 +93,15 @@ def test_rows_that_only_a_merge_join_loses_have_no_single_answer(postgres, ours)
     runner.play([zone, Case(sql(query), "queries")])
     assert runner.results.of(Verdict.UNDECIDED)
     assert not runner.results.of(Verdict.SILENT)
+
+
+@pytest.mark.parametrize(("order", "is_excused"), [("ORDER BY x", True), ("ORDER BY x IS NULL DESC", False)])
+def test_a_lost_sort_key_excuses_only_the_right_order(postgres, ours, monkeypatch, order, is_excused):
+    ask = ours.ask
+    monkeypatch.setattr(ours, "ask", lambda text, *more: ask(text.replace("ORDER BY x", order), *more))
+    setup = Case(sql("CREATE TABLE t (x int); INSERT INTO t VALUES (0)"), "setup", changes=True)
+    where = sql(" WHERE ", sql("x = 0"), label="WHERE")
+    rest = sql(" GROUP BY ROLLUP (x) ORDER BY x", label="ROLLUP", traits=Trait.ORDERED)
+    runner = Runner(postgres[0], ours)
+    runner.play([setup])
+    assert runner._has_lost_sort_key(Case(sql("SELECT x FROM t", where, rest), "queries")) == is_excused
