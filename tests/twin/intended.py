@@ -19,7 +19,7 @@ from tests.twin.sides import Answer
 
 _ITEM: Final = re.compile(r'"((?:[^"\\]|\\.)*)"|[^{},"]+')
 """An item in the text of an array."""
-_MINUS_ZERO: Final = re.compile(r"-0(?!\.)")
+_MINUS_ZERO: Final = re.compile(r"-0(?![\d.])")
 
 
 class Entry(NamedTuple):

@@ -198,6 +198,7 @@ def test_a_zero_may_lose_its_sign_only_through_an_array():
     answers = answer("float8", "-0"), answer("float8", "0")
     assert intended.entry_for(*difference(*answers, inner_type="float8[]"))
     assert not intended.entry_for(*difference(*answers, inner_type="float8"))
+    assert not intended.entry_for(*difference(answer("text", "1e-07"), answer("text", "1e07"), inner_type="float8[]"))
     joined = answer("text", "-0;-0.5")
     assert intended.entry_for(*difference(joined, answer("text", "0;-0.5"), inner_type="float8[]"))
     assert not intended.entry_for(*difference(joined, answer("text", "0;0.5"), inner_type="float8[]"))

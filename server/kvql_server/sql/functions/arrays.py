@@ -224,6 +224,11 @@ def _of_dimensions(builder: Builder, name: str, operands: list[Item], plain: Pla
     return marked(plain([array, *rest]), conversions.TEXT if name == "array_dims" else INT4)
 
 
+def _bound(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    """Translate ``array_lower`` and ``array_upper``."""
+    return _position(builder, name, operands, lambda items: _of_dimensions(builder, name, items, plain))
+
+
 def array_length(array: Json, dimension: int = 1) -> int | None:
     """Return the number of items, or NULL if there are none. Further dimensions are those of the first item."""
     at = json_python(array)
@@ -251,7 +256,7 @@ define(
         "The last position, counted from 1; NULL for an empty array.",
         ["array_upper([5, 6], 1)"],
     ),
-    postgres=_position,
+    postgres=_bound,
 )
 
 
@@ -270,7 +275,7 @@ define(
         "The first position, which is 1; NULL for an empty array.",
         ["array_lower([5, 6], 1)"],
     ),
-    postgres=_position,
+    postgres=_bound,
 )
 define(
     "array_ndims",

@@ -233,7 +233,10 @@ def _subscripts(array: Json, dimension: int, is_reversed: bool = False) -> Itera
 
 
 def _from_zero(rows: Rows, given: Sequence[OperandType], rules: Rules) -> Rows:
-    if (operand_types.common(given[:1]) or UNKNOWN).name not in VECTORS:
+    sql = operand_types.common(given[:1]) or UNKNOWN
+    if sql.element is not None and sql.element.stored is Type.JSON:  # an item that is an array is not a dimension
+        return rows._replace(call=lambda *arguments: rows.call(*arguments) if arguments[1] == 1 else ())
+    if sql.name not in VECTORS:
         return rows
     return rows._replace(call=lambda *arguments: [at - 1 for at in rows.call(*arguments) or ()])
 

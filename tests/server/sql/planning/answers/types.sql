@@ -78,3 +78,4 @@ SELECT (i * 33554448)::real::int, 5e18::real::bigint FROM sized -- 33554448|4999
 SELECT grouping(i::int, i), grouping(i::bigint) FROM sized GROUP BY GROUPING SETS ((i::int, i::bigint), (i)) ORDER BY 2 -- 0|0;0|1
 SELECT (ARRAY['pg_class'::regclass, 1259::oid]::text[])::text, (ARRAY[1::int8, 2]::int8[])::text -- {pg_class,1259}|{1,2}
 SELECT pg_typeof(max(t))::text, min(t) FROM (VALUES ('int4'::regtype), ('bool')) v (t) -- oid|16
+SELECT array_upper(a, 1), array_upper(a, 2), array_lower(a, 2), (SELECT count(*) FROM generate_subscripts(a, 2)) FROM (VALUES ('{"[1, 2]"}'::jsonb[])) v (a) -- 1|||0
