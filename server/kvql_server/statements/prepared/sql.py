@@ -302,6 +302,8 @@ def _rivals(indexes: list[Definition], io: Reader, storage: str, key: str, value
 
 def _spares_keys(assignments: Assignments, record: Namespace) -> bool:
     """Return whether SET changes nothing that a constraint compares with other rows."""
+    if any(key.match_full and key.not_valid for key in record.foreign_keys):
+        return False  # see ``Dialect.rechecks_partial_keys``
     indexes = [index for index in record.indexes if index.unique or index.constraint]
     used = {() if formula_in(path) else path[:1] for index in indexes for path in index.paths}
     if () in used or any(index.condition for index in indexes) or any(field.generated for field in record.fields):

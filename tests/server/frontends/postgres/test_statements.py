@@ -336,3 +336,16 @@ def test_copy_into_a_view_names_the_way_out(con):
         copy.write_row((7, "g"))
     con.execute("DROP VIEW seen")
     assert "name its table" in raised.value.diag.message_hint
+
+
+def test_a_repeated_update_checks_a_partly_null_key_again(con):
+    con.execute("CREATE TABLE docs (id int PRIMARY KEY, name text, n int); INSERT INTO docs VALUES (1, 'a'), (2, NULL)")
+    con.execute("ALTER TABLE t ADD UNIQUE (id, name)")
+    con.execute("ALTER TABLE docs ADD FOREIGN KEY (id, name) REFERENCES t (id, name) MATCH FULL NOT VALID")
+    try:
+        for n in range(5):
+            con.execute(f"UPDATE docs SET n = {n} WHERE id = 1")
+        with pytest.raises(psycopg.errors.ForeignKeyViolation):
+            con.execute("UPDATE docs SET n = 9 WHERE id = 2")
+    finally:
+        con.execute("DROP TABLE docs")
