@@ -15,14 +15,18 @@ from kvql.values.sql_types import named
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions.decoding import tree_of
-from kvql_server.sql.expressions.library import arrays, casts, json_scalars
+from kvql_server.sql.expressions.library import arrays, casts, implicit, json_scalars
+from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.operand_types import AS_JSON_TYPE, of_type
+from kvql_server.sql.expressions.library.types.base import Conversion
 from kvql_server.sql.expressions.trees import Node, blamed
 from kvql_server.sql.operators.joins import Producer
 from kvql_server.sql.planning.flow import Flow
 from kvql_server.transaction import Transaction
 
 _NAMES: Final = ("json_to_record", "jsonb_to_record", "json_to_recordset", "jsonb_to_recordset")
+_WITHOUT_LENGTH: Final = {"character": "bpchar", "character[]": "bpchar[]"}
+"""In a statement, ``character`` has the length 1, but not in the definition of a view."""
 
 
 async def with_definitions(transaction: Transaction, call: Call, source: pb.Source) -> pb.Source:
@@ -45,12 +49,23 @@ async def with_definitions(transaction: Transaction, call: Call, source: pb.Sour
     made.alias = made.alias or name
     for field in record.fields:
         made.columns.append(field.name)
-        made.definitions.add(type="jsonb" if field.type == "any" else field.type, type_arguments=field.arguments)
+        type_name = "jsonb" if field.type == "any" else _WITHOUT_LENGTH.get(field.type, field.type)
+        made.definitions.add(type=type_name, type_arguments=field.arguments)
     return made
 
 
 def _is_null_of_table(node: Node) -> bool:
     return node.op == pb.OP_CAST and node.children[0].op == pb.OP_CONSTANT and node.children[0].value is None
+
+
+def _caster(definition: pb.FieldDefinition, rules: Rules) -> Conversion | None:
+    """Return the function that gives a member the type of its column, or None if it stays JSON."""
+    sql = named(definition.type, definition.type_arguments)
+    if sql.name in ("json", "jsonb"):
+        return None
+    if "bpchar" in definition.type and implicit.carries_padding(sql.element or sql, rules):  # ``char`` has a length
+        sql = named("text[]" if sql.element else "text")
+    return casts.caster(sql.key, sql.arguments, rules)
 
 
 def records(flow: Flow, call: Node, source: pb.Source) -> Producer:
@@ -64,10 +79,7 @@ def records(flow: Flow, call: Node, source: pb.Source) -> Producer:
             errors.error(errors.SYNTAX, f"{name} needs one argument and a column definition list", hint=hint), call
         )
     types = [named(one.type, one.type_arguments) for one in source.definitions]
-    casters = [
-        None if sql.name in ("json", "jsonb") else casts.caster(sql.key, sql.arguments, context.builder.rules)
-        for sql in types
-    ]
+    casters = [_caster(one, context.builder.rules) for one in source.definitions]
 
     def row(item: Any) -> Any:
         if type(item) is not Json or not is_object(item):

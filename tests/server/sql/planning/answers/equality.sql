@@ -52,3 +52,4 @@ SELECT CASE n + 0 WHEN 9007199254740992 THEN 'a' WHEN 0.5::float8 THEN 'b' ELSE 
 SELECT count(DISTINCT s) FROM (VALUES (NULL::jsonb), ('null')) s (a) -- 2
 SELECT count(*) OVER (PARTITION BY s) FROM (VALUES (NULL::jsonb), ('null')) s (a) -- 1;1
 SELECT x IN (r, x), (SELECT x IN (r, x)), 0.1 IN (0.5::real, (SELECT 0.1)) FROM (VALUES (0.1, 0.5::real)) v (x, r) -- t|f|f
+SELECT concat(a, '.'), a = 'x', b::text FROM jsonb_to_record('{"a": "x ", "b": ["y "]}') AS r (a bpchar, b bpchar[]) -- x .|t|{"y "}
