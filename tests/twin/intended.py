@@ -150,27 +150,6 @@ def _inside_item(case: Case, difference: Difference) -> bool:
     return is_of_rows and have_same_rows(expected, difference.found._replace(rows=rows), tree.traits(case.sql))
 
 
-def _exact_sum(case: Case, difference: Difference) -> bool:
-    """Two huge constants cancel out, and the sums differ by no more than PostgreSQL's rounding beside them."""
-    if difference.verdict is not Verdict.SILENT or difference.aspect != "rows":
-        return False
-    if not any(label.startswith(("sum(float", "avg(float")) for label in tree.labels(case.sql)):
-        return False
-    texts = [text or "" for node in tree.walk(case.sql) if isinstance(node, tree.Constant) for text in node.values]
-    numbers = [float(text) for text in texts if re.fullmatch(r"-?\d{16,}", text)]
-    cancelled = min(max(numbers, default=0), -min(numbers, default=0))
-    if cancelled <= 0 or len(difference.expected.rows) != len(difference.found.rows):
-        return False
-
-    def is_near(theirs: str | None, ours: str | None, type: str) -> bool:
-        if theirs == ours or theirs is None or ours is None or type not in ("float4", "float8"):
-            return theirs == ours
-        return abs(float(theirs) - float(ours)) <= cancelled * 2.0 ** (-23 if type == "float4" else -52)
-
-    rows = zip(difference.expected.rows, difference.found.rows, strict=True)
-    return all(all(map(is_near, theirs, ours, difference.expected.types)) for theirs, ours in rows)
-
-
 def _first_year(case: Case, difference: Difference) -> bool:
     """A text without a year is read as the year 1, and not as 1 BC."""
     is_parsed = any(label.startswith(("to_date(", "to_timestamp(text")) for label in tree.labels(case.sql))
@@ -220,11 +199,13 @@ def _metadata(case: Case, difference: Difference) -> bool:
 UNIQUE_AT_END: Final = Entry("11.3", "Uniqueness is checked after the statement", lambda case, difference: False)
 UNCHANGED_KEY: Final = Entry("12.7", "a foreign key with NOT VALID that it leaves", lambda case, difference: False)
 OTHER_KEY_ACTS: Final = Entry("12.7", "and another one would refuse", lambda case, difference: False)
-"""The answers alone cannot show these three differences, so the runner asks PostgreSQL again."""
+EXACT_SUM: Final = Entry("12.7", "A sum of floats is rounded only once", lambda case, difference: False)
+"""The answers alone cannot show these differences, so the runner asks PostgreSQL again."""
 ENTRIES: Final = (
     UNIQUE_AT_END,
     UNCHANGED_KEY,
     OTHER_KEY_ACTS,
+    EXACT_SUM,
     Entry("12.7", "`json` without its spaces and repeated names", _json_text),
     Entry("12.7", "Integers are computed in 64 bits", _wide_integers),
     Entry("12.7", "The row of a table is a `jsonb` object", _row_as_object),
@@ -233,7 +214,6 @@ ENTRIES: Final = (
     Entry("12.7", "`-0` is 0 inside an array", _zero_in_array),
     Entry("12.7", "an array of JSON has one dimension", _one_dimension),
     Entry("12.7", "`a[1][0]` reads inside its first item", _inside_item),
-    Entry("12.7", "A sum of floats is rounded only once", _exact_sum),
     Entry("12.7", "No time is before the year 1", _first_year),
     Entry("12.7", "stay right for huge numbers", _overflow_in_postgres),
     Entry("4.372", "`key.version` and its relatives stay the pair's", _metadata),

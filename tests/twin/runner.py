@@ -8,7 +8,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from tests.twin import compare, intended, scenes, shrink, tree
+from tests.twin import compare, exact_sums, intended, scenes, shrink, tree
 from tests.twin.compare import Difference, Verdict
 from tests.twin.coverage import Coverage
 from tests.twin.model import Case
@@ -267,7 +267,20 @@ class Runner:
             return intended.UNCHANGED_KEY
         if difference.aspect.startswith("23503 update or delete") and self._is_freed_by_other_key(case, difference):
             return intended.OTHER_KEY_ACTS
+        if difference.verdict is Verdict.SILENT and self._is_exact_sum(case):
+            return intended.EXACT_SUM
         return None
+
+    def _is_exact_sum(self, case: Case) -> bool:
+        """Return whether PostgreSQL has KVQL's outcome if, and only if, it sums floats exactly."""
+        if not any(label.startswith(("sum(float", "avg(float")) for label in tree.labels(case.sql)):
+            return False
+        self._refresh()
+        case = replace(case, is_undone=case.changes)
+        found = self.ours.run(case)
+        if compare.difference(case, self.theirs.run(case), found) is None:
+            return False
+        return compare.difference(case, exact_sums.run(self.theirs, case), found) is None
 
     def _is_freed_by_other_key(self, case: Case, difference: Difference) -> bool:
         """Return whether PostgreSQL has KVQL's outcome without the key that refuses, and that key then holds."""

@@ -186,14 +186,6 @@ def test_a_second_subscript_may_only_find_what_postgresql_leaves_null():
         assert bool(intended.entry_for(case, compare.difference(case, *outcomes))) == is_excused
 
 
-def test_a_sum_may_differ_only_by_the_rounding_of_huge_values_that_cancel_out():
-    huge = str(2**63)
-    for other, ours, is_excused in ((f"-{huge}", "2.5", True), (f"-{huge}", "1e+06", False), ("1", "2.5", False)):
-        case = Case(sql(Constant(values=(huge, other)), label="sum(float8)"), "queries")
-        outcomes = [Outcome([answer("float8", cell)], [], []) for cell in ("0.5", ours)]
-        assert bool(intended.entry_for(case, compare.difference(case, *outcomes))) == is_excused
-
-
 def test_a_zero_may_lose_its_sign_only_through_an_array():
     answers = answer("float8", "-0"), answer("float8", "0")
     assert intended.entry_for(*difference(*answers, inner_type="float8[]"))

@@ -105,3 +105,14 @@ def test_a_lost_sort_key_excuses_only_the_right_order(postgres, ours, monkeypatc
     runner = Runner(postgres[0], ours)
     runner.play([setup])
     assert runner._has_lost_sort_key(Case(sql("SELECT x FROM t", where, rest), "queries")) == is_excused
+
+
+@pytest.mark.parametrize(("planted", "is_excused"), [("sum(x)", True), ("sum(x) + 1", False)])
+def test_a_sum_is_excused_only_if_it_is_exact(postgres, ours, monkeypatch, planted, is_excused):
+    ask = ours.ask
+    monkeypatch.setattr(ours, "ask", lambda text, *more: ask(text.replace("sum(x)", planted), *more))
+    query = "SELECT sum(x), avg(x), sum(x::real) FROM (VALUES (1e20::float8), (0.1), (NULL), (-1e20), (0.2)) AS v (x)"
+    runner = Runner(postgres[0], ours)
+    runner.play([Case(sql(query, label="sum(float8)"), "queries")])
+    assert runner.results.intended[intended.EXACT_SUM] == is_excused
+    assert bool(runner.results.of(Verdict.SILENT)) != is_excused
