@@ -209,9 +209,12 @@ def read_number(text: str, template: str, *, is_strict: bool = False) -> Decimal
                 is_negative, rest = rest[0] != "+", rest[1:]
             if re.match("[0-9]", rest) and ("." not in digits or len(digits.partition(".")[2]) < places):
                 digits += rest[0]
+                is_negative |= is_strict and "S" in fields and rest[1:2] == "-"  # wherever the S stands
             elif rest[:1] == "." and "." in fields and "." not in digits:
                 digits += "."
             is_negative, rest = is_negative or (rest[:1] == "-" and not signs.isdisjoint(fields)), rest[1:]
+        elif is_strict and ((field, rest[:1]) == ("PL", "-") or (field == "S" and rest[:1] not in ("-", "+"))):
+            continue  # PL reads no minus, and S nothing but a sign
         elif field in signs and rest[:1] in ("-", "+"):
             is_negative, rest = rest[0] == "-", rest[1:]
         elif not field or (

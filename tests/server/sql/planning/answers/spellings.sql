@@ -13,3 +13,4 @@ SELECT count(p.id) FROM ONLY pot AS p TABLESAMPLE BERNOULLI (0) REPEATABLE (1) -
 SELECT 1e23::float8::text, 33554448::real::text, 1e22::float8::text -- 9.999999999999999e+22|3.3554448e+07|1e+22
 SELECT row_to_json(v)::jsonb::text FROM (VALUES (1e15::float8)) v (x) -- {"x": 1000000000000000}
 SELECT "case"::text FROM (SELECT CASE WHEN true THEN '{}' ELSE ('{2,2}'::int[])[1:1] END) s -- {}
+SELECT to_number('12-', 'FM99PL'), to_number('12-', '999PL'), to_number('12-', '99MI') -- 12|-12|-12
