@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.functions import Volatility
 from kvql.names import CLOCKS, exact, short
 from kvql.result import WarningNotice
 from kvql.v1 import kvql_pb2 as pb
@@ -487,7 +488,7 @@ class ClauseBinder:
             seen.add(node.identity)
         # of equal constant expressions, only the first can be a key
         for node in [node for _, node in self._items if not (node in chosen or node.slots or node.contains)]:
-            if node.identity in seen and node.children:
+            if node.identity in seen and _is_computed(node):
                 apart[node] = replace(node, identity=nodes.of_both(node, node))
             seen.add(node.identity)
         self._items = [(name, apart.get(node, node)) for name, node in self._items]
@@ -496,7 +497,7 @@ class ClauseBinder:
     def _keep_constants(self, having: Sequence[Node], keys: Sequence[Node]) -> list[Node]:
         """Let a constant operand or condition keep its value in a total, although it equals a key of the grouping sets.
         Return the conditions of HAVING."""
-        constants = {key.identity for key in keys if key.children and not (key.slots or key.contains)}
+        constants = {key.identity for key in keys if _is_computed(key) and not (key.slots or key.contains)}
         grouped = {key.identity for key in keys}
         nodes = self._context.nodes
 
@@ -552,6 +553,12 @@ def _without_idle_cast(node: Node) -> Node:
     if "bpchar" in own.name and not own.arguments and "bpchar" not in node.name:
         return node  # ``char`` means ``char(1)``
     return node.children[0] if own.arguments == tuple([one.value for one in node.children[1:]]) else node
+
+
+def _is_computed(node: Node) -> bool:
+    """Return whether a node has operands, or is a call without any that always has one value, such as ``pi()``."""
+    function = functions.find(node.name) if node.op == pb.OP_CALL else None
+    return bool(node.children) or (function is not None and function.volatility is Volatility.IMMUTABLE)
 
 
 def _check(command: pb.SelectCommand) -> None:

@@ -61,3 +61,4 @@ SELECT key.absent FROM pair -- 42P01
 SELECT to_jsonb(r) IS NULL, count(r) FROM pair LEFT JOIN jsonb_to_record('{}') r (a int) ON false GROUP BY 1 -- t|0
 SELECT count(e), count(*) FROM team LEFT JOIN jsonb_each('{"a": 1}') e ON id = 1 -- 1|3
 SELECT to_jsonb(n.*)::text FROM generate_series(4, 4) n -- 4
+SELECT pi() IS NULL, floor(pi())::int, pi()::int FROM pair GROUP BY ROLLUP (pi()) -- f|3|3;f|3|3
