@@ -148,7 +148,7 @@ class Runner:
             self._shrink_statement(finding)
             if self._is_intended(finding.case, finding.difference):
                 return Verdict.INTENDED
-            if entry := self._proven_entry(case, difference):
+            if entry := self._proven_entry(case, difference) or self._proven_entry(finding.case, finding.difference):
                 self.results.intended[entry] += 1
                 return Verdict.INTENDED
             # PostgreSQL checks keys and cascades row by row, so its verdict can depend on their order
