@@ -22,7 +22,7 @@ from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions.comparands import note
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.decoding import calls_without_window, lone, nodes_with
-from kvql_server.sql.expressions.items import PLACE, malformed
+from kvql_server.sql.expressions.items import AS_WRITTEN, PLACE, malformed
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.functions import Aggregate, RowFunction
 from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, STARS, VOLATILE, WINDOW, Node, Reference, blamed, walk
@@ -480,6 +480,9 @@ class ClauseBinder:
         nodes = self._context.nodes
         apart: dict[Node, Node] = {}
         seen: set[int] = set()
+        # ``ARRAY[1]`` is one constant, which must mean the first equal result column, as its position would
+        arrays = {node.identity: node for _, node in self._items[::-1] if _is_constant_array(node)}
+        keys = [key if any(key is node for _, node in self._items) else arrays.get(key.identity, key) for key in keys]
         chosen = set(keys)
         for node in [node for _, node in self._items if node in chosen]:
             is_repeated = node.identity in seen
@@ -553,6 +556,10 @@ def _without_idle_cast(node: Node) -> Node:
     if "bpchar" in own.name and not own.arguments and "bpchar" not in node.name:
         return node  # ``char`` means ``char(1)``
     return node.children[0] if own.arguments == tuple([one.value for one in node.children[1:]]) else node
+
+
+def _is_constant_array(node: Node) -> bool:
+    return node.op == pb.OP_CONSTANT and bool(node.step.flags & AS_WRITTEN)
 
 
 def _is_computed(node: Node) -> bool:

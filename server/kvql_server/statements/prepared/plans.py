@@ -125,7 +125,10 @@ class KeptPlan:
         in the usual way, for example because it has an error."""
         if not _may_keep(request):
             return None
-        for ties in (False, True) if changing else (False,):  # GROUP BY n % 10 is valid only beside the same constant
+        attempts = [False, True] if changing else [False]  # GROUP BY n % 10 is valid only beside the same constant
+        if any(one.grouping_sets for one in (request.select, *request.queries)):
+            attempts = [True]  # a result that is not taken for its key causes no error, but is not NULL in a total
+        for ties in attempts:
             own = call.other(pb.Request(), call.lane, call.principal, call.work)
             own.request.CopyFrom(request)
             command = own.request.select

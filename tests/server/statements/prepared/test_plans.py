@@ -340,3 +340,9 @@ def test_a_repeated_query_on_earlier_states_leaves_no_snapshot_open(con, source)
         with suppress(kvql.ProgrammingError):
             assert con.execute(f"SELECT count(*) FROM {source}").fetchall() == [(30,)]
         assert not executor_of(con).engine._store.readers
+
+
+def test_a_constant_key_stays_null_in_the_total(con, plannings):
+    for number in range(5):
+        rows = ask(con, f"SELECT '{number}'::text FROM pets GROUP BY ROLLUP ('{number}'::text)")
+        assert set(rows) == {(str(number),), (None,)}

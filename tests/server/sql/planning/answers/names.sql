@@ -62,3 +62,4 @@ SELECT to_jsonb(r) IS NULL, count(r) FROM pair LEFT JOIN jsonb_to_record('{}') r
 SELECT count(e), count(*) FROM team LEFT JOIN jsonb_each('{"a": 1}') e ON id = 1 -- 1|3
 SELECT to_jsonb(n.*)::text FROM generate_series(4, 4) n -- 4
 SELECT pi() IS NULL, floor(pi())::int, pi()::int FROM pair GROUP BY ROLLUP (pi()) -- f|3|3;f|3|3
+SELECT count(a), count(*) FROM (SELECT ARRAY[-1] AS a FROM pair GROUP BY ROLLUP (ARRAY[-1])) s -- 1|2
