@@ -23,7 +23,7 @@ from typing import Any, Final
 from kvql import errors
 from kvql.errors import Error
 from kvql.functions import Kind, Volatility
-from kvql.names import SESSION_NAMES
+from kvql.names import SESSION_NAMES, part
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NESTING_MAX, Type, from_micros, type_of
@@ -35,7 +35,7 @@ from kvql_server.sql.expressions import calls, conditions, own_order, quantifier
 from kvql_server.sql.expressions.constants import Constants, Known
 from kvql_server.sql.expressions.decoding import nodes_of
 from kvql_server.sql.expressions.fields import MISSING, Decoder, FieldPath, present
-from kvql_server.sql.expressions.items import AS_WRITTEN, CALLS_MAX, DISTINCT, FILTER, Item, malformed
+from kvql_server.sql.expressions.items import AS_WRITTEN, CALLS_MAX, DISTINCT, FILTER, OF_ROW, Item, malformed
 from kvql_server.sql.expressions.library import functions, glue, operators
 from kvql_server.sql.expressions.library.environment import OWN, Rules, rules_of
 from kvql_server.sql.expressions.library.operand_types import (
@@ -52,6 +52,7 @@ from kvql_server.sql.expressions.scope import ARRAY, Columns, Found, Scope, sour
 from kvql_server.sql.expressions.trees import (
     QUERIES,
     Node,
+    Nodes,
     Reference,
     Slot,
     blamed,
@@ -479,7 +480,19 @@ class Builder(CodeWriter):
             return self.field_or(slot.code, found, self.meaning(found.clock))
         return self.path_item(slot.code, found.path) if found.path else of_slot(self, slot, slot.code)
 
+    def _whole_row(self, alias: str) -> Item:
+        """Translate the row of the changed table to an object. Its stored value lacks columns that were added later."""
+        nodes = Nodes()
+        members: list[Node] = []
+        for one in self.scope.fields:
+            column = Node(pb.Step(op=pb.OP_COLUMN), parts=(alias, part(one.name)))
+            members += (nodes.constant(one.name), column)
+        row = nodes.operator(pb.OP_JSON_OBJECT, members, flags=OF_ROW, arity=len(self.scope.fields))
+        return reduced(row, self.applied)
+
     def _named(self, node: Node) -> Item:
+        if self.scope.is_whole_row(node.parts) and tuple(node.parts) not in self.given:
+            return self._whole_row(node.parts[0])
         try:
             return self._column(node.parts)
         except errors.Error as e:

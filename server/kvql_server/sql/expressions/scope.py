@@ -145,6 +145,8 @@ class Scope:
     ``key.event``."""
     renamed: Mapping[str, str] = field(default_factory=dict)
     """The namespaces that have another name in the statement (``FROM orders AS o``), each with this name."""
+    alias: str = ""
+    """The other name of the namespace that a write changes."""
     has_clocks: bool = True
     """Whether names such as ``current_date`` can mean the current time."""
     elsewhere: dict[str, str] = field(default_factory=dict)
@@ -262,6 +264,12 @@ class Scope:
     def declares(self, name: str) -> bool:
         """Return whether the namespace has a declared field of this name."""
         return self._field(name) is not None
+
+    def is_whole_row(self, parts: Sequence[str]) -> bool:
+        """Return whether ``key`` or ``value`` means the row of a table, because the statement has this alias for it."""
+        if len(parts) != 1 or parts[0] not in RESERVED or not self.dialect.prefers_sources:
+            return False
+        return bool(self.fields) and parts[0] == self.alias and not self.declares(parts[0])
 
     def has_column(self, part: str) -> bool:
         """Return whether this is a table, and a name means one of its columns or a part of its pairs."""

@@ -89,6 +89,7 @@ class Conflicts:
             call.dialect,
             qualifiers={"excluded": ("o", False)},
             strangers=frozenset(("old", "new")),
+            alias=command.alias,
         )
         builder = Builder.of(call, scope, transaction.time)
         builder.clause = "ON CONFLICT"

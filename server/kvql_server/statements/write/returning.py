@@ -65,7 +65,8 @@ class Returning:
         self._memory = Memory(call.settings.query_bytes_max, call.work.held)
         self._row_max = call.settings.message_bytes_max - MESSAGE_SPARE_BYTES
         renamed = {namespace: alias} if alias else {}
-        scope = Scope.of(alias or namespace, record, call.dialect, qualifiers={"old": old, "new": new}, renamed=renamed)
+        qualifiers = {"old": old, "new": new}
+        scope = Scope.of(alias or namespace, record, call.dialect, qualifiers=qualifiers, renamed=renamed, alias=alias)
         self.builder = Builder.of(call, scope, transaction.time)
         self.builder.clause = "RETURNING"
         if give is not None:

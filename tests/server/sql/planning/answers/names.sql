@@ -63,3 +63,8 @@ SELECT count(e), count(*) FROM team LEFT JOIN jsonb_each('{"a": 1}') e ON id = 1
 SELECT to_jsonb(n.*)::text FROM generate_series(4, 4) n -- 4
 SELECT pi() IS NULL, floor(pi())::int, pi()::int FROM pair GROUP BY ROLLUP (pi()) -- f|3|3;f|3|3
 SELECT count(a), count(*) FROM (SELECT ARRAY[-1] AS a FROM pair GROUP BY ROLLUP (ARRAY[-1])) s -- 1|2
+
+CREATE TABLE grown (id int PRIMARY KEY, y jsonb); INSERT INTO grown VALUES (1); ALTER TABLE grown ADD n int
+UPDATE grown AS value SET y = to_jsonb(value) RETURNING y ? 'n', to_jsonb(value) ? 'n' -- t|t
+UPDATE grown AS key SET y = to_jsonb(key) RETURNING y ->> 'id' -- 1
+INSERT INTO grown AS key VALUES (1) ON CONFLICT (id) DO UPDATE SET y = to_jsonb(key) RETURNING y ? 'n' -- t
