@@ -164,8 +164,6 @@ def _wanted(node: Node, operands: Operands) -> Operands:
         return [_of_alternatives(operands)] * count
     if op == pb.OP_CALL and node.name in ("<<", ">>") and alike is not None and alike.name in ("inet", "cidr"):
         return [named("inet")] * count
-    if op == pb.OP_CALL and node.name == "@@" and alike is None:
-        return [TEXT] * count  # PostgreSQL chooses its full-text search
     if op == pb.OP_CALL:
         arguments = [*_arguments(node, operands[: node.step.arity]), *[None] * count][: node.step.arity]
         return [*arguments, BOOL if node.step.flags & FILTER else None]
