@@ -83,7 +83,11 @@ def _define_casts(
     """Define the functions that convert a type such as ``regclass``. Return the one that reads a text."""
 
     def read(call: Call, text: str) -> int:
-        oid = 0 if text == "-" else int(text) if re.fullmatch("[0-9]{1,10}", text) else oid_of(call, text)
+        if text == "-":
+            return 0
+        if re.fullmatch("[0-9]{1,10}", text):
+            return int(text)
+        oid = oid_of(call, text)
         if oid is None:
             raise errors.error(code, f'{noun} "{shorten(text)}" does not exist')
         return oid
