@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable
+from dataclasses import replace
 from decimal import Decimal
 from typing import Final, NamedTuple
 
@@ -138,16 +139,22 @@ def _one_dimension(case: Case, difference: Difference) -> bool:
     return is_read and has_dimensions and _same_after(case, difference, change)
 
 
-def _inside_item(case: Case, difference: Difference) -> bool:
-    """PostgreSQL gives NULL for the second subscript of an array of JSON, and KVQL a part of the item."""
-    expected = difference.expected
-    places = [at for at, type in enumerate(expected.types) if type in ("json", "jsonb")]
-    are_null = all(row[at] is None for row in expected.rows for at in places)
-    if not (places and are_null and "second subscript" in tree.labels(case.sql)):
-        return False
-    rows = tuple(tuple(None if at in places else cell for at, cell in enumerate(row)) for row in difference.found.rows)
-    is_of_rows = difference.verdict is Verdict.SILENT and difference.aspect == "rows"
-    return is_of_rows and have_same_rows(expected, difference.found._replace(rows=rows), tree.traits(case.sql))
+def with_paths(case: Case) -> Case:
+    """Write ``(a)[1][0]`` as ``((a)[1])[0]`` if ``a`` is an array of JSON. Return any other case itself."""
+
+    def is_meant(node: tree.Sql) -> bool:
+        if node.label != "subscript" or node.type not in ("json", "jsonb"):
+            return False
+        return isinstance(node.parts[-1], tree.Sql) and node.parts[-1].label == "second subscript"
+
+    while node := next(filter(is_meant, tree.walk(case.sql)), None):
+        *first, second = node.parts
+        # only jsonb has subscripts; a cast keeps the name of the column
+        new = tree.sql("((", *first, ")::jsonb)", second, f"::{node.type}", type=node.type)
+        if node.type == "jsonb":
+            new = tree.sql("(", *first, ")", second, type=node.type)
+        case = replace(case, sql=tree.rewritten(case.sql, {node: new}))
+    return case
 
 
 def _first_year(case: Case, difference: Difference) -> bool:
@@ -199,6 +206,7 @@ def _metadata(case: Case, difference: Difference) -> bool:
 UNIQUE_AT_END: Final = Entry("11.3", "Uniqueness is checked after the statement", lambda case, difference: False)
 UNCHANGED_KEY: Final = Entry("12.7", "a foreign key with NOT VALID that it leaves", lambda case, difference: False)
 OTHER_KEY_ACTS: Final = Entry("12.7", "and another one would refuse", lambda case, difference: False)
+INSIDE_ITEM: Final = Entry("12.7", "`a[1][0]` reads inside its first item", lambda case, difference: False)
 EXACT_SUM: Final = Entry("12.7", "A sum of floats is rounded only once", lambda case, difference: False)
 """The answers alone cannot show these differences, so the runner asks PostgreSQL again."""
 ENTRIES: Final = (
@@ -206,6 +214,7 @@ ENTRIES: Final = (
     UNCHANGED_KEY,
     OTHER_KEY_ACTS,
     EXACT_SUM,
+    INSIDE_ITEM,
     Entry("12.7", "`json` without its spaces and repeated names", _json_text),
     Entry("12.7", "Integers are computed in 64 bits", _wide_integers),
     Entry("12.7", "The row of a table is a `jsonb` object", _row_as_object),
@@ -213,7 +222,6 @@ ENTRIES: Final = (
     Entry("12.7", "`pg_typeof` returns `text`", _name_of_type),
     Entry("12.7", "`-0` is 0 inside an array", _zero_in_array),
     Entry("12.7", "an array of JSON has one dimension", _one_dimension),
-    Entry("12.7", "`a[1][0]` reads inside its first item", _inside_item),
     Entry("12.7", "No time is before the year 1", _first_year),
     Entry("12.7", "stay right for huge numbers", _overflow_in_postgres),
     Entry("4.372", "`key.version` and its relatives stay the pair's", _metadata),

@@ -269,18 +269,39 @@ class Runner:
             return intended.OTHER_KEY_ACTS
         if difference.verdict is Verdict.SILENT and self._is_exact_sum(case):
             return intended.EXACT_SUM
+        if difference.verdict is Verdict.SILENT and self._reads_inside_item(case):
+            return intended.INSIDE_ITEM
         return None
 
     def _is_exact_sum(self, case: Case) -> bool:
         """Return whether PostgreSQL has KVQL's outcome if, and only if, it sums floats exactly."""
-        if not any(label.startswith(("sum(float", "avg(float")) for label in tree.labels(case.sql)):
+        is_in_history = any(map(exact_sums.are_used, self._history))
+        if not is_in_history and not exact_sums.are_used(case):
             return False
         self._refresh()
         case = replace(case, is_undone=case.changes)
         found = self.ours.run(case)
         if compare.difference(case, self.theirs.run(case), found) is None:
             return False
-        return compare.difference(case, exact_sums.run(self.theirs, case), found) is None
+        with exact_sums.installed(self.theirs):
+            if is_in_history:  # a view keeps the aggregates with which it was made
+                self._is_stale = True
+                _fill([self.theirs], self._history)
+            return compare.difference(case, self.theirs.run(case), found) is None
+
+    def _reads_inside_item(self, case: Case) -> bool:
+        """Return whether PostgreSQL has KVQL's outcome if, and only if, a second subscript reads inside JSON."""
+        changed = [intended.with_paths(one) for one in (*self._history, case)]
+        if all(new is old for new, old in zip(changed, (*self._history, case), strict=True)):
+            return False
+        self._refresh()
+        case = replace(case, is_undone=case.changes)
+        found = self.ours.run(case)
+        if compare.difference(case, self.theirs.run(case), found) is None:
+            return False
+        self._is_stale = True
+        _fill([self.theirs], changed[:-1])
+        return compare.difference(case, self.theirs.run(intended.with_paths(case)), found) is None
 
     def _is_freed_by_other_key(self, case: Case, difference: Difference) -> bool:
         """Return whether PostgreSQL has KVQL's outcome without the key that refuses, and that key then holds."""

@@ -179,13 +179,6 @@ def test_only_an_overflow_of_postgresql_is_excused(label, constant, theirs, ours
     assert bool(intended.entry_for(case, compare.difference(case, *outcomes))) == is_excused
 
 
-def test_a_second_subscript_may_only_find_what_postgresql_leaves_null():
-    case = Case(sql(label="second subscript"), "expressions")
-    for type, theirs, is_excused in (("jsonb", None, True), ("jsonb", "2", False), ("int4", None, False)):
-        outcomes = [Outcome([answer(type, cell)], [], []) for cell in (theirs, "1")]
-        assert bool(intended.entry_for(case, compare.difference(case, *outcomes))) == is_excused
-
-
 def test_a_zero_may_lose_its_sign_only_through_an_array():
     answers = answer("float8", "-0"), answer("float8", "0")
     assert intended.entry_for(*difference(*answers, inner_type="float8[]"))

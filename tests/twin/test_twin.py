@@ -116,3 +116,32 @@ def test_a_sum_is_excused_only_if_it_is_exact(postgres, ours, monkeypatch, plant
     runner.play([Case(sql(query, label="sum(float8)"), "queries")])
     assert runner.results.intended[intended.EXACT_SUM] == is_excused
     assert bool(runner.results.of(Verdict.SILENT)) != is_excused
+
+
+@pytest.mark.parametrize(("planted", "is_excused"), [("var_pop(x)", True), ("var_samp(x)", False)])
+def test_statistics_in_a_view_are_excused_only_if_they_are_exact(postgres, ours, monkeypatch, planted, is_excused):
+    ask = ours.ask
+    monkeypatch.setattr(ours, "ask", lambda text, *more: ask(text.replace("var_pop(x)", planted), *more))
+    calls = [f"{name}(x) AS {name}" for name in ("var_pop", "variance", "stddev", "stddev_pop", "avg")]
+    calls += [f"{name}(x::real) AS small_{name}" for name in ("stddev", "avg")]
+    figures = ("avgx", "avgy", "sxx", "syy", "sxy", "slope", "intercept", "r2")
+    calls += [f"{name}(x, y)" for name in ("corr", "covar_pop", "covar_samp", *[f"regr_{one}" for one in figures])]
+    rows = "(VALUES (1, 0.1::float8, 1), (1, 1, 3), (1, 2.5, 4), (2, 'NaN', 1), (3, 0.1, 2), (3, 0.1, 5)) v (n, x, y)"
+    view = sql(f"CREATE VIEW figures AS SELECT {', '.join(calls)} FROM {rows} GROUP BY n", label="var_pop(float8)")
+    runner = Runner(postgres[0], ours, shrinks_scripts=False)
+    runner.play([Case(view, "setup", changes=True), Case(sql("SELECT * FROM figures"), "queries")])
+    assert runner.results.intended[intended.EXACT_SUM] == is_excused
+    assert bool(runner.results.of(Verdict.SILENT)) != is_excused
+
+
+@pytest.mark.parametrize("type", ["json", "jsonb"])
+@pytest.mark.parametrize(("planted", "is_excused"), [("[0]", True), ("[1]", False)])
+def test_a_second_subscript_is_excused_only_for_the_right_part(postgres, ours, monkeypatch, type, planted, is_excused):
+    ask = ours.ask
+    monkeypatch.setattr(ours, "ask", lambda text, *more: ask(text.replace("[0]", planted), *more))
+    second = sql("[0]", label="second subscript")
+    item = sql(f"""('{{"[7, 8]"}}'::{type}[])[1]""", second, type=type, label="subscript")
+    runner = Runner(postgres[0], ours)
+    runner.play([Case(sql("SELECT concat(", item, ", 1), ", item), "queries")])
+    assert runner.results.intended[intended.INSIDE_ITEM] == is_excused
+    assert bool(runner.results.of(Verdict.SILENT)) != is_excused
