@@ -6,7 +6,6 @@ select 'abc' % 'abd', 7 % '2', null::text % 'a', 'a' operator(public.%) 'a', pub
 select '5' % '2'
 select count(*) from t where a % 'stonewar'
 set pg_trgm.similarity_threshold = 0.1; select count(*) from t where a % 'stonewar'
-set pg_trgm.similarity_threshold = 2
 select set_limit(2)
 show pg_trgm.word_similarity_threshold
 ? select * from t where a % $1 or $2 <% a order by a <-> $3, similarity(a,$4)

@@ -37,6 +37,8 @@ _ORDERS: Final = {"MDY": "MDY", "US": "MDY", "NONEUROPEAN": "MDY", "DMY": "DMY",
 _TYPES: Final = ("bool", "integer", "real", "enum", "string")
 _LENIENT: Final = ("maintenance_work_mem", "max_parallel_workers_per_gather", "random_page_cost", "work_mem")
 """The settings for tuning that released programs may set to any text. An invalid value gets only a warning."""
+_THRESHOLDS: Final = "pg_trgm."
+"""The start of further settings that released programs may set to any text. An invalid value fails where it is used."""
 Reader = Callable[[str], str]
 
 
@@ -289,9 +291,10 @@ class SessionSettings:
         try:
             return _read(setting, text)
         except errors.Error:
-            if key not in _LENIENT:
+            if key not in _LENIENT and not key.startswith(_THRESHOLDS):
                 raise
-        message = f'invalid value for parameter "{key}" is accepted, because the parameter has no effect'
+        reason = "because the parameter has no effect" if key in _LENIENT else "but operators that use it will fail"
+        message = f'invalid value for parameter "{key}" is accepted, {reason}'
         hint = f"PostgreSQL would refuse it; write a value such as '{setting.default}'"
         self.warnings[Notice(message, hint, sqlstate=errors.WARNING)] = None
         return text

@@ -139,9 +139,15 @@ class Dialogue:
         work = None if len(body) <= _INLINE_BYTES else await session.new_work()
         bind = wire.read_bind(body) if work is None else await work.aside(wire.read_bind, body)
         statement, rules = session.statement(bind.statement), session.rules
-        arguments = (
-            statement.arguments(bind, rules) if work is None else await work.aside(statement.arguments, bind, rules)
-        )
+        try:
+            arguments = (
+                statement.arguments(bind, rules) if work is None else await work.aside(statement.arguments, bind, rules)
+            )
+        except errors.Error:
+            if work is not None or (other := await statement.with_lengths(session, bind)) is None:
+                raise
+            statement = other
+            arguments = statement.arguments(bind, rules)
         if statement is not self._fresh:
             await statement.check_columns(session)
         if work or bind.portal or not await self._at_once(statement, arguments, bind.result_formats):

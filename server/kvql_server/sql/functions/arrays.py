@@ -141,7 +141,6 @@ def _of_arrays(builder: Builder, name: str, operands: list[Item], plain: Plain) 
     if name == "array_position":
         return _position(builder, name, operands, lambda _: result)
     if name == "array_fill":
-        result = computed(builder, lambda filled: filled if leaves(filled) else arrays.EMPTY, kind, result)
         result = computed(builder, sql_arrays.bound(sql_arrays.filled, array, builder.rules), kind, result, items[1])
     return marked(result, kind) if result.types == {Type.JSON} else result
 

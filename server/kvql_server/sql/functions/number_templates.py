@@ -185,23 +185,28 @@ def _filled(parts: list[_Part], digits: str, is_negative: bool, blank: str, *, i
     return "".join(out)
 
 
-def read_number(text: str, template: str, *, is_strict: bool = False) -> Decimal:
-    """Read one character for each part of the template. Signs and separators may be absent.
-
-    With ``is_strict``, as in PostgreSQL, FM takes the group separators out of the template, and PR reads no minus
-    after the digits."""
-    rest = text[: 2 * LENGTH_MAX]
-    digits = ""
-    is_negative = False
+def _fields_to_read(template: str) -> list[str]:
+    """Return the fields of a template, with an empty one for each character of plain text."""
     fields = [
         field for part in _number_parts(template) for field in ([part.field] if part.field else [""] * len(part.text))
     ]
     for field in {"RN", "EEEE", "V"}.intersection(fields):
         raise errors.error(errors.NOT_SUPPORTED, f'"{field}" not supported for input')
-    if "FM" in fields and is_strict:
-        fields = [field for field in fields if field != ","]
-    signs = _SIGNS.keys() - {"PR"} if is_strict else _SIGNS.keys()
-    places = sum(map(fields[fields.index(".") :].count, _DIGITS)) if "." in fields else 0
+    return fields
+
+
+def _places(fields: list[str]) -> int:
+    return sum(map(fields[fields.index(".") :].count, _DIGITS)) if "." in fields else 0
+
+
+def read_number(text: str, template: str) -> Decimal:
+    """Read one character for each part of the template. Signs and separators may be absent."""
+    rest = text[: 2 * LENGTH_MAX]
+    digits = ""
+    is_negative = False
+    fields = _fields_to_read(template)
+    signs = _SIGNS.keys()
+    places = _places(fields)
     for field in fields:
         if field in (*_DIGITS, "."):
             rest = rest.removeprefix(" ")
@@ -209,12 +214,9 @@ def read_number(text: str, template: str, *, is_strict: bool = False) -> Decimal
                 is_negative, rest = rest[0] != "+", rest[1:]
             if re.match("[0-9]", rest) and ("." not in digits or len(digits.partition(".")[2]) < places):
                 digits += rest[0]
-                is_negative |= is_strict and "S" in fields and rest[1:2] == "-"  # wherever the S stands
             elif rest[:1] == "." and "." in fields and "." not in digits:
                 digits += "."
             is_negative, rest = is_negative or (rest[:1] == "-" and not signs.isdisjoint(fields)), rest[1:]
-        elif is_strict and ((field, rest[:1]) == ("PL", "-") or (field == "S" and rest[:1] not in ("-", "+"))):
-            continue  # PL reads no minus, and S nothing but a sign
         elif field in signs and rest[:1] in ("-", "+"):
             is_negative, rest = rest[0] == "-", rest[1:]
         elif not field or (
@@ -223,6 +225,75 @@ def read_number(text: str, template: str, *, is_strict: bool = False) -> Decimal
             else field not in ("FM", "B", "C", "SP") and rest[:1] not in "0123456789.,+-"
         ):
             rest = rest[1:]
+    return _number_read(text, digits, is_negative)
+
+
+def read_as_postgres(text: str, template: str) -> Decimal:
+    """Do the same as ``read_number``, but find a sign only where PostgreSQL looks for it."""
+    reader = _Reader(text[: 2 * LENGTH_MAX], _fields_to_read(template))
+    reader.read()
+    return _number_read(text, reader.digits, reader.sign == "-")
+
+
+class _Reader:
+    """Holds the part of a text that is left, and the digits and the sign that were read."""
+
+    def __init__(self, text: str, fields: list[str]) -> None:
+        self._rest = text
+        self._fields = fields
+        self._used = set(fields)
+        self._places = _places(fields)
+        self.digits = ""
+        self.sign = ""
+
+    def read(self) -> None:
+        for field in self._fields:
+            if field in (*_DIGITS, "."):
+                self._read_place(field)
+            elif not field:
+                self._rest = self._rest[1:]
+            elif field == "," and "FM" not in self._used:
+                self._rest = self._rest.removeprefix(",")
+            elif field in ("MI", "PL", "SG") and self._rest.startswith(tuple(_SIGNS[field].strip())):
+                self._take_sign()
+            elif field in ("MI", "PL", "SG", "L"):
+                self._skip_other()
+            elif field == "TH" and "." not in self._used:
+                self._skip_other()
+                self._skip_other()
+
+    def _skip_other(self) -> None:
+        if self._rest[:1] not in "0123456789.,+-":
+            self._rest = self._rest[1:]
+
+    def _take_sign(self) -> None:
+        self.sign = "+" if self._rest[0] == "+" else "-"
+        self._rest = self._rest[1:]
+
+    def _read_place(self, field: str) -> None:
+        self._rest = self._rest.removeprefix(" ")
+        openings = ("-", "+", "<") if "PR" in self._used else ("-", "+")
+        if field != "." and not self.sign and not self.digits.strip(".") and self._rest.startswith(openings):
+            self._take_sign()
+        character = self._rest[:1]
+        is_digit = character.isascii() and character.isdigit()
+        _, point, fraction = self.digits.partition(".")
+        is_taken = is_digit or (character == "." and "." in self._used and not point)
+        if is_digit and point and len(fraction) == self._places:
+            self._rest = self._rest[1:]
+            return
+        if is_taken:
+            self.digits += character
+            self._rest = self._rest[1:]
+        # S finds a sign directly after a digit, and the other fields one in the place of a digit
+        is_expected = is_taken if "S" in self._used else not (is_taken or self._used.isdisjoint(("MI", "PL", "SG")))
+        if is_expected and not self.sign and self.digits.strip(".") and self._rest.startswith(("-", "+")):
+            self._take_sign()
+        elif not is_taken:
+            self._rest = self._rest[1:]
+
+
+def _number_read(text: str, digits: str, is_negative: bool) -> Decimal:
     if not digits.strip("."):
         raise errors.error(errors.BAD_CAST, f"invalid input syntax for type numeric: {shorten(text)}")
     number = check_decimal(Decimal(digits))

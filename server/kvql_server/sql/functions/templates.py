@@ -14,7 +14,7 @@ from kvql_server.sql.expressions.library.signatures import FLOAT, NUMBER, TEXT, 
 from kvql_server.sql.expressions.postgres import conversions
 from kvql_server.sql.expressions.postgres.calls import Plain
 from kvql_server.sql.expressions.postgres.conversions import FLOAT8, MOMENT, UNKNOWN, cast, computed, sql_of
-from kvql_server.sql.functions.number_templates import number_text, read_number
+from kvql_server.sql.functions.number_templates import number_text, read_as_postgres, read_number
 from kvql_server.sql.functions.time_reading import read_date, read_time
 from kvql_server.sql.functions.time_templates import in_exact_case, interval_text, time_text
 from kvql_server.sql.functions.times import DATE_RESULT, FOLDED, as_time, is_interval, is_zoned, of_seconds
@@ -83,7 +83,7 @@ def _formatted_in_zone(builder: Builder, name: str, operands: list[Item], plain:
 def _read_number(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     if any(item.types != {Type.TEXT} for item in operands):
         return plain(operands)
-    return computed(builder, partial(read_number, is_strict=True), SQL_TYPES["numeric"], *operands)
+    return computed(builder, read_as_postgres, SQL_TYPES["numeric"], *operands)
 
 
 def _as_text(builder: Builder, item: Item) -> Item:

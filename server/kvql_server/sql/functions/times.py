@@ -237,6 +237,8 @@ def is_zoned(builder: Builder, item: Item) -> bool:
 
 def _truncated_in_zone(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     unit, time, *rest = operands
+    if name == "date_bin" and sql_of(time) is DATE and sql_of(rest[0]).name == "timestamp":
+        time = cast(builder, time, TIMESTAMP)
     time = as_time(builder, time)
     if name == "date_trunc" and not rest and is_interval(time):
         return computed(builder, truncated_interval, conversions.INTERVAL, cast(builder, unit, conversions.TEXT), time)

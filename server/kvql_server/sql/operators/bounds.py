@@ -18,7 +18,8 @@ def count_of(value: Any, clause: str) -> int | None:
         raise errors.error(errors.TYPE_MISMATCH, f"argument of {clause} must be an integer, not BOOLEAN")
     count: int | None = casts.caster("bigint", ())(value)
     if count is not None and count < 0:
-        raise errors.error(errors.INVALID, f"{clause} must not be negative")
+        error = errors.error(errors.INVALID, f"{clause} must not be negative")
+        raise error.about(specific_sqlstate="2201W" if clause == "LIMIT" else "2201X")
     return count
 
 

@@ -97,6 +97,8 @@ def test_round_takes_a_parameter_as_a_float(con):
         ("ARRAY[[%s, %s], [3, 4]]", [1, "2"], "{{1,2},{3,4}}"),
         ("(date '2024-03-01', date '2024-03-05') OVERLAPS (%s, %s)", ["2024-02-01", "2024-02-03 00:00:00"], "false"),
         ("(time '10:00', time '12:00') OVERLAPS (%s, %s)", ["09:00", "09:30"], "false"),
+        ("(date '2024-03-01', %s) OVERLAPS (date '2024-03-02', %s)", ["2 days", "2024-03-05"], "true"),
+        ("(%s, %s) OVERLAPS (%s, %s)", ["2024-03-01", "1 day", "2024-03-02", "1 hour"], "false"),
         ("array_replace(%s, %s, 2.0)", ["{1.0,3}", "1"], "{2.0,3}"),
         ("%s || json '[]'", ["1"], "1[]"),
         ("%s::bpchar[]", ['{"a "}'], '{"a "}'),
@@ -117,3 +119,26 @@ def test_an_index_on_the_text_of_bytes_serves_only_their_usual_spelling(con):
 def test_in_takes_the_json_of_a_subquery_as_a_field(con):
     text = "SELECT n FROM (VALUES (1), (2)) v (n) WHERE n IN (SELECT jsonb_array_elements('[2, 3]'))"
     assert firsts(con, text) == [2]
+
+
+def test_a_parameter_beside_overlaps_still_needs_a_time(con):
+    with fails("22007", "1 day"):
+        con.execute("SELECT now() > %s AND (now(), now()) OVERLAPS (now(), now())", ["1 day"])
+
+
+def test_any_is_refused_after_other_operators(con):
+    with fails("0A000", "ANY is supported only"):
+        con.execute("SELECT '{}'::jsonb @> ANY (ARRAY['{}'::jsonb])")
+
+
+@pytest.mark.parametrize(("clause", "code"), [("LIMIT", "2201W"), ("OFFSET", "2201X")])
+def test_a_negative_count_has_its_own_code(con, clause, code):
+    with fails(code, "must not be negative"):
+        con.execute(f"SELECT 1 {clause} -1")
+
+
+def test_an_invalid_threshold_fails_where_it_is_used(con):
+    con.execute("SET pg_trgm.similarity_threshold = 2")
+    with fails("22023", "similarity_threshold"):
+        con.execute("SELECT similarity_op('a', 'a')")
+    con.execute("RESET pg_trgm.similarity_threshold")

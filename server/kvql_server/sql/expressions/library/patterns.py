@@ -39,7 +39,7 @@ def for_re2(pattern: str, *, all_scripts: bool = False) -> str:
 
 def of_similar(pattern: str, escape: str, has_part: bool) -> str:
     """Return the regular expression for a pattern of SIMILAR TO. Without ``has_part``, an escaped double quote is that
-    character."""
+    character, and only a backslash escapes inside brackets."""
     if len(escape) > 1:
         error = errors.error(errors.INVALID, "invalid escape string", hint="it must be empty or one character")
         raise error.about(specific_sqlstate=errors.INVALID_ESCAPE)
@@ -54,7 +54,13 @@ def of_similar(pattern: str, escape: str, has_part: bool) -> str:
             return separators.pop(0)
         if part[0] == escape:  # at the end
             return ""
+        if has_part and part[0][0] == "[" != escape:
+            return "[" + re.sub(rf"(?s){escaped}\\", in_set, part[0][1:])
         return f"\\{part[0][1:]}" if part[0][0] == escape else signs.get(part[0], part[0])
 
+    def in_set(part: re.Match[str]) -> str:
+        return "\\" + part[0][-1]
+
     escaped = f"{re.escape(escape)}.|" if escape else ""
-    return f"^(?:{re.sub(f'(?s){escaped}{_SET}|.', translated, pattern)})$"
+    sets = rf"\[\^?\]?(?:\[:\^?\w+:\]|{escaped}[^]]|(?!))*+\]?" if has_part else _SET
+    return f"^(?:{re.sub(f'(?s){escaped}{sets}|.', translated, pattern)})$"

@@ -86,10 +86,10 @@ def stacked(record: Array, rows: Json) -> Json:
 
 
 def filled(record: Array, array: Json, sizes: Any) -> Json:
-    """Check the result of ``array_fill``."""
+    """Check the result of ``array_fill``. Without items, it has no dimensions."""
     if type(sizes) is Json and len(item_pieces(sizes)) > 1:
         record.check_dimensions_allowed()
-    return array
+    return array if record.leaves(array) else EMPTY
 
 
 def accumulated(record: Array, rows: Json | None) -> Json | None:

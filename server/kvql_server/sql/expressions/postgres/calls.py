@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, TypeAlias
 
+from kvql import errors
 from kvql.extensions import check_not_text_search
 from kvql.names import CLOCKS
 from kvql.values import Json, Type
@@ -40,6 +41,10 @@ Plain: TypeAlias = Callable[[list[Item]], Item]
 
 def translated(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     function = functions.find(name)
+    if name in ("any", "some", "all") and len(operands) == 1:  # after other operators, the parser reads a call
+        message = f"{name.upper()} is supported only after a comparison, LIKE or a regular expression's operator"
+        hint = "write EXISTS (SELECT 1 FROM unnest(array) AS item WHERE x @> item)"
+        raise errors.error(errors.NOT_SUPPORTED, message, hint=hint)
     if name in SQL_TYPES and len(operands) == 1 and _is_cast(builder, function, operands[0]):
         return cast(builder, operands[0], SQL_TYPES[name])
     has_precision = function is None and name in CLOCKS and len(operands) == 1 and operands[0].kind is int

@@ -79,3 +79,7 @@ SELECT grouping(i::int, i), grouping(i::bigint) FROM sized GROUP BY GROUPING SET
 SELECT (ARRAY['pg_class'::regclass, 1259::oid]::text[])::text, (ARRAY[1::int8, 2]::int8[])::text -- {pg_class,1259}|{1,2}
 SELECT pg_typeof(max(t))::text, min(t) FROM (VALUES ('int4'::regtype), ('bool')) v (t) -- oid|16
 SELECT array_upper(a, 1), array_upper(a, 2), array_lower(a, 2), (SELECT count(*) FROM generate_subscripts(a, 2)) FROM (VALUES ('{"[1, 2]"}'::jsonb[])) v (a) -- 1|||0
+SELECT array_fill(x, '{2}')::text, array_fill(1, '{2,0}')::text FROM (VALUES ('[]'::jsonb)) v (x) -- {[],[]}|{}
+SELECT date_bin('5 hours', date '2024-04-01', timestamp '2024-03-01')::text -- 2024-03-31 20:00:00
+SELECT '#' SIMILAR TO '[#%]' ESCAPE '#', '1' SIMILAR TO '[#d]' ESCAPE '#', ']' SIMILAR TO '[a#]]' ESCAPE '#', '\' SIMILAR TO '[\]' ESCAPE '' -- f|t|t|t
+SELECT to_number('1.5-', '99.S'), to_number('12-', '99S'), to_number('1-', '99MI'), to_number('1st2', '9th9') -- 1|-12|-1|12
