@@ -48,6 +48,11 @@ def is_temporary(name: str) -> bool:
     return name.startswith(TEMPORARY) and re.match(r"pg_temp_[0-9]+\.", name) is not None
 
 
+def means(written: str, name: str) -> bool:
+    """Return whether a name with its schema stands for a full name. ``pg_temp`` is the session's temporary schema."""
+    return written == name or (is_temporary(name) and written == f"{TEMPORARY}.{own_name(name)}")
+
+
 def without_database(parts: Sequence[str], is_source: Callable[[str], object]) -> Sequence[str]:
     """Return the name of a column without the database. Unless a source follows, ``kvql`` is a column or an alias."""
     has_database = len(parts) > 3 and parts[0] == DATABASE and is_source(".".join(parts[1:3]))

@@ -11,6 +11,8 @@ SELECT * FROM pg_temp.t
 INSERT INTO public.t SELECT * FROM t
 SELECT * FROM public.t ORDER BY 1
 SELECT pg_temp.t.id FROM pg_temp.t
+SELECT pg_temp.t.*, public.t.id FROM pg_temp.t, public.t ORDER BY 3
+UPDATE public.t SET id = public.t.id FROM pg_temp.t WHERE public.t.id = pg_temp.t.id RETURNING pg_temp.t.*
 CREATE INDEX ON t (id)
 ALTER TABLE t ADD COLUMN n int DEFAULT 5
 UPDATE t SET n = t.n + 1 RETURNING *

@@ -88,20 +88,6 @@ def _row_as_object(case: Case, difference: Difference) -> bool:
     return difference.aspect == "type jsonb for record" and has_same_count and "ROW" not in tree.labels(case.sql)
 
 
-def _renamed_row(case: Case, difference: Difference) -> bool:
-    """The objects have the same values under other names."""
-
-    def change(cell: str, type: str) -> str:
-        if type != "jsonb" or not cell.startswith("{"):
-            return cell
-        members = json.loads(cell, parse_int=_Number, parse_float=_Number)
-        return repr(sorted(map(repr, members.values())))
-
-    labels = tree.labels(case.sql)
-    has_row = not labels.isdisjoint(("to_jsonb(row)", "row_to_json(row)"))
-    return has_row and "column aliases" in labels and _same_after(case, difference, change)
-
-
 def _name_of_type(case: Case, difference: Difference) -> bool:
     """The name is right, and only its own type differs."""
     if difference.aspect != "type text for regtype" or "pg_typeof(any)" not in tree.labels(case.sql):
@@ -199,8 +185,18 @@ def _any_case(case: Case, difference: Difference) -> bool:
 
 
 def _metadata(case: Case, difference: Difference) -> bool:
-    """The table has the alias ``key``, and no longer has a column ``version``."""
-    return difference.expected.message == "column key.version does not exist" and not difference.found.error
+    """The name is that of a part of the pair, and no source ``key`` has such a column."""
+    if difference.found.error:
+        return False
+    if difference.expected.message == 'missing FROM-clause entry for table "key"':
+        return re.search(r"\bkey\.(version|key|value)\b", str(case.sql)) is not None
+    return difference.expected.message == "column key.version does not exist"
+
+
+def _member_of_column(case: Case, difference: Difference) -> bool:
+    """The name before the dot is that of a JSON column of the table, and not that of a source."""
+    is_missing = difference.expected.error == "42P01" and not difference.found.error
+    return is_missing and "after a JSON column" in tree.labels(case.sql)
 
 
 UNIQUE_AT_END: Final = Entry("11.3", "Uniqueness is checked after the statement", lambda case, difference: False)
@@ -208,6 +204,7 @@ UNCHANGED_KEY: Final = Entry("12.7", "a foreign key with NOT VALID that it leave
 OTHER_KEY_ACTS: Final = Entry("12.7", "and another one would refuse", lambda case, difference: False)
 INSIDE_ITEM: Final = Entry("12.7", "`a[1][0]` reads inside its first item", lambda case, difference: False)
 EXACT_SUM: Final = Entry("12.7", "A sum of floats is rounded only once", lambda case, difference: False)
+RENAMED_ROW: Final = Entry("12.7", "the row `x` has the new names as JSON", lambda case, difference: False)
 """The answers alone cannot show these differences, so the runner asks PostgreSQL again."""
 ENTRIES: Final = (
     UNIQUE_AT_END,
@@ -215,16 +212,17 @@ ENTRIES: Final = (
     OTHER_KEY_ACTS,
     EXACT_SUM,
     INSIDE_ITEM,
+    RENAMED_ROW,
     Entry("12.7", "`json` without its spaces and repeated names", _json_text),
     Entry("12.7", "Integers are computed in 64 bits", _wide_integers),
     Entry("12.7", "The row of a table is a `jsonb` object", _row_as_object),
-    Entry("12.7", "the row `x` has the new names as JSON", _renamed_row),
     Entry("12.7", "`pg_typeof` returns `text`", _name_of_type),
     Entry("12.7", "`-0` is 0 inside an array", _zero_in_array),
     Entry("12.7", "an array of JSON has one dimension", _one_dimension),
     Entry("12.7", "No time is before the year 1", _first_year),
     Entry("12.7", "stay right for huge numbers", _overflow_in_postgres),
     Entry("4.372", "`key.version` and its relatives stay the pair's", _metadata),
+    Entry("4.370", "it reads a field of a JSON column `team`", _member_of_column),
     Entry("4.73", "Names of declared fields can be written in any case", _any_case),
 )
 

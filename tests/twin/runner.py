@@ -261,7 +261,7 @@ class Runner:
 
     def _proven_entry(self, case: Case, difference: Difference) -> intended.Entry | None:
         """Return the intended difference that other statements on PostgreSQL show to be the cause."""
-        if difference.expected.error == "23505" and self._is_unique_at_end(case):
+        if difference.expected.error == "23505" and self._is_unique_at_end(case, difference):
             return intended.UNIQUE_AT_END
         if difference.aspect.startswith("23503 insert") and self._is_checked_again(case, difference):
             return intended.UNCHANGED_KEY
@@ -271,7 +271,21 @@ class Runner:
             return intended.EXACT_SUM
         if difference.verdict is Verdict.SILENT and self._reads_inside_item(case):
             return intended.INSIDE_ITEM
+        if difference.verdict is Verdict.SILENT and self._is_renamed_row(case):
+            return intended.RENAMED_ROW
         return None
+
+    def _is_renamed_row(self, case: Case) -> bool:
+        """Return whether PostgreSQL has KVQL's outcome once each ``t AS x (a, b)`` is written as a subquery."""
+        tables = [node for node in tree.walk(case.sql) if node.label == "column aliases"]
+        if not tables or "row of a source" not in tree.labels(case.sql):
+            return False
+        subqueries = {one: tree.sql("(SELECT * FROM ", str(one).replace(" AS ", ") AS ", 1)) for one in tables}
+        self._refresh()
+        case = replace(case, is_undone=case.changes)
+        expected = self.theirs.run(replace(case, sql=tree.rewritten(case.sql, {**subqueries})))
+        difference = compare.difference(case, expected, self.ours.run(case))
+        return difference is None or intended.entry_for(case, difference) is not None
 
     def _is_exact_sum(self, case: Case) -> bool:
         """Return whether PostgreSQL has KVQL's outcome if, and only if, it sums floats exactly."""
@@ -332,16 +346,20 @@ class Runner:
         apart = replace(case, is_undone=False)
         return compare.difference(apart, self.theirs.run(apart), self.ours.run(apart)) is None
 
-    def _is_unique_at_end(self, case: Case) -> bool:
+    def _is_unique_at_end(self, case: Case, difference: Difference) -> bool:
         """Return whether PostgreSQL has KVQL's outcome if it checks no unique index, and its rows then satisfy all."""
         if case.executions > 1 or "; " in str(case.sql):
             return False  # a later statement could remove a duplicate
         self._refresh()
         self._is_stale = True
+        only = ""
+        if "ON CONFLICT" in str(case.sql):  # it needs its own index, so only the one that refuses is loosened
+            name = difference.expected.message.partition("constraint ")[2]
+            only = f" AND indexrelid = '{name}'::regclass"
         copying = []
         for (table,) in self.theirs.ask(_TABLES).rows:
             self.theirs.ask(f'CREATE TABLE "copy of {table}" (LIKE "{table}" INCLUDING INDEXES)')
-            self.theirs.ask(f"UPDATE pg_index SET indisunique = false WHERE indrelid = '\"{table}\"'::regclass")
+            self.theirs.ask(f"UPDATE pg_index SET indisunique = false WHERE indrelid = '\"{table}\"'::regclass{only}")
             copying.append(f'INSERT INTO "copy of {table}" SELECT * FROM "{table}"')
         return self._agrees_before(case, copying)
 

@@ -215,7 +215,9 @@ class _Maker:
         if name.strip('"').lower() == source.alias.strip('"').lower() and name.strip('"').lower() not in current:
             name = own  # it would mean the row
         label = "name in another case" if name.rpartition(".")[2].strip('"').lower() in current else "former name"
+        is_in_json = any(name.startswith(f"{one.name}.") and one.type in ("json", "jsonb") for one in table.columns)
+        column = sql(name, label="after a JSON column" if is_in_json else "")
         if dice.chance(0.7):
-            return Case(sql(f"SELECT {name} FROM ", item, label=label), "")
-        statement = sql(f"DELETE FROM {table.name} WHERE {name} IS NOT NULL", label=label)
+            return Case(sql("SELECT ", column, " FROM ", item, label=label), "")
+        statement = sql(f"DELETE FROM {table.name} WHERE ", column, " IS NOT NULL", label=label)
         return Case(statement, "", probes=self.schema.probes(table), changes=True, is_undone=True)

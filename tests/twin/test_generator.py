@@ -154,14 +154,6 @@ def test_the_other_intended_differences_are_narrow(label, expected, excused, wro
         assert bool(intended.entry_for(case, made)) == (found is excused)
 
 
-def test_column_aliases_may_change_only_the_names_in_a_row():
-    case = Case(sql(sql(label="to_jsonb(row)"), label="column aliases"), "queries")
-    expected = Outcome([answer("jsonb", '{"a": 1, "b": "x"}')], [], [])
-    for found, is_excused in (('{"p": "x", "q": 1}', True), ('{"p": "x", "q": 2}', False)):
-        made = compare.difference(case, expected, Outcome([answer("jsonb", found)], [], []))
-        assert bool(intended.entry_for(case, made)) == is_excused
-
-
 @pytest.mark.parametrize(
     ("label", "constant", "theirs", "ours", "is_excused"),
     [

@@ -82,6 +82,30 @@ def test_a_duplicate_is_excused_only_if_the_statement_removes_it(postgres, monke
     assert bool(runner.results.of(Verdict.ACCEPTS)) != is_excused
 
 
+@pytest.mark.parametrize(("planted", "is_excused"), [("to_jsonb(x)", True), ("to_jsonb(x) - 'a'", False)])
+def test_a_renamed_row_is_excused_only_for_its_names(postgres, ours, monkeypatch, planted, is_excused):
+    ask = ours.ask
+    monkeypatch.setattr(ours, "ask", lambda text, *more: ask(text.replace("to_jsonb(x)", planted), *more))
+    setup = Case(sql("CREATE TABLE t (n int); INSERT INTO t VALUES (1)"), "setup", changes=True)
+    row = sql("SELECT ARRAY[to_jsonb(x)] FROM ", label="row of a source")
+    runner = Runner(postgres[0], ours)
+    runner.play([setup, Case(sql(row, sql("t AS x (a)", label="column aliases")), "queries")])
+    assert runner.results.intended[intended.RENAMED_ROW] == is_excused
+    assert bool(runner.results.of(Verdict.SILENT)) != is_excused
+
+
+@pytest.mark.parametrize(("value", "is_excused"), [(3, True), (1, False)])
+def test_a_duplicate_is_also_judged_beside_on_conflict(postgres, monkeypatch, value, is_excused):
+    theirs, other = postgres
+    ask = other.ask
+    monkeypatch.setattr(other, "ask", lambda text, *more: ask(text.replace(" UNIQUE", ""), *more))
+    table = "CREATE TABLE t (id int PRIMARY KEY, n int UNIQUE); INSERT INTO t VALUES (1, 1)"
+    insert = f"INSERT INTO t VALUES (2, 1), (1, 2) ON CONFLICT (id) DO UPDATE SET n = {value}"
+    runner = Runner(theirs, other)
+    runner.play([Case(sql(table), "setup", changes=True), Case(sql(insert), "writes", changes=True)])
+    assert runner.results.intended[intended.UNIQUE_AT_END] == is_excused
+
+
 def test_rows_that_only_a_merge_join_loses_have_no_single_answer(postgres, ours):
     theirs, mirror = postgres
     zone = Case(sql("SET TimeZone = 'America/New_York'"), "setup", changes=True)

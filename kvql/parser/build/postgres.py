@@ -43,7 +43,7 @@ def qualified_name(token: str, *, span: Span) -> ast.Name:
 def postfix(operand: ast.Expression, steps: list[expressions.Step], *, span: Span) -> ast.Expression:
     """Read ``public.orders.total`` as ``orders.total``, also after the name of the database."""
     has_four_parts = [step[0] for step in steps[:3]] == [".", ".", "."]
-    if has_four_parts and operand == ast.Column((DATABASE,)) and _is_schema(ast.Column((steps[0][1],)), 1):
+    if has_four_parts and operand == ast.Column((DATABASE,)) and steps[0][1] in (*expressions.SCHEMAS, TEMPORARY):
         operand, steps = ast.Column((steps[0][1],)), steps[1:]
     if _is_schema(operand, 1) and [step[0] for step in steps[:2]] == [".", "."]:
         table = InPublic(steps[0][1]) if operand == ast.Column((PUBLIC,)) else steps[0][1]
@@ -57,7 +57,7 @@ def namespace_star(qualifier: Any, excluded: tuple[ast.Name, ...], *, span: Span
 
 
 def _is_schema(node: ast.Expression, parts: int) -> bool:
-    return type(node) is ast.Column and len(node.parts) == parts and node.parts[0] in (*expressions.SCHEMAS, TEMPORARY)
+    return type(node) is ast.Column and len(node.parts) == parts and node.parts[0] in expressions.SCHEMAS
 
 
 def other_chain(first: ast.Expression, rest: list[Any], *, span: Span) -> ast.Expression:

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from kvql.dialects import KVQL, Dialect
-from kvql.full_names import own_name
+from kvql.full_names import means, own_name
 from kvql.names import CLOCKS, KEY, RESERVED, VALUE, exact, is_metadata
 from kvql.values import Type
 from kvql.values.sql_types import SqlType, named
@@ -122,7 +122,7 @@ class Sources:
     def source(self, name: str) -> Source | None:
         """Return the nearest source with this name."""
         for level in self.levels():
-            found = [one for one in level.members if one.name == exact(name)]
+            found = [one for one in level.members if means(exact(name), one.name)]
             in_schemas = [one for one in level.members if own_name(one.name) == exact(name)]
             if not found and len(in_schemas) == 1:
                 found = in_schemas

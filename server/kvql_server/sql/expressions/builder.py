@@ -23,7 +23,7 @@ from typing import Any, Final
 from kvql import errors
 from kvql.errors import Error
 from kvql.functions import Kind, Volatility
-from kvql.names import SESSION_NAMES, part
+from kvql.names import SESSION_NAMES
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NESTING_MAX, Type, from_micros, type_of
@@ -35,7 +35,7 @@ from kvql_server.sql.expressions import calls, conditions, own_order, quantifier
 from kvql_server.sql.expressions.constants import Constants, Known
 from kvql_server.sql.expressions.decoding import nodes_of
 from kvql_server.sql.expressions.fields import MISSING, Decoder, FieldPath, present
-from kvql_server.sql.expressions.items import AS_WRITTEN, CALLS_MAX, DISTINCT, FILTER, OF_ROW, Item, malformed
+from kvql_server.sql.expressions.items import AS_WRITTEN, CALLS_MAX, DISTINCT, FILTER, Item, malformed
 from kvql_server.sql.expressions.library import functions, glue, operators
 from kvql_server.sql.expressions.library.environment import OWN, Rules, rules_of
 from kvql_server.sql.expressions.library.operand_types import (
@@ -49,20 +49,10 @@ from kvql_server.sql.expressions.library.operand_types import (
 from kvql_server.sql.expressions.library.readings import OF_FIELD
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.scope import ARRAY, Columns, Found, Scope, source_of
-from kvql_server.sql.expressions.trees import (
-    QUERIES,
-    Node,
-    Nodes,
-    Reference,
-    Slot,
-    blamed,
-    mark_negated,
-    name_of_test,
-    of_slot,
-    reduced,
-)
+from kvql_server.sql.expressions.trees import QUERIES, Node, Reference, Slot, blamed, mark_negated, of_slot, reduced
 from kvql_server.sql.expressions.weights import COMPARISONS, is_heavy, long
 from kvql_server.sql.expressions.writer import CodeWriter
+from kvql_server.sql.expressions.written_rows import with_rows
 
 Handler = Callable[["Builder", pb.Step, list[Item]], Item]
 
@@ -288,7 +278,7 @@ class Builder(CodeWriter):
         nodes = nodes_of(expression, base)
         if self.writes or self.clause in ("SET", "ON CONFLICT"):
             self.constants.is_reusable &= not mark_negated(nodes)
-        return nodes[-1]
+        return with_rows(nodes, self.scope, self.given) if self.scope.is_written else nodes[-1]
 
     def _whole(self, root: Node, items: dict[Node, Item] | None = None) -> Item:
         item = self.translate(root, items=items)
@@ -347,8 +337,6 @@ class Builder(CodeWriter):
             return self._named(node) if node.reference is None else self._resolved(node.reference)
         if op == pb.OP_CONSTANT:
             return self._written(step, node.peek())
-        if self.given and (given := self.given.get(name_of_test(node))) is not None:
-            return copy(given)
         before, self.needs_rows = len(self.functions), False
         for position, child in enumerate(children):
             if not child.code and not child.is_star and (position or op not in values.ARITHMETIC):
@@ -480,19 +468,7 @@ class Builder(CodeWriter):
             return self.field_or(slot.code, found, self.meaning(found.clock))
         return self.path_item(slot.code, found.path) if found.path else of_slot(self, slot, slot.code)
 
-    def _whole_row(self, alias: str) -> Item:
-        """Translate the row of the changed table to an object. Its stored value lacks columns that were added later."""
-        nodes = Nodes()
-        members: list[Node] = []
-        for one in self.scope.fields:
-            column = Node(pb.Step(op=pb.OP_COLUMN), parts=(alias, part(one.name)))
-            members += (nodes.constant(one.name), column)
-        row = nodes.operator(pb.OP_JSON_OBJECT, members, flags=OF_ROW, arity=len(self.scope.fields))
-        return reduced(row, self.applied)
-
     def _named(self, node: Node) -> Item:
-        if self.scope.is_whole_row(node.parts) and tuple(node.parts) not in self.given:
-            return self._whole_row(node.parts[0])
         try:
             return self._column(node.parts)
         except errors.Error as e:

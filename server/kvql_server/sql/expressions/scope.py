@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 from kvql import errors, names
 from kvql.dialects import KVQL, Dialect
 from kvql.errors import Error
-from kvql.full_names import own_name, without_database
+from kvql.full_names import means, own_name, without_database
 from kvql.names import CLOCKS, RESERVED, listed, nearest, short
 from kvql.values import Type
 from kvql.values.sql_types import named
@@ -145,8 +145,8 @@ class Scope:
     ``key.event``."""
     renamed: Mapping[str, str] = field(default_factory=dict)
     """The namespaces that have another name in the statement (``FROM orders AS o``), each with this name."""
-    alias: str = ""
-    """The other name of the namespace that a write changes."""
+    is_written: bool = False
+    """Whether the statement changes the namespace. Its name and the ``qualifiers`` then stand for whole rows."""
     has_clocks: bool = True
     """Whether names such as ``current_date`` can mean the current time."""
     elsewhere: dict[str, str] = field(default_factory=dict)
@@ -154,12 +154,21 @@ class Scope:
     dialect: Dialect = KVQL
     retired: frozenset[str] = frozenset()
     """Which of the bare names ``key`` and ``value`` do not mean the pair's, because a column has had them."""
+    checks_members: bool = False
+    """Whether ``value.x`` fails if the namespace declares its fields, and ``x`` is not among them."""
     _fields: dict[str, Field] = field(init=False)
 
     @classmethod
     def of(cls, name: str, record: Namespace, dialect: Dialect, **more: Any) -> Scope:
         """Return the scope for a new statement on a namespace, which it calls ``name``."""
-        return cls(name, record.fields, dialect=dialect, retired=retired_names(record, dialect), **more)
+        made = cls(name, record.fields, dialect=dialect, **more)
+        made.restrict(record, dialect)
+        return made
+
+    def restrict(self, record: Namespace, dialect: Dialect) -> None:
+        """Refuse the names of former columns, which a new statement must not read as parts of the pair."""
+        self.retired = retired_names(record, dialect)
+        self.checks_members = dialect.retires_pair_names and bool(self.fields) and not self.history
 
     def __post_init__(self) -> None:
         # If a name fits several declared fields, prefer the field that is spelt exactly like it. Otherwise, ignore
@@ -185,7 +194,7 @@ class Scope:
             raise errors.error(errors.UNKNOWN_COLUMN, f"column {shown} does not exist", hint=self.hint)
         if len(parts) > 3:
             parts = without_database(parts, lambda name: name == self.namespace)
-        if len(parts) > 2 and ".".join(parts[:2]) == self.namespace:
+        if len(parts) > 2 and self.is_called(".".join(parts[:2])):
             parts = parts[2:]
         elif len(parts) > 1:
             qualifier = self.qualifiers.get(parts[0].lower())
@@ -216,6 +225,8 @@ class Scope:
             case "key":
                 return Found(self._of_key(rest), entry, nullable)
             case "value":
+                if rest and self.checks_members and not any(one.name == rest[0] for one in self.fields):
+                    raise self.unknown(rest[0])
                 return Found("value", entry, nullable, rest)
         if self.fields:
             declared = self._field(first)
@@ -228,7 +239,7 @@ class Scope:
 
     def is_called(self, name: str) -> bool:
         """Return whether this is the name of the namespace, with or without its schema."""
-        return self.namespace is not None and name in (self.namespace, own_name(self.namespace))
+        return self.namespace is not None and (name == own_name(self.namespace) or means(name, self.namespace))
 
     def _of_key(self, rest: tuple[str, ...]) -> str:
         """Return the full name of the column for ``key`` or its metadata, such as ``key.ttl``. Raise error 42703 if it
@@ -265,11 +276,19 @@ class Scope:
         """Return whether the namespace has a declared field of this name."""
         return self._field(name) is not None
 
+    def has_row(self, name: str) -> bool:
+        """Return whether ``name.*`` is a row of the table that the statement changes."""
+        is_known = name.lower() in self.qualifiers or self.is_called(names.exact(name))
+        return is_known and self.is_written and bool(self.fields)
+
     def is_whole_row(self, parts: Sequence[str]) -> bool:
-        """Return whether ``key`` or ``value`` means the row of a table, because the statement has this alias for it."""
-        if len(parts) != 1 or parts[0] not in RESERVED or not self.dialect.prefers_sources:
+        """Return whether a name means such a row, and not a column."""
+        if len(parts) != 1 or not self.has_row(parts[0]):
             return False
-        return bool(self.fields) and parts[0] == self.alias and not self.declares(parts[0])
+        name = names.exact(parts[0])
+        if self.dialect.prefers_exact_case and self.is_called(name):
+            return name not in CLOCKS and not any(one.name == name for one in self.fields)
+        return not self.declares(name) and name.lower() not in RESERVED and name.lower() not in CLOCKS
 
     def has_column(self, part: str) -> bool:
         """Return whether this is a table, and a name means one of its columns or a part of its pairs."""

@@ -328,11 +328,6 @@ def of_slot(builder: Builder, slot: Slot, code: str) -> Item:
     return Item(code, 1, slot.type, column=name, rows=rows)
 
 
-def name_of_test(node: Node) -> Hashable:
-    """Return the name in ``Builder.given`` for an operator whose operands are all names."""
-    return node.op, node.step.flags, tuple([(one.op, *one.parts) for one in node.children])
-
-
 def blamed(error: Error, node: Node) -> Error:
     """Add the position of a node to an error that has none."""
     if not error.item and error.span is None and node.at:

@@ -13,6 +13,7 @@ from kvql.functions import Volatility
 from kvql.names import RESERVED, exact
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.costing import count_steps
+from kvql_server.sql.expressions import whole_rows
 from kvql_server.sql.expressions.decoding import nodes_of, nodes_with
 from kvql_server.sql.expressions.items import EVERY, IN_PUBLIC, OR_FIELD, malformed
 from kvql_server.sql.expressions.library import functions
@@ -32,7 +33,7 @@ from kvql_server.sql.expressions.trees import (
 )
 from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.subqueries import Subquery
-from kvql_server.sql.planning import long_lists, whole_rows
+from kvql_server.sql.planning import long_lists
 from kvql_server.sql.planning.names import Names
 
 _MARKED_MAX: Final = 30
@@ -139,8 +140,9 @@ class Binder:
                     if tree is None:
                         tree = bound.names[at] = _column(node, names, not groups or node in inside)
                 elif node.op == pb.OP_STAR_OF:
-                    names.star(node.parts[0])  # it has the error for an unknown name
-                    tree = names.row(node.parts[0], is_star=True, is_json=node in rows) or node
+                    source = names.with_source(node.parts)[0]
+                    names.star(source)  # it has the error for an unknown name
+                    tree = names.row(source, is_star=True, is_json=node in rows) or node
                 else:
                     written, node.children = node.children, [trees[child] for child in node.children]
                     if self._nodes.rows and self._builder.rules.dialect.has_records:

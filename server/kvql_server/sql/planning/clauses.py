@@ -18,7 +18,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import INTEGER_MAX, sql_types
 from kvql_server.request import expiry
 from kvql_server.sql.costing import count_steps, expressions_of, starts, total_steps, uses
-from kvql_server.sql.expressions import encoding
+from kvql_server.sql.expressions import encoding, whole_rows
 from kvql_server.sql.expressions.comparands import note
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.decoding import calls_without_window, lone, nodes_with
@@ -28,7 +28,6 @@ from kvql_server.sql.expressions.library.functions import Aggregate, RowFunction
 from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, STARS, VOLATILE, WINDOW, Node, Reference, blamed, walk
 from kvql_server.sql.operators.rows import Limit
 from kvql_server.sql.operators.sources import Scan
-from kvql_server.sql.planning import whole_rows
 from kvql_server.sql.planning.binding import Aliases, refuse
 from kvql_server.sql.planning.joining import Group, Joiner
 from kvql_server.sql.planning.names import Named, Names, Nest, Pairs

@@ -16,24 +16,13 @@ from kvql.names import short
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.base import Page
 from kvql_server.sql.costing import count_steps, uses_only
+from kvql_server.sql.expressions import written_rows
 from kvql_server.sql.expressions.decoding import nodes_of, nodes_with
 from kvql_server.sql.expressions.library.operand_types import OperandType
-from kvql_server.sql.expressions.trees import (
-    AGGREGATE,
-    QUERIES,
-    ROWS,
-    STARS,
-    WINDOW,
-    Node,
-    Slot,
-    blamed,
-    name_of_test,
-    terms_of,
-)
+from kvql_server.sql.expressions.trees import AGGREGATE, QUERIES, ROWS, STARS, WINDOW, Node, Slot, blamed, terms_of
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.rows import Distinct
 from kvql_server.sql.operators.sources import Scan
-from kvql_server.sql.planning import whole_rows
 from kvql_server.sql.planning.binding import Bound, refuse
 from kvql_server.sql.planning.joining import Group, Joiner
 from kvql_server.sql.planning.names import Names, Pairs, Rivalry
@@ -139,6 +128,7 @@ def _only_counts(expression: pb.Expression) -> bool:
 def _operands_in(planner: Planner, clause: Clause, names: Names, target: Pairs | None) -> dict[Hashable, Node]:
     out: dict[Hashable, Node] = {}
     expression, base, is_after = clause
+    rows = planner.context.nodes.rows
     planner.binder.count(count_steps(expression))
     planner.binder.bound.append(bound := Bound(expression, base, {}))
     for at, written in enumerate(nodes_of(expression, base, with_values=False) if count_steps(expression) else ()):
@@ -150,39 +140,33 @@ def _operands_in(planner: Planner, clause: Clause, names: Names, target: Pairs |
                 if is_after and target is not None and target.entries in node.slots:
                     message = "a subquery in RETURNING can read only the key of the changed pair"
                     raise errors.error(errors.NOT_SUPPORTED, message, hint="read the pairs with a SELECT afterwards")
-            elif step.op in STARS and target is not None and len(parts) < 2:
-                out |= _behind_star(planner, "".join(parts), names, target)
+            elif step.op in STARS and target is not None and count_steps(expression) == 1:
+                out |= _behind_star(planner, parts, names, target)
+            elif step.op == pb.OP_STAR_OF and target is not None:
+                row = names.row(names.with_source(parts)[0], is_star=True)
+                if row is not None and row.slots.isdisjoint(target.slots):
+                    out |= written_rows.operands_of(written, row, rows.get(row.identity))
             elif step.op == pb.OP_COLUMN and target is not None and len(names.members) > 1 and not is_state:
                 node = names.find(parts)
                 if node.slots.isdisjoint(target.slots):
                     out[tuple(parts)] = bound.names[at] = node
-            elif _tests_whole_rows(planner, written, out):
-                test = Node(step, [out[tuple(one.parts)] for one in written.children], written.at)
-                whole_rows.take_apart(planner.context.nodes, test, written.children)
-                out[name_of_test(written)] = planner.context.nodes.made(test)
+                    if node.identity in rows:
+                        out |= written_rows.operands_of(written, node, rows[node.identity])
         except Error as e:
             raise blamed(e, written) from None
     return out
 
 
-def _tests_whole_rows(planner: Planner, node: Node, found: dict[Hashable, Node]) -> bool:
-    """Return whether an operator needs the columns of whole rows of the other sources, which only the plan has."""
-    rows = planner.context.nodes.rows
-    if not rows or not planner.context.dialect.has_records or node.op not in whole_rows.TESTS:
-        return False
-    given = [found.get(tuple(one.parts)) if one.op == pb.OP_COLUMN else None for one in node.children]
-    return all(one is not None and one.identity in rows for one in given)
-
-
-def _behind_star(planner: Planner, qualifier: str, names: Names, target: Pairs) -> dict[Hashable, Node]:
+def _behind_star(planner: Planner, parts: Sequence[str], names: Names, target: Pairs) -> dict[Hashable, Node]:
     """Return the columns of the other sources that a star in RETURNING stands for."""
+    qualifier = ".".join(names.with_source(parts))
     if qualifier:
         is_of_others = names.member(qualifier) not in (None, target)
     else:
         is_of_others = planner.context.builder.rules.dialect.returns_all_sources
     columns = names.star(qualifier) if is_of_others else ()
     return {
-        (STAR, qualifier, str(number), name): node
+        (STAR, ".".join(parts), str(number), name): node
         for number, (name, node) in enumerate(columns)
         if node.slots.isdisjoint(target.slots)
     }

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from kvql import errors, names
 from kvql.dialects import Dialect
 from kvql.errors import Error
-from kvql.full_names import own_name, without_database
+from kvql.full_names import means, own_name, without_database
 from kvql.names import CLOCKS, RESERVED, exact, listed, nearest, short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
@@ -31,15 +31,7 @@ from kvql_server.sql.expressions.library.operand_types import (
     exactly,
     united,
 )
-from kvql_server.sql.expressions.scope import (
-    COLUMNS,
-    Found,
-    Scope,
-    can_have_fields,
-    missing_source,
-    retired,
-    retired_names,
-)
+from kvql_server.sql.expressions.scope import COLUMNS, Found, Scope, can_have_fields, missing_source, retired
 from kvql_server.sql.expressions.trees import Node, Reference, Slot, WholeRow
 from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.sources import Given
@@ -180,7 +172,7 @@ class Pairs(Member):
         super().__init__(context, name, [self.keys, self.entries], [one.name for one in fields] or ["key", "value"])
         self.scope = Scope("", fields, history=table.is_history, nullable=nullable)
         if sight is None:  # the names in a view keep the meaning that they had
-            self.scope.retired = retired_names(table.record, context.dialect)
+            self.scope.restrict(table.record, context.dialect)
         self.has_documents, self._context = not fields, context
         self.presence = self.keys if nullable else None
         self.origins = [(table, self.keys)] if table.is_current and table.lent is None else ()
@@ -495,16 +487,20 @@ class Names:
                 member = level.member(parts[0])
                 assert member is not None
                 if name in RESERVED and (member.has_documents or not member.declares(parts[1])):
-                    if names.is_metadata(parts[:2]) or self._has_members(name):
+                    if names.is_metadata(parts[:2]) or self._has_members(name, member):
                         return None
                     raise unknown(parts, member.columns)
                 return self.nest.imported(level.nest, member.column(parts[1:], parts))
         return None
 
-    def _has_members(self, word: str) -> bool:
-        """Return whether ``key`` or ``value`` can be a document or a JSON column."""
+    def _has_members(self, word: str, source: Member) -> bool:
+        """Return whether ``key`` or ``value`` can mean a document or JSON, although ``source`` has this name. A table
+        wins over every column."""
         members = [one for level in self._levels() for one in level.members]
-        return any(one.has_documents or (one.lists(word) and can_have_fields(one.type_of(word))) for one in members)
+        if any(one.has_documents for one in members):
+            return True
+        is_table = isinstance(source, Pairs)
+        return not is_table and any(one.lists(word) and can_have_fields(one.type_of(word)) for one in members)
 
     def _exact_column(self, parts: Sequence[str]) -> Node | None:
         name = exact(parts[0])
@@ -552,8 +548,11 @@ class Names:
     def with_source(self, parts: Sequence[str]) -> Sequence[str]:
         """Join the first two parts of a name, if they are the schema and the name of a source."""
         parts = without_database(parts, self._has_member)
-        full = ".".join(map(exact, parts[:2]))
-        return [full, *parts[2:]] if len(parts) > 1 and self._has_member(full) else parts
+        if len(parts) < 2:
+            return parts
+        written = ".".join(map(exact, parts[:2]))
+        found = [one.name for level in self._levels() for one in level.members if means(written, one.name)]
+        return [found[0], *parts[2:]] if found else parts
 
     def check_public(self, part: str) -> None:
         """Raise 0A000 if a source of a subquery hides the outer table in ``public.table.column``. The text of a view

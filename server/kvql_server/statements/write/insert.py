@@ -89,7 +89,7 @@ class Conflicts:
             call.dialect,
             qualifiers={"excluded": ("o", False)},
             strangers=frozenset(("old", "new")),
-            alias=command.alias,
+            is_written=True,
         )
         builder = Builder.of(call, scope, transaction.time)
         builder.clause = "ON CONFLICT"

@@ -66,7 +66,9 @@ class Returning:
         self._row_max = call.settings.message_bytes_max - MESSAGE_SPARE_BYTES
         renamed = {namespace: alias} if alias else {}
         qualifiers = {"old": old, "new": new}
-        scope = Scope.of(alias or namespace, record, call.dialect, qualifiers=qualifiers, renamed=renamed, alias=alias)
+        scope = Scope.of(
+            alias or namespace, record, call.dialect, qualifiers=qualifiers, renamed=renamed, is_written=True
+        )
         self.builder = Builder.of(call, scope, transaction.time)
         self.builder.clause = "RETURNING"
         if give is not None:
@@ -141,9 +143,7 @@ def _projected(
             yield projection.name, projection.expression, base
         else:
             try:
-                if len(star.parts) > 1:
-                    raise errors.error(errors.NOT_SUPPORTED, "only SELECT can make a column of each field")
-                columns = without(_behind_star(builder, "".join(star.parts)), projection.excluded)
+                columns = without(_behind_star(builder, star.parts), projection.excluded)
             except errors.Error as e:
                 raise blamed(e, star) from None
             for name, parts in columns:
@@ -151,8 +151,11 @@ def _projected(
         base += count_steps(projection.expression)
 
 
-def _behind_star(builder: Builder, qualifier: str) -> list[tuple[str, list[str]]]:
+def _behind_star(builder: Builder, parts: Sequence[str]) -> list[tuple[str, list[str]]]:
     """Return the columns of the changed pair, and then those that the plan has found in the other sources."""
+    qualifier = ".".join(parts)
     keys = [key for key in builder.given if isinstance(key, tuple) and key[:2] == (STAR, qualifier)]
     others = [(key[-1], list(key)) for key in keys]
+    if len(parts) > 1 and not others and not builder.scope.is_called(qualifier):
+        raise errors.error(errors.NOT_SUPPORTED, "only SELECT can make a column of each field")
     return others if qualifier and others else [*builder.scope.star(qualifier), *others]

@@ -51,9 +51,8 @@ class Search:
         self._names = {namespace: WrongNames(transaction, call, namespace, builder) for namespace in tables}
         name, elsewhere = plan.target.name, builder.scope.elsewhere
         renamed = {} if name == self.namespace else {self.namespace: name}
-        alias = name if renamed else ""
         builder.scope = Scope.of(
-            name, self.record, call.dialect, strangers=STRANGERS, renamed=renamed, alias=alias, elsewhere=elsewhere
+            name, self.record, call.dialect, strangers=STRANGERS, renamed=renamed, elsewhere=elsewhere, is_written=True
         )
         # SET has the pair in ``e``. A field that WHERE reads too must have one reader, which knows whether it exists.
         value = f"{plan.target.entries.code}.value"

@@ -15,7 +15,7 @@ from kvql import ast, compiler, errors
 from kvql.codec import decode_values, encode_values
 from kvql.dialects import copy_rules
 from kvql.full_names import own_name
-from kvql.names import exact, part
+from kvql.names import exact, part, short
 from kvql.node import changed
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import literal
@@ -239,6 +239,8 @@ class Translation:
                 query.ClearField(field)
         inner = [one for query in request.queries for one in expressions_of(query)]
         names, bound = await self._bound(request, [*expressions, *bare])
+        for expression in expressions:
+            _refuse_whole_rows(expression, names)
         found = {id(one.expression): one.names for one in bound}
         for expression, qualifier in [*[(one, TARGET) for one in (*expressions, *inner)], *[(one, "") for one in bare]]:
             if not (own := found.get(id(expression))):
@@ -303,7 +305,7 @@ class Translation:
         """Yield an item of RETURNING. A star becomes the columns of the view."""
         star = lone(projection.expression, STARS)
         view, *others = names.members
-        qualifier = ".".join(star.parts) if star else ""
+        qualifier = ".".join(names.with_source(star.parts)) if star else ""
         if star is None or (qualifier and names.member(qualifier) is not view):
             yield projection
             return
@@ -314,6 +316,16 @@ class Translation:
                 yield pb.Projection(expression=self._adopted(expression, request, state), name=column)
         if not qualifier and self._call.dialect.returns_all_sources:
             yield from [pb.Projection(expression=encoding.star(part(one.name))) for one in others]
+
+
+def _refuse_whole_rows(expression: pb.Expression, names: Names) -> None:
+    """Raise 0A000 for the whole row of the view. In the rewritten statement, it would be the row of the table."""
+    for node in nodes_with(expression, (pb.OP_COLUMN, pb.OP_STAR_OF)):
+        name = node.parts[0]
+        is_row = node.op == pb.OP_STAR_OF or not (node.may_be_user or names.has(name))
+        if len(node.parts) == 1 and is_row and names.member(name) is names.members[0]:
+            message = f"the whole row {short(name)} is not supported in a write to a view"
+            raise errors.error(errors.NOT_SUPPORTED, message, hint="name the columns")
 
 
 def _read_from(member: Member, node: Node) -> Reference | None:

@@ -173,7 +173,7 @@ def _suspects(
     for program in programs:
         lenient = keyed and count_steps(program.expression) > 1
         for mention in mentions(program.expression, program.wanted):
-            if mention.parts in builder.given:
+            if mention.parts in builder.given or scope.is_whole_row(mention.parts):
                 continue
             path = scope.find(list(mention.parts)).path
             field = fields.get((*path, *mention.inside))

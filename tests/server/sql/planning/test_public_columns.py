@@ -40,3 +40,19 @@ def test_a_hidden_table_is_refused(store, inner):
 )
 def test_a_visible_table_is_read(store, text, count):
     assert len(on_store(store, text)) == count
+
+
+@pytest.mark.parametrize(
+    ("text", "sqlstate"),
+    [
+        ("DELETE FROM t WHERE value.gone IS NULL", "42703"),
+        ("UPDATE t SET id = value.gone", "42703"),
+        ("UPDATE w SET id = 1 RETURNING to_jsonb(w)", "0A000"),
+        ("INSERT INTO w VALUES (1) RETURNING to_jsonb(new.*)", "0A000"),
+    ],
+)
+def test_a_name_never_reaches_past_the_columns(store, text, sqlstate):
+    on_store(store, "CREATE VIEW w AS SELECT id FROM t")
+    with pytest.raises(kvql.Error) as raised:
+        on_store(store, text)
+    assert raised.value.sqlstate == sqlstate

@@ -68,3 +68,14 @@ CREATE TABLE grown (id int PRIMARY KEY, y jsonb); INSERT INTO grown VALUES (1); 
 UPDATE grown AS value SET y = to_jsonb(value) RETURNING y ? 'n', to_jsonb(value) ? 'n' -- t|t
 UPDATE grown AS key SET y = to_jsonb(key) RETURNING y ->> 'id' -- 1
 INSERT INTO grown AS key VALUES (1) ON CONFLICT (id) DO UPDATE SET y = to_jsonb(key) RETURNING y ? 'n' -- t
+UPDATE grown SET y = to_jsonb(grown) - 'y' RETURNING y::text, grown IS NOT NULL, row_to_json(grown.*) ->> 'id' -- {"n": null, "id": 1}|f|1
+INSERT INTO grown VALUES (2) RETURNING to_jsonb(grown)::text -- {"n": null, "y": null, "id": 2}
+INSERT INTO grown VALUES (2) ON CONFLICT (id) DO UPDATE SET n = 1 WHERE grown IS DISTINCT FROM excluded RETURNING n -- no rows
+INSERT INTO grown VALUES (2) ON CONFLICT (id) DO UPDATE SET n = 1 WHERE ROW(grown.*) = ROW(excluded.*) RETURNING n -- no rows
+INSERT INTO grown VALUES (2) ON CONFLICT (id) DO UPDATE SET y = to_jsonb(excluded.*) RETURNING y ->> 'id' -- 2
+UPDATE grown AS "N" SET y = NULL WHERE id = 2 RETURNING to_jsonb("N") ->> 'id' -- 2
+UPDATE grown AS n SET n = 3 WHERE id = 2 RETURNING to_jsonb(n)::text, to_jsonb(n.*) ->> 'id' -- 3|2
+UPDATE grown SET y = NULL FROM (SELECT 2 AS a, NULL::jsonb AS b, 3 AS c) s WHERE id = a RETURNING grown = s, to_jsonb(s.*) ->> 'c' -- t|3
+DELETE FROM grown WHERE id = 2 RETURNING to_jsonb(grown)::text -- {"n": 3, "y": null, "id": 2}
+CREATE TABLE wrapped (id int, value jsonb); INSERT INTO wrapped VALUES (1, '{"x": 1}')
+SELECT value.x FROM wrapped AS value -- 42703

@@ -15,8 +15,6 @@ from kvql_server.sql.expressions.trees import Node, Nodes
 from kvql_server.sql.expressions.weights import COMPARISONS
 
 _COMPARING: Final = COMPARISONS | {pb.OP_DISTINCT, pb.OP_IN, pb.OP_BETWEEN, pb.OP_SORT}
-TESTS: Final = (_COMPARING - {pb.OP_SORT}) | {pb.OP_IS_NULL}
-"""The conditions that look at the columns of whole rows."""
 
 
 def as_record(nodes: Nodes, node: Node) -> Node:
@@ -33,6 +31,7 @@ def take_apart(nodes: Nodes, node: Node, written: Sequence[Node]) -> None:
     the operands before they were bound."""
     rows = [nodes.rows.get(child.identity) for child in node.children]
     if not any(rows):
+        _compare_fields(nodes, node)
         return
     if node.op == pb.OP_CALL and node.name == "row":
         fields: list[Node] = []
@@ -45,6 +44,19 @@ def take_apart(nodes: Nodes, node: Node, written: Sequence[Node]) -> None:
         node.step = pb.Step(op=pb.OP_AND, arity=len(node.children))
     elif (node.op in _COMPARING and all(rows)) or _finds_equal_rows(node):
         node.children = [as_record(nodes, child) for child in node.children]
+
+
+def _compare_fields(nodes: Nodes, node: Node) -> None:
+    """Let ``ROW(a.*) = ROW(b.*)`` compare the fields one by one, so that it can be NULL. The parser does this only for
+    rows whose fields it sees."""
+    if node.op not in (pb.OP_EQ, pb.OP_NE) or not all(
+        one.op == pb.OP_CALL and one.name == "row" for one in node.children
+    ):
+        return
+    left, right = [one.children for one in node.children]
+    if len(left) == len(right) > 1:
+        node.children = [nodes.operator(node.op, pair) for pair in zip(left, right, strict=True)]
+        node.step = pb.Step(op=pb.OP_AND if node.op == pb.OP_EQ else pb.OP_OR, arity=len(left))
 
 
 def _finds_equal_rows(node: Node) -> bool:
