@@ -78,6 +78,8 @@ def test_the_catalog_suits_tools(con):
 def test_an_array_of_json_has_one_dimension(con):
     with fails("0A000", "several dimensions"):
         con.execute("SELECT '{{1},{2}}'::jsonb[]")
+    with fails("0A000", "several dimensions"):
+        con.execute("SELECT '{{1},{2}}'::text[]::jsonb[]")
 
 
 def test_an_escaped_quote_marks_a_part_only_on_this_port(con):
@@ -100,6 +102,7 @@ def test_round_takes_a_parameter_as_a_float(con):
         ("(date '2024-03-01', %s) OVERLAPS (date '2024-03-02', %s)", ["2 days", "2024-03-05"], "true"),
         ("(%s, %s) OVERLAPS (%s, %s)", ["2024-03-01", "1 day", "2024-03-02", "1 hour"], "false"),
         ("array_replace(%s, %s, 2.0)", ["{1.0,3}", "1"], "{2.0,3}"),
+        ("array_cat(%s, %s)", ["{01}", "{a}"], "{01,a}"),
         ("%s || json '[]'", ["1"], "1[]"),
         ("%s::bpchar[]", ['{"a "}'], '{"a "}'),
         ("inet '10.0.0.9' << %s", ["10.0.0.0/8"], "true"),

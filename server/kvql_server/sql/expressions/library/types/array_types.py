@@ -130,7 +130,15 @@ class Array(DataType):
             return self.convert
         cast = self.element.cast_from(source.element.sql)
         read = source.element.from_item
-        return partial(source.map, lambda item: self._stored(cast, read(item)))
+        convert = partial(source.map, lambda item: self._stored(cast, read(item)))
+        if self.element.stored is Type.JSON and source.element.stored is Type.TEXT:
+            return partial(self._from_one_dimension, source, convert)
+        return convert
+
+    def _from_one_dimension(self, source: Array, convert: Conversion, value: Any) -> Any:
+        if self.rules.dialect.has_exact_types and len(source.sizes(value)) > 1:
+            self.check_dimensions_allowed()
+        return convert(value)
 
     @property
     def equal_item(self) -> Conversion | None:
