@@ -91,6 +91,9 @@ def with_query(statement: ast.Insert, dialect: Dialect) -> ast.Insert:
     expands = len(statement.rows) == 1 and _returns_rows(tuple(computed))
     if not expands and not found(tuple(computed), ast.Select):
         return statement
+    calls = found(tuple(computed), ast.Call) if dialect.numbers_rows_in_turn and not expands else ()
+    if any(call.name in ("currval", "lastval") for call in calls):
+        return statement  # the rows of a query would get their numbers too late
     # a query has no DEFAULT, so leave out the columns that have it in every row
     columns, rows = statement.columns, statement.rows
     if all(len(row) == len(columns) for row in rows):

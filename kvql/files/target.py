@@ -41,8 +41,7 @@ class Target:
         if must_exist and not self.exists:
             kinds = {row[0] for row in session.run(ast.Describe(self._node)).rows}  # its error suggests a similar name
             if "view" in kinds:
-                hint = f"name its table, or write INSERT INTO {quoted(name)} SELECT … FROM 'file'"
-                raise errors.error(errors.NOT_SUPPORTED, f'cannot copy to view "{name}"', hint=hint)
+                raise _is_view(name, "copy to")
             self.exists = "field" in kinds  # SHOW NAMESPACES leaves out temporary tables
         if not (self.exists or re.fullmatch(TABLE_NAME, name)):
             session.run(ast.Use(self._node))  # only for its error: the server would remember a valid name
@@ -128,8 +127,20 @@ class Target:
 
     def highest_generated(self) -> int:
         """Return the highest key that looks like a generated one, as a number. It is 0 if there is no such key."""
-        rows = list(self._session.run(_HIGHEST.format(self.name)).rows) if self.exists and not self.is_table else []
+        if not self.exists or self.is_table:
+            return 0
+        try:
+            rows = list(self._session.run(_HIGHEST.format(self.name)).rows)
+        except Error as e:
+            if e.sqlstate == errors.UNKNOWN_COLUMN and not self.found.fields:  # only a view has no keys
+                raise _is_view(self.name, "import into") from None
+            raise
         return int(rows[0][0]) if rows else 0
+
+
+def _is_view(name: str, verb: str) -> Error:
+    hint = f"name its table, or write INSERT INTO {quoted(name)} SELECT … FROM 'file'"
+    return errors.error(errors.NOT_SUPPORTED, f'cannot {verb} view "{name}"', hint=hint)
 
 
 def _read_as(declared: str) -> Type:

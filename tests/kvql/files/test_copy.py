@@ -88,6 +88,14 @@ def test_a_temporary_table_takes_the_cells_by_position(load):
     assert load.con.execute("SELECT * FROM t").fetchall() == [("x", 1)]
 
 
+def test_an_import_into_a_view_names_the_cause(load):
+    (load.folder / "a.csv").write_text("id\n1\n")
+    load.con.execute("CREATE TABLE t (id int)")
+    load.con.execute("CREATE VIEW v AS SELECT * FROM t")
+    with pytest.raises(kvql.NotSupportedError, match='cannot import into view "v"'):
+        load.con.execute("IMPORT FROM 'a.csv' INTO v")
+
+
 def test_a_view_is_refused_with_the_way_out(load):
     (load.folder / "a.csv").write_text("x,1\n")
     load.con.execute(f"CREATE TABLE t ({MIXED})")

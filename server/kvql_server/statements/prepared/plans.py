@@ -100,6 +100,8 @@ class KeptPlan:
         self._holes = [first[number] for number in range(len(first))]
         """The first hole of each parameter."""
         self._ties = [(at, first[number]) for at, number in numbers.items() if at != first[number]]
+        self._equals = _equal_holes(values) if _has_grouping_sets(call.request) else None
+        """With grouping sets, a result is NULL in a total only if its constants equal those of a key."""
         self._sources: list[_Source] = []
         self._documents: list[Any] = []
         """The ``seen.Relied`` for the types of fields."""
@@ -126,8 +128,11 @@ class KeptPlan:
         if not _may_keep(request):
             return None
         attempts = [False, True] if changing else [False]  # GROUP BY n % 10 is valid only beside the same constant
-        if any(one.grouping_sets for one in (request.select, *request.queries)):
+        if _has_grouping_sets(request):
             attempts = [True]  # a result that is not taken for its key causes no error, but is not NULL in a total
+            equals = _equal_holes(values)
+            firsts = {equals[at] for at in changing}
+            changing = {at for at, first in enumerate(equals) if first in firsts}
         for ties in attempts:
             own = call.other(pb.Request(), call.lane, call.principal, call.work)
             own.request.CopyFrom(request)
@@ -236,6 +241,8 @@ class KeptPlan:
 
     def takes(self, values: Sequence[Any]) -> bool:
         """Return whether the holes that are no parameters of their own have the right values."""
+        if self._equals is not None and self._equals != _equal_holes(values):
+            return False
         is_tied = all(is_same(values[at], values[first]) for at, first in self._ties)
         return is_tied and all(is_same(values[at], value) for at, value in self._fixed)
 
@@ -343,6 +350,16 @@ def _tag(places: Sequence[holes.Place], values: Sequence[Any], changing: set[int
             numbers[hole] = known.setdefault(same, len(known))
             step.arity = numbers[hole] + 1
     return numbers
+
+
+def _has_grouping_sets(request: pb.Request) -> bool:
+    return any(one.grouping_sets for one in (request.select, *request.queries))
+
+
+def _equal_holes(values: Sequence[Any]) -> list[int]:
+    """Return for each hole the first one with the same value."""
+    first: dict[Hashable, int] = {}
+    return [first.setdefault((type(value), repr(value)), at) for at, value in enumerate(values)]
 
 
 def _number_bounds(

@@ -26,7 +26,7 @@ from kvql_server.request.context import PIECE_ROWS, Call, Pages, pages_of
 from kvql_server.request.memory import Memory
 from kvql_server.request.time_slices import aside
 from kvql_server.sql import expressions
-from kvql_server.sql.costing import costs, count_steps, steps_of
+from kvql_server.sql.costing import costs, count_steps, expressions_of, steps_of, uses
 from kvql_server.sql.expressions import Builder, Item, Scope
 from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.execution import placed
@@ -153,7 +153,7 @@ class Converter:
         from kvql_server.statements.write.sequences import fill
 
         for field in self.counted:
-            if field.name == name and VALUE not in self.named:
+            if field.name == name and VALUE not in self.named and name not in self._early:
                 self._early[name] = [None]
                 await fill(transaction, call, field.sequence, self._early[name], None)
 
@@ -374,6 +374,8 @@ class Values:
         if self._call.statement.queries:
             from kvql_server.statements.write import insert_queries
 
+            if len(values) == len(self._convert.named) and self._call.dialect.numbers_rows_in_turn:
+                await self._number_before_subqueries(values)
             computed = [one for one in values if type(one) is pb.Expression]
             self._answers = await insert_queries.of_values(self._transaction, self._call, computed, self.notices)
         given = self._call.request.insert.values.expressions
@@ -387,6 +389,25 @@ class Values:
         rows = list(zip(*[iter(values)] * len(self._convert.named), strict=True))
         self._rows = await self._convert.rows(self._transaction, self._call, rows, 1)
 
+    async def _number_before_subqueries(self, row: Sequence[Any]) -> None:
+        """Let ``currval`` in a subquery see the numbers of the columns before it, in a statement with one row."""
+        inner = [one for query in self._call.statement.queries for one in expressions_of(query)]
+        if any(map(_reads_numbers, inner)):
+            names = [field.name for field in self._declared]
+            await self._take_defaults(row, names, lambda cell: _reads_numbers(cell) or uses(cell, QUERIES))
+
+    async def _take_defaults(
+        self, row: Sequence[Any], order: Sequence[str], is_reader: Callable[[pb.Expression], bool]
+    ) -> None:
+        """Take the numbers for the columns of a row, up to the first value that may read them."""
+        cells = dict(zip(self._convert.named, row, strict=True))
+        for name in order:
+            cell = cells.get(name, defaults.DEFAULT)
+            if type(cell) is pb.Expression and is_reader(cell):
+                break
+            if cell is defaults.DEFAULT or (type(cell) is pb.Expression and defaults.is_word(cell)):
+                await self._convert.take_early(self._transaction, self._call, name)
+
     async def _read_in_turn(self, values: list[Any]) -> None:
         """Finish each row before the next one, so that ``currval`` sees the numbers of its defaults."""
         convert, width = self._convert, len(self._convert.named)
@@ -394,13 +415,7 @@ class Values:
         order = [field.name for field in self._declared] if len(values) == width else convert.named
         for start in range(0, len(values), width):
             row = values[start : start + width]
-            cells = dict(zip(convert.named, row, strict=True))
-            for name in order:
-                cell = cells.get(name, defaults.DEFAULT)
-                if type(cell) is pb.Expression and _reads_numbers(cell):
-                    break
-                if cell is defaults.DEFAULT or (type(cell) is pb.Expression and defaults.is_word(cell)):
-                    await convert.take_early(self._transaction, self._call, name)
+            await self._take_defaults(row, order, _reads_numbers)
             for at, cell in enumerate(row):
                 await self._work.turn()
                 if type(cell) is pb.Expression:

@@ -346,3 +346,9 @@ def test_a_constant_key_stays_null_in_the_total(con, plannings):
     for number in range(5):
         rows = ask(con, f"SELECT '{number}'::text FROM pets GROUP BY ROLLUP ('{number}'::text)")
         assert set(rows) == {(str(number),), (None,)}
+
+
+def test_a_result_becomes_a_key_once_their_constants_are_equal(con, plannings):
+    for number in range(2, 8):
+        rows = ask(con, f"SELECT id - {number} FROM pets WHERE id = 1 GROUP BY ROLLUP (id - 7), id")
+        assert ((None,) in rows) == (number == 7)

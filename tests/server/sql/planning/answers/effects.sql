@@ -43,3 +43,4 @@ INSERT INTO twig (root) VALUES (lastval()), (lastval()) RETURNING id, root -- 6|
 
 CREATE SEQUENCE turned INCREMENT -3 MAXVALUE 50; ALTER SEQUENCE turned AS smallint CYCLE INCREMENT 9 NO MINVALUE
 SELECT nextval('turned') FROM generate_series(1, 2) -- 50;-32768
+INSERT INTO twig (root) VALUES ((SELECT currval('twig_id_seq'))) RETURNING id = root -- t
