@@ -121,7 +121,8 @@ def _of_arrays(builder: Builder, name: str, operands: list[Item], plain: Plain) 
     if name == "array_prepend" and first.category == sql.element.category == "S" and not operands[0].is_given:
         sql = (implicit.common_type([of_type(first), of_type(sql.element)]) or sql).array.sized(())
     wide = operand_types.common([of_type(one) for one in found if one is not UNKNOWN]) or sql
-    sql = wide if casts.needs_zone(sql, wide, builder.rules) else sql
+    makes_floats = name.isidentifier() and wide.element is not None and wide.element.stored is Type.FLOAT
+    sql = wide if makes_floats or casts.needs_zone(sql, wide, builder.rules) else sql
     items = [placed(builder, item, (sql.element or sql) if is_item else sql) for is_item, item in places]
     are_typed = all(
         is_item or not one.types or sql_of(one).element for (is_item, _), one in zip(places, items, strict=True)

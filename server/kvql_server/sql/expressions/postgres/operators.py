@@ -452,7 +452,7 @@ def _joined_arrays(builder: Builder, sql: SqlType, a: Item, b: Item) -> Item:
 
 def _in_array(array: SqlType, operand: Item) -> SqlType:
     """Return the type that an operand of ``||`` needs beside an array."""
-    return (array.element or array) if sql_of(operand).category == "S" else array
+    return (array.element or array) if sql_of(operand).category in "NS" else array
 
 
 def _concat(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
