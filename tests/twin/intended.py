@@ -205,6 +205,9 @@ OTHER_KEY_ACTS: Final = Entry("12.7", "and another one would refuse", lambda cas
 INSIDE_ITEM: Final = Entry("12.7", "`a[1][0]` reads inside its first item", lambda case, difference: False)
 EXACT_SUM: Final = Entry("12.7", "A sum of floats is rounded only once", lambda case, difference: False)
 RENAMED_ROW: Final = Entry("12.7", "the row `x` has the new names as JSON", lambda case, difference: False)
+ROW_IN_VIEW: Final = Entry(
+    "12.7", "the row of a table lacks the columns that were added", lambda case, difference: False
+)
 """The answers alone cannot show these differences, so the runner asks PostgreSQL again."""
 ENTRIES: Final = (
     UNIQUE_AT_END,
@@ -213,6 +216,7 @@ ENTRIES: Final = (
     EXACT_SUM,
     INSIDE_ITEM,
     RENAMED_ROW,
+    ROW_IN_VIEW,
     Entry("12.7", "`json` without its spaces and repeated names", _json_text),
     Entry("12.7", "Integers are computed in 64 bits", _wide_integers),
     Entry("12.7", "The row of a table is a `jsonb` object", _row_as_object),

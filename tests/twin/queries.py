@@ -236,15 +236,15 @@ class Queries:
         label = "view" if table.is_view else ""
         if table.name not in taken and dice.chance(0.5):
             prefix = dice.pick(("public.", "ONLY ")) if table in dice.tables and dice.chance(0.05) else ""
-            return sql(prefix, table.name, label=label), Source(
-                table.name, table.columns, table.key, table.former_names
-            )
+            source = Source(table.name, table.columns, table.key, table.former_names)
+            return sql(prefix, table.name, type="table", label=label), source
         alias = dice.fresh(ALIASES, taken)
         if dice.chance(0.06):
             names, columns = self._renamed(table.columns, is_needed=True)
             return sql(f"{table.name} AS {alias}{names}", label="column aliases"), Source(alias, columns)
         word = " " if len(alias) == 1 and dice.chance(0.5) else " AS "
-        return sql(table.name, word, alias, label=label), Source(alias, table.columns, table.key, table.former_names)
+        source = Source(alias, table.columns, table.key, table.former_names)
+        return sql(table.name, word, alias, type="table", label=label), source
 
     def source(self, outer: Scope, earlier: Sequence[Source], *, is_lateral: bool = False) -> tuple[Sql, Source]:
         dice = self.dice

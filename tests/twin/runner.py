@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from tests.twin import compare, exact_sums, intended, scenes, shrink, tree
+from tests.twin import compare, exact_sums, intended, scenes, shrink, tree, whole_rows
 from tests.twin.compare import Difference, Verdict
 from tests.twin.coverage import Coverage
 from tests.twin.model import Case
@@ -271,20 +271,29 @@ class Runner:
             return intended.EXACT_SUM
         if difference.verdict is Verdict.SILENT and self._reads_inside_item(case):
             return intended.INSIDE_ITEM
-        if difference.verdict is Verdict.SILENT and self._is_renamed_row(case):
+        if difference.verdict is Verdict.SILENT and self._is_row_of_subquery(case, whole_rows.of_renamed):
             return intended.RENAMED_ROW
+        if difference.verdict is Verdict.SILENT and self._is_row_in_view(case):
+            return intended.ROW_IN_VIEW
         return None
 
-    def _is_renamed_row(self, case: Case) -> bool:
-        """Return whether PostgreSQL has KVQL's outcome once each ``t AS x (a, b)`` is written as a subquery."""
-        tables = [node for node in tree.walk(case.sql) if node.label == "column aliases"]
-        if not tables or "row of a source" not in tree.labels(case.sql):
+    def _is_row_in_view(self, case: Case) -> bool:
+        has_grown = any({"ADD COLUMN", "ADD IF NOT EXISTS"} & tree.labels(one.sql) for one in (*self._history, case))
+        return has_grown and self._is_row_of_subquery(case, whole_rows.of_view)
+
+    def _is_row_of_subquery(self, case: Case, rewrite: Callable[[tree.Sql], tree.Sql]) -> bool:
+        """Return whether PostgreSQL has KVQL's outcome once ``rewrite`` has turned some tables into subqueries."""
+        script = [*self._history, replace(case, is_undone=case.changes)]
+        rewritten = [replace(one, sql=rewrite(one.sql)) for one in script]
+        if all(new.sql is old.sql for new, old in zip(rewritten, script, strict=True)):
             return False
-        subqueries = {one: tree.sql("(SELECT * FROM ", str(one).replace(" AS ", ") AS ", 1)) for one in tables}
         self._refresh()
-        case = replace(case, is_undone=case.changes)
-        expected = self.theirs.run(replace(case, sql=tree.rewritten(case.sql, {**subqueries})))
-        difference = compare.difference(case, expected, self.ours.run(case))
+        self._is_stale = True
+        found = self.ours.run(script[-1])
+        if compare.difference(case, self.theirs.run(script[-1]), found) is None:
+            return False  # a difference that does not come again has another cause
+        _fill([self.theirs], rewritten[:-1])
+        difference = compare.difference(case, self.theirs.run(rewritten[-1]), found)
         return difference is None or intended.entry_for(case, difference) is not None
 
     def _is_exact_sum(self, case: Case) -> bool:

@@ -88,7 +88,7 @@ def _can_replace(inner: Sql, node: Sql, root: Sql) -> bool:
     """An item of the outermost SELECT can have any type. Elsewhere the type must stay."""
     if inner.type == node.type:
         return True
-    return bool(inner.type) and inner.type != "query" and bool(inner.parts) and node in root.parts and not root.type
+    return inner.type not in ("", "query", "table") and bool(inner.parts) and node in root.parts and not root.type
 
 
 def script(history: list[Case], still_differs: Callable[[list[Case]], bool], attempts: int = 40) -> list[Case]:

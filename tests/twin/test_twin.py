@@ -87,10 +87,26 @@ def test_a_renamed_row_is_excused_only_for_its_names(postgres, ours, monkeypatch
     ask = ours.ask
     monkeypatch.setattr(ours, "ask", lambda text, *more: ask(text.replace("to_jsonb(x)", planted), *more))
     setup = Case(sql("CREATE TABLE t (n int); INSERT INTO t VALUES (1)"), "setup", changes=True)
-    row = sql("SELECT ARRAY[to_jsonb(x)] FROM ", label="row of a source")
+    row = sql("SELECT ARRAY[to_jsonb(", sql("x", label="row of a source"), ")] FROM ")
     runner = Runner(postgres[0], ours)
     runner.play([setup, Case(sql(row, sql("t AS x (a)", label="column aliases")), "queries")])
     assert runner.results.intended[intended.RENAMED_ROW] == is_excused
+    assert bool(runner.results.of(Verdict.SILENT)) != is_excused
+
+
+@pytest.mark.parametrize(("planted", "is_excused"), [("to_jsonb(t)", True), ("to_jsonb(t) - 'n'", False)])
+def test_a_row_in_a_view_may_lack_only_later_columns(postgres, ours, monkeypatch, planted, is_excused):
+    ask = ours.ask
+    monkeypatch.setattr(ours, "ask", lambda text, *more: ask(text.replace("to_jsonb(t)", planted), *more))
+    query = sql("SELECT to_jsonb(", sql("t", label="row of a source"), ") AS r FROM ", sql("", "t", type="table"))
+    setup = [
+        sql("CREATE TABLE t (n int); INSERT INTO t VALUES (1)"),
+        sql("CREATE VIEW v AS ", query, label="CREATE VIEW"),
+        sql("ALTER TABLE t ADD m int", label="ADD COLUMN"),
+    ]
+    runner = Runner(postgres[0], ours)
+    runner.play([*[Case(one, "setup", changes=True) for one in setup], Case(sql("SELECT r FROM v"), "queries")])
+    assert runner.results.intended[intended.ROW_IN_VIEW] == is_excused
     assert bool(runner.results.of(Verdict.SILENT)) != is_excused
 
 
