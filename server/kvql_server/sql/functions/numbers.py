@@ -349,7 +349,10 @@ def _log_exponent(number: Decimal) -> int:
     """Return the approximate power of ten of a number's natural logarithm."""
     if Decimal("0.9") <= number <= Decimal("1.1"):
         return 0 if number == 1 else EXACT.subtract(number, 1).adjusted()
-    return int(math.log10(abs(math.log(number) if -300 < number.adjusted() < 300 else float(_ROUGH.ln(number)))))
+    # PostgreSQL estimates it from the first two groups of four digits, which decides the scale of ln(exp(100.0))
+    shift = 4 * (number.adjusted() // 4 - 1)
+    digits = int(number.scaleb(-shift, EXACT))
+    return int(math.log10(abs(math.log(digits) + shift * math.log(10))))
 
 
 def _loggable(number: Any) -> Any:
@@ -444,9 +447,12 @@ def power(base: Any, exponent: Any) -> Any:
         raise _invalid("a negative number raised to a non-integer power yields a complex result", "2201F")
     if is_float:
         return _of_floats(math.pow)(base, exponent)
+    is_small_whole = is_whole and -(2**31) <= exponent < 2**31
+    if not base and not is_small_whole:
+        return _rounded(Decimal(0), _DIGITS)
     if not base or not exponent:
         return _rounded(Decimal(not exponent), max(_DIGITS, scale_of(base)))
-    if is_whole and abs(exponent) < 2**31:
+    if is_small_whole:
         return _computed(lambda context: context.power(base, exponent), _DIGITS, base)
     scale = _DIGITS - _exponent(_rough_log_of_power(base.copy_abs(), exponent))
     return _computed(lambda context: context.power(base, exponent), scale, base, exponent)

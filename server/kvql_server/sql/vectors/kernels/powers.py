@@ -118,7 +118,7 @@ def logarithm(function: Callable[[float], float], given: Plain, *more: Plain) ->
     rest = (rest + units % step) / step
     whole = (rest + 0.5).astype(np.int64)
     whole -= whole > rest + 0.5
-    aside = (np.abs(rest - whole) > 0.5 - _DOUBT) | (size < 0.11) | (np.abs(size - 10) < 1e-6) | (size > 99)
+    aside = (np.abs(rest - whole) > 0.5 - _DOUBT) | (size < 0.11) | (np.abs(size - 10) < 2e-4) | (size > 99)
     aside |= (a.data <= 0) | (a.marks == 0) | (scales_of(a) >= DIGITS)
     marks = (DIGITS + (step == 1)).astype(np.uint8)
     out = Typed(NUMBER, (units // step + whole) * step, DIGITS, marks, a.empty)
