@@ -71,7 +71,10 @@ class Aggregates:
         else:
             is_distinct = dice.chance(0.2) and all(is_ordered(one.type) for one in arguments)
             distinct = optional("DISTINCT ", label="DISTINCT aggregate", traits=Trait.CHOOSES) if is_distinct else None
-            order = sql(" ORDER BY ", joined(map(self.sort_key, arguments))) if record.keeps_order else None
+            order = None
+            if record.keeps_order:
+                spellings = [] if is_distinct else _spellings(arguments)
+                order = sql(" ORDER BY ", joined([*map(self.sort_key, arguments), *spellings]))
             inside = sql(distinct, joined(arguments), order)
         call = sql(overload.name, "(", inside, ")", self._filter(scope), type=type, label=label_of(overload))
         return replace(call, traits=_traits(record, type))
@@ -91,7 +94,8 @@ class Aggregates:
         for source in scope.sources if scope.terms is None else ():
             columns = [one for one in source.columns if one.name in source.key] or source.columns
             terms += [sql(f"{source.alias}.{one.name}", type=one.type) for one in columns]
-        return replace(joined(map(self.sort_key, terms)), traits=Trait.FIXED | Trait.CHOOSES)
+        keys = [*map(self.sort_key, terms), *_spellings(terms)]
+        return replace(joined(keys), traits=Trait.FIXED | Trait.CHOOSES)
 
     def window(self, scope: Scope, named: list[Sql]) -> Sql:
         """Return a call with OVER. It may add a definition to ``named``, the list for the WINDOW clause."""
@@ -147,6 +151,11 @@ class Aggregates:
             extent = bounds[start]
         frame = optional(f" {unit} {extent}", exclude, label=unit)
         return sql(partition, order, frame)
+
+
+def _spellings(terms: list[Sql]) -> list[Sql]:
+    """Return sort keys for equal values with different texts, which the comparison would not know inside JSON."""
+    return [sql("concat(", one, ")") for one in terms if one.type.removesuffix("[]") in ("bpchar", "interval")]
 
 
 def _traits(record: Aggregate, type: str) -> Trait:
