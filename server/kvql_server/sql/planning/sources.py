@@ -397,9 +397,9 @@ class From:
             conditions.append(nodes.operator(pb.OP_EQ, [a, b]))
             self._binder.compared += [a, b]
             merged.append((name, self._merged(source.kind, a, b)))
-            replaced |= {(name.lower(), a.identity), (name.lower(), b.identity)}
+            replaced |= _columns_meant(left, name, a) | _columns_meant(right, name, b)
         both = (*left.columns, *right.columns)
-        columns = [(name, node) for name, node in both if (name.lower(), node.identity) not in replaced]
+        columns = [(name, node) for name, node in both if (name, node.identity) not in replaced]
         for side, kind in ((right, Source.LEFT), (left, Source.RIGHT)):
             if source.kind in (kind, Source.FULL):  # NULL can also mean that the row has no partner
                 for slot in [slot for member in side.members for slot in member.slots]:
@@ -438,6 +438,12 @@ class From:
 
 
 _JOINED: Final[dict[int, Any]] = {Source.INNER: joining.inner, Source.FULL: joining.full_outer}
+
+
+def _columns_meant(side: Side, name: str, node: Node) -> set[tuple[str, int]]:
+    """Return the names and identities of the columns that a name of USING replaces. An exact match wins."""
+    fitting = {(own, one.identity) for own, one in side.columns if one.identity == node.identity}
+    return fitting & {(name, node.identity)} or {one for one in fitting if one[0].lower() == name.lower()}
 
 
 def _side(member: Member, unit: Unit) -> Side:

@@ -79,3 +79,4 @@ UPDATE grown SET y = NULL FROM (SELECT 2 AS a, NULL::jsonb AS b, 3 AS c) s WHERE
 DELETE FROM grown WHERE id = 2 RETURNING to_jsonb(grown)::text -- {"n": 3, "y": null, "id": 2}
 CREATE TABLE wrapped (id int, value jsonb); INSERT INTO wrapped VALUES (1, '{"x": 1}')
 SELECT value.x FROM wrapped AS value -- 42703
+SELECT * FROM (SELECT id AS made, id AS "Made" FROM wrapped) s JOIN (SELECT 1 AS "Made") z USING ("Made") -- 1|1
