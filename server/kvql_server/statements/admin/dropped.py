@@ -80,10 +80,23 @@ async def drop(transaction: Transaction, call: Call) -> Result:
     return changes.result()
 
 
+def list_storages(transaction: Transaction, storages: list[str]) -> None:
+    """Record in the commit that it drops these storages."""
+    if storages:
+        transaction.writes.statements = statement_lines.with_storages(transaction.writes.statements, tuple(storages))
+
+
 async def put_away(
-    transaction: Transaction, call: Call, name: str, sequences: dict[str, Sequence], *, purge: bool
+    transaction: Transaction,
+    call: Call,
+    name: str,
+    sequences: dict[str, Sequence],
+    *,
+    purge: bool,
+    storages: list[str] | None = None,
 ) -> list[Notice]:
-    """Move the record of a namespace on which nothing depends to the dropped ones, together with its sequences."""
+    """Move the record of a namespace on which nothing depends to the dropped ones, together with its sequences. To
+    drop many, collect their ``storages``, and call ``list_storages`` once."""
     entry = await transaction.get(SYSTEM_NAMESPACE, key := NAMESPACE + name)
     assert entry is not None
     found = decode_entry(entry, Namespace)
@@ -108,7 +121,10 @@ async def put_away(
     dropped = Dropped(record, now + keep_us if keep_us else 0, sequences, parents)
     transaction.put(SYSTEM_NAMESPACE, kept, encode(dropped), None)
     transaction.put(SYSTEM_NAMESPACE, STORAGE + storage, Json.dump({}), None)
-    transaction.writes.statements = statement_lines.with_storages(transaction.writes.statements, (storage,))
+    if storages is None:
+        list_storages(transaction, [storage])
+    else:
+        storages.append(storage)
     if gives_way:
         return [WarningNotice(f"the disk is full, so {found.noun} {name} is removed at once, and cannot be restored")]
     if not keep_us or not call.dialect.suggests_undo:

@@ -6,7 +6,7 @@ import pytest
 from kvql_server.catalog import records
 from kvql_server.engines import definitions
 from kvql_server.engines.hashtable import history
-from kvql_server.statements.admin.tables import directory, many_columns
+from kvql_server.statements.admin.tables import directory, many_columns, schema
 
 import kvql
 
@@ -27,6 +27,8 @@ def changes(count: int) -> list[str]:
         "CREATE TABLE w (id int); ALTER TABLE w " + each("ADD c{n} int", count, ","),
         "ALTER TABLE w " + each("ALTER c{n} SET DEFAULT 1, ALTER c{n} SET NOT NULL", count, ","),
         "CREATE VIEW v AS SELECT id FROM w; ALTER TABLE w " + each("DROP c{n}", count, ","),
+        f"CREATE TABLE x (id int, {each('c{n} int', count, ',')}); ALTER TABLE x "
+        + each("ADD d{n} int, DROP c{n}", count, ","),
     ]
 
 
@@ -49,6 +51,25 @@ def test_five_times_as_many_objects_need_five_times_as_much_decoding(monkeypatch
 
     for script, small, large in zip(changes(1), decoded_bytes(10), decoded_bytes(50), strict=True):
         assert 0 < large <= 8 * small, script
+
+
+def test_a_parent_is_written_once_for_all_its_dropped_children(monkeypatch):
+    written = []
+    put = schema.Schema.put
+    monkeypatch.setattr(schema.Schema, "put", lambda self, name, one: written.append(name) or put(self, name, one))
+    with kvql.connect(":memory:", autocommit=True) as connection:
+        connection.execute("CREATE TABLE p (id int PRIMARY KEY)")
+        connection.executescript(each("CREATE TABLE t{n} (id int PRIMARY KEY REFERENCES p, up int REFERENCES t{n})", 6))
+        written.clear()
+        connection.execute("DROP TABLE " + each("t{n}", 5, ","))
+        assert written.count("p") == 1
+        [last] = connection.execute("SHOW HISTORY LIMIT 1")
+        with pytest.raises(kvql.Error, match="on table t5 depends on it"):
+            connection.execute("DROP TABLE p")
+        connection.execute(f"RESTORE REVISION {last[0]}")
+        with pytest.raises(kvql.Error, match="foreign key"):
+            connection.execute("INSERT INTO t0 VALUES (1, NULL)")
+        connection.execute("DROP TABLE p, " + each("t{n}", 6, ","))
 
 
 def test_show_history_searches_for_few_names_singly(monkeypatch):
@@ -123,6 +144,23 @@ def test_a_series_of_actions_has_the_result_of_single_ones(monkeypatch, seed):
     expected = _after(statement)
     monkeypatch.setattr(many_columns, "MANY", 1)
     assert _after(statement) == expected, statement
+
+
+@pytest.mark.quick(2)
+@pytest.mark.parametrize(
+    "actions",
+    [
+        "ADD n1 int DEFAULT 4, DROP c10, ADD n2 serial, DROP c3, DROP c11, ADD c11 text",
+        "ADD n1 int, DROP c10, ADD n2 int, DROP N1, DROP c11",
+        "ADD n1 int UNIQUE, DROP c1, ADD n2 int, DROP c6",
+        "ADD n1 int, DROP c7, " + each("DROP IF EXISTS c{n}", 13, ","),
+    ],
+)
+def test_adds_and_drops_in_turn_have_the_result_of_single_ones(monkeypatch, actions):
+    monkeypatch.setattr(many_columns, "MANY", 100)
+    expected = _after(f"ALTER TABLE t {actions}")
+    monkeypatch.setattr(many_columns, "MANY", 1)
+    assert _after(f"ALTER TABLE t {actions}") == expected
 
 
 @pytest.mark.long

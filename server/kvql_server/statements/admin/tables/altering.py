@@ -82,6 +82,8 @@ async def alter(transaction: Transaction, call: Call) -> Result:
         return schema.result()
     kind = await schema.kind_of(name, command.kind, if_exists=command.if_exists, is_loose=True)
     steps = retyping.in_order(command.actions, schema.dialect) if kind else []
+    if kind == TABLE and len(steps) > many_columns.MANY:
+        steps = many_columns.drops_first(steps, len((await schema.own(name)).fields))
     firsts = [actions[0] for actions in steps]
     done = 0
     for at, actions in enumerate(steps):

@@ -66,9 +66,12 @@ async def drop(transaction: Transaction, call: Call) -> Result:
 async def namespaces(schema: Schema, names: Sequence[str], *, cascade: bool, purge: bool) -> None:
     """Drop tables or views. Children go before their parents, so that they keep their foreign keys for RESTORE."""
     left = {name: await schema.get(name) for name in names}
+    gone = _GoneChildren(schema)
+    storages: list[str] = []
     for name in _dependents_first(left):
         await schema.call.work.turn()
         del left[name]
+        await gone.remove_from(name)
         if (record := await schema.catalog.namespace(schema.transaction, name)) is None:
             continue  # CASCADE has dropped this view
         if record.query is not None:
@@ -79,11 +82,40 @@ async def namespaces(schema: Schema, names: Sequence[str], *, cascade: bool, pur
             if child != name:
                 dependent = f"constraint {key.name} on table {child}"
                 schema.cascade(f"table {name}", dependent, allowed=cascade or child in left)
+                await gone.remove_all()
                 await constraints.drop(schema, child, key.name)
-        await constraints.replace_child(schema, record.foreign_keys, name)
+        gone.add(name, record)
+        await gone.remove_from(name)  # it may reference itself
         for sequence in (owned := await sequences.owned(schema, name)):
             await sequences.drop(schema, sequence, cascade=cascade, with_table=name)
-        schema.notices += await dropped.put_away(schema.transaction, schema.call, name, owned, purge=purge)
+        schema.notices += await dropped.put_away(
+            schema.transaction, schema.call, name, owned, purge=purge, storages=storages
+        )
+    await gone.remove_all()
+    dropped.list_storages(schema.transaction, storages)
+
+
+class _GoneChildren:
+    """The dropped tables that the records of their parents still list. To write a record takes as long as its list."""
+
+    def __init__(self, schema: Schema) -> None:
+        self._schema = schema
+        self._by_parent: dict[str, set[str]] = {}
+
+    def add(self, name: str, record: records.Namespace) -> None:
+        for key in record.foreign_keys:
+            self._by_parent.setdefault(key.parent, set()).add(name)
+
+    async def remove_from(self, name: str) -> None:
+        schema = self._schema
+        gone = self._by_parent.pop(name, None)
+        if gone and (parent := await schema.catalog.namespace(schema.transaction, name)) is not None:
+            await schema.change(name, children=tuple([one for one in parent.children if one not in gone]))
+
+    async def remove_all(self) -> None:
+        for name in [*self._by_parent]:
+            await self._schema.call.work.turn()
+            await self.remove_from(name)
 
 
 def _dependents_first(tables: Mapping[str, records.Namespace]) -> list[str]:

@@ -12,6 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from kvql.names import exact
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Field, Namespace, formula_in
 from kvql_server.sql.expressions import Scope
@@ -23,9 +24,34 @@ _DO: Final = pb.Alteration
 _OF_COLUMN: Final = (_DO.DROP_COLUMN, _DO.SET_DEFAULT, _DO.DROP_DEFAULT, _DO.SET_NOT_NULL, _DO.DROP_NOT_NULL)
 
 
+def drops_first(steps: list[list[pb.Alteration]], width: int) -> list[list[pb.Alteration]]:
+    """Sort the first steps into two series, if many of them add and drop columns in turn. The table has ``width``
+    columns, and must always keep one."""
+    drops: list[list[pb.Alteration]] = []
+    adds: list[list[pb.Alteration]] = []
+    added: set[str] = set()
+    for step in steps:
+        action = step[0]
+        is_drop = action.action == _DO.DROP_COLUMN and not action.cascade
+        if _adds_plain_column(action):
+            adds.append(step)
+            added.add(exact(action.field.name).lower())
+        elif is_drop and exact(action.name).lower() not in added and len(drops) + 1 < width:
+            drops.append(step)
+        else:
+            break
+    if min(len(drops), len(adds)) < MANY:
+        return steps
+    return [*drops, *adds, *steps[len(drops) + len(adds) :]]
+
+
+def _adds_plain_column(action: pb.Alteration) -> bool:
+    return action.action == _DO.ADD_COLUMN and not action.field.HasField("generated")
+
+
 async def carry_out(schema: Schema, table: str, actions: Sequence[pb.Alteration]) -> int:
     """Carry out some of the first actions, and return their number. It is 0 if they are better done one by one."""
-    adds = [*takewhile(lambda one: one.action == _DO.ADD_COLUMN and not one.field.HasField("generated"), actions)]
+    adds = [*takewhile(_adds_plain_column, actions)]
     changes = [*takewhile(lambda one: one.action in _OF_COLUMN, actions)]
     if max(len(adds), len(changes)) < MANY:
         return 0
