@@ -26,7 +26,7 @@ from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.executor import Work
-from kvql_server.frontends.postgres import long_names, values, wire
+from kvql_server.frontends.postgres import integer_lists, long_names, values, wire
 from kvql_server.frontends.postgres.repeating import Repeated
 from kvql_server.frontends.postgres.rows import Columns, Shape
 from kvql_server.frontends.shared.text import INLINE_MAX, STATEMENTS_MAX, TextStatement, located
@@ -141,6 +141,8 @@ class Prepared:
         self._runs = 0
         self._repeated: dict[object, Repeated | None] = {}
         self._shape: tuple[object, Shape] | None = None
+        self._listed: set[int] | None = None
+        """The result of ``integer_lists.parameters_in``, once it is needed."""
 
     @property
     def own_text(self) -> str:
@@ -321,6 +323,28 @@ class Prepared:
         made.columns = self.columns
         made._relied = self._relied
         made._place = self._place
+        made._runs = _RUNS_MIN
+        return made
+
+    async def with_widths(self, session: Session, oids: Sequence[int]) -> Prepared | None:
+        """Return a twin for parameters that differ in the widths of integers, if only those in lists after IN do. It
+        shares the description and the faster ways."""
+        if self._written is None or self.columns is None or self._may_have_long_names:
+            return None
+        if self._listed is None:
+            work = await session.new_work()
+            self._listed = await computed(work, self.length, integer_lists.parameters_in, self._written, oids)
+        given = list(self._given)
+        parameters = list(self.parameters)
+        for at, oid in enumerate(oids):
+            if oid in integer_lists.OIDS and oid != parameters[at].oid:
+                if at not in self._listed:
+                    return None
+                given[at] = parameters[at] = BY_OID[oid]
+        made = copy(self)
+        made._given = given
+        made.parameters = tuple(parameters)
+        made._decoders = None, []
         made._runs = _RUNS_MIN
         return made
 

@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from kvql.errors import Error
 from kvql.recent import Recent
+from kvql_server.frontends.postgres import integer_lists
 from kvql_server.frontends.postgres.prepared import REPEATED_MAX, Prepared, computed, parsed
 from kvql_server.frontends.postgres.session import Session
 from kvql_server.frontends.shared.text import INLINE_MAX
@@ -32,7 +33,8 @@ _UNUSUAL: Final = re.compile(r"[$?{]|--|/\*")
 
 Shape = tuple[Any, ...]
 """The text between the literals. In their place stands 1 or -1 for the sign of an integer, and 0 for a text. A query
-that is shared as it is has its text and the OIDs of its parameters."""
+that is shared as it is has its text and the OIDs of its parameters. With a third part, which is empty, it stands for
+all widths of their integers."""
 Known = Recent[tuple[Shape, str, tuple[str, ...]], Prepared | int]
 """For a shape, a current namespace and a search path: its statement, or the number of its sights."""
 
@@ -85,14 +87,20 @@ class Similar:
     async def shared(self, text: str, oids: tuple[int, ...]) -> Prepared | None:
         """Return a copy of a query from ``share``. Each session needs its own, because ``check_columns`` changes it."""
         known = await self.find((text, oids))
-        return None if known is None else copy(known)
+        if known is not None:
+            return copy(known)
+        alike = await self.find((text, integer_lists.widened(oids), "")) if integer_lists.may_be_in(oids) else None
+        return None if alike is None else await alike.with_widths(self._session, oids)
 
     def share(self, statement: Prepared, oids: tuple[int, ...]) -> None:
         """Let ``shared`` return a query for its own text and the types of its parameters."""
         # a repeated write has the origin of one session
         if statement.is_query and not statement.is_described_late and len(statement.text) <= REPEATED_MAX:
             table, key = self._place_of((statement.text, oids))
-            table[key] = copy(statement)
+            table[key] = shared = copy(statement)
+            if integer_lists.may_be_in(oids):
+                _, key = self._place_of((statement.text, integer_lists.widened(oids), ""))
+                table[key] = shared
             if len(statement.text) > INLINE_MAX:
                 self._trim(table)
 

@@ -102,3 +102,24 @@ def test_a_shared_query_follows_the_search_path_of_each_session(con, other):
     found = {schema: [one.execute(query, [1]).fetchone()[0] for _ in range(8)] for schema, one in sessions.items()}
     con.execute("DROP SCHEMA north, south CASCADE")
     assert found == {schema: [schema] * 8 for schema in sessions}
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "SELECT id FROM t WHERE id IN (%s, %s, %s::bigint, %s, %s) ORDER BY id",
+        "SELECT %s, id FROM t WHERE id NOT IN (%s, %s, %s, %s) ORDER BY id",
+        "SELECT id FROM t WHERE id IN (%s, %s, %s, %s, %s::smallint) ORDER BY id",
+    ],
+)
+def test_lists_of_integers_answer_alike_in_every_width(con, text):
+    def answer_for(text, values):
+        try:
+            cursor = con.execute(text, values, prepare=False, binary=True)
+        except psycopg.Error as e:
+            return e.sqlstate
+        return [one.type_code for one in cursor.description], cursor.fetchall()
+
+    for at in range(12):
+        values = [70_000 + n if at * 5 >> n & 1 else n + at % 2 for n in range(5)]
+        assert answer_for(text, values) == answer_for(f"{text} -- {at}", values), values
