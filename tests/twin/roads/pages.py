@@ -73,6 +73,17 @@ _WORDS = {
     ),
     "order": ("x.{column}{way}", "x.{column}{way}, x.{column}{way}", "x.up, x.at", "x.n DESC, x.id DESC"),
     "keys": ("true", "x.s {sign} {text}", "x.id {sign} {int}", "y.m = {int}"),
+    "within": (
+        "y.at >= x.at AND y.at < x.at + interval '2 days'", "y.m BETWEEN x.n AND x.m", "x.n < y.up AND x.m >= y.up",
+        "y.at > x.at - interval '1 day' AND y.at <= x.at AND {y}", "y.s BETWEEN x.s AND x.s",
+    ),
+    "call": (
+        "rank()", "dense_rank()", "row_number()", "lag(x.id)", "lag(x.id, -1)", "lead(x.id)", "sum(x.n)", "count(*)",
+        "first_value(x.id)",
+    ),
+    "frame": ("", "", "", " ROWS 2 PRECEDING", " GROUPS BETWEEN 1 PRECEDING AND 1 FOLLOWING"),
+    "sorted": ("x.at", "x.m DESC", "x.m NULLS LAST", "x.up, x.at"),
+    "pair": ("x.up{way}, x.at{way}", "x.up{way}, x.m{way}", "x.n, x.id DESC", "x.m DESC, x.n", "x.at DESC, x.id"),
     "all": ("x.id, x.up, x.n, x.m, x.s, x.at, x.ok",),
 }  # fmt: skip
 _QUERIES = (
@@ -95,6 +106,13 @@ _QUERIES = (
     "SELECT {all}, count(y.id) FROM {table} x {join} c y ON {link} GROUP BY {all} ORDER BY {order} {limit}",
     "SELECT x.s, y.m, max(x.n) FROM c y {join} {table} x ON {link} GROUP BY x.{column}, x.id, x.s, y.m HAVING {keys}",
     "SELECT DISTINCT {all}, y.ok FROM c y {join} {table} x ON {link} WHERE {y} ORDER BY {order}, 1, 8 {limit}",
+    "SELECT x.id, y.id FROM {table} x {join} {table} y ON {within} WHERE {x} ORDER BY {order}, 1, 2",
+    "SELECT x.id, (SELECT count(*) FROM c y WHERE {within}) FROM a x WHERE {x} ORDER BY 1",
+    "SELECT x.id, {call} OVER (ORDER BY x.m DESC{frame}) FROM c x WHERE {x} ORDER BY x.m DESC, x.id {limit}",
+    "SELECT x.id, {call} OVER (ORDER BY {sorted}{frame}) FROM {table} x ORDER BY {sorted}, x.id {limit}",
+    "SELECT * FROM (SELECT x.id, {call} OVER (ORDER BY {sorted}) AS r FROM c x) x WHERE r <= {int} ORDER BY 1",
+    "SELECT x.id FROM c x WHERE x.up IN (SELECT m FROM a WHERE id = {int}) AND {x} ORDER BY {order}, 1 {limit}",
+    "SELECT x.id FROM {table} x WHERE {x} ORDER BY {pair}, x.id {limit}",
 )
 _PAGED = (
     "SELECT {all} FROM {source} x WHERE {x} ORDER BY {order}, {all} PAGE",
@@ -119,6 +137,10 @@ _FIRST = (
     "SELECT y.id FROM c y JOIN a x ON x.id = y.up ORDER BY x.id DESC, y.id LIMIT 2",
     "SELECT id, up IN (SELECT up FROM c), EXISTS (SELECT 1 FROM c WHERE c.n + 0 = a.n AND c.m > a.m) FROM a ORDER BY 1",
     "SELECT id, EXISTS (SELECT 1 FROM c WHERE c.up = a.id) FROM a ORDER BY id",
+    "SELECT x.id, y.id FROM a x LEFT JOIN c y ON y.at BETWEEN x.at AND x.at + interval '1 day' ORDER BY 1, 2",
+    "SELECT id, rank() OVER (ORDER BY at) FROM c ORDER BY at, id LIMIT 3",
+    "SELECT id FROM c WHERE m = (SELECT n FROM a WHERE id = 3) ORDER BY at, id LIMIT 1",
+    "SELECT id FROM c ORDER BY n, id DESC LIMIT 2",
 )
 """These make sure that each way to stop is taken."""
 _WRITES = (
@@ -163,6 +185,6 @@ def of_pages(random: Random, forms: tuple[bool, ...], *, is_postgres: bool = Fal
             some = ["BEGIN", _filled(random, random.choice(_WRITES)), *some, random.choice(("COMMIT", "ROLLBACK"))]
         statements += some
     statements += [*_pages(random), *_pages(random)]
-    columns = [random.choice(("up", "up, at")), "m", "at", *random.sample(_INDEXES, 5)]
+    columns = [random.choice(("up", "up, at")), "m", "at", "n, id", *random.sample(_INDEXES, 5)]
     indexes = [f"CREATE INDEX ON {table} ({one})" for table in _TABLES for one in dict.fromkeys(columns)]
     return Case(tuple(map(Sent, [*setup, _VIEW])), tuple(map(Sent, statements)), tuple(indexes), is_postgres)

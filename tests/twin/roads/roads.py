@@ -195,6 +195,8 @@ _WITH_INDEXES = (
 
 _EARLY: Changes = {
     tables: {"ROWS_FEW": 0},
+    access: {"CHOSEN_COST": 2},
+    sources: {"WALK_GAIN": 0},
     stopping: {"FIRST_PARTNERS": 1, "PARTNERS_FEW": 0},
     dependent: {"columns_in": dependent.columns_in},
 }
@@ -208,6 +210,10 @@ _STOPPING = Road(
         (awaited.Awaited, "_values"),
         (narrowing, "_values"),
         (dependent, "_exact_key"),
+        (index_choice, "for_ends"),
+        (leading, "_first"),
+        (sources.Scan, "_shorter_walk"),
+        (indexed.Rounds, "_turn"),
     ),
     changes=_EARLY,
     adds_indexes=True,

@@ -52,6 +52,7 @@ _INDEX_COST: Final = 32
 _LISTED_COST: Final = 20
 """How many rows can be put into a hash table in the time that it takes to read a table of the catalog once more."""
 _INDEX_FREE: Final = 16 * _INDEX_COST
+_SPANNED_FREE: Final = 64
 _PAIRS_FREE: Final = 1_000_000
 """The number of combinations before the limit is checked, so that a query with LIMIT can end."""
 
@@ -187,6 +188,13 @@ class Probe(NamedTuple):
     values: Slot
 
 
+class Span(NamedTuple):
+    """An index that finds partners, and the slots of the first input that its first field is compared with."""
+
+    declared: Index
+    ends: Sequence[tuple[int, Slot]]
+
+
 class HashJoin(Join):
     """Keeps the rows of the second input in a hash table. Without equalities, each of them is a partner."""
 
@@ -206,6 +214,8 @@ class HashJoin(Join):
         """While indexes find the rows for the hash table: their scan, and the probe for it or for each branch."""
         self.for_few_rows: tuple[Scan, Sequence[Probe]] | None = None
         """The arguments for ``look_up``, in case the rows turn out to be few."""
+        self.spanned: tuple[Scan, Span] | None = None
+        """Without equalities: a scan that reads only the ranges which each batch needs, as long as these are short."""
         self.listed: tuple[Listed, Sequence[Equality]] | None = None
         """While a table of the catalog gives only the partners of each batch: its source, and the equalities."""
         self.demand: Demand | None = None
@@ -251,6 +261,29 @@ class HashJoin(Join):
             self.indexed = scan.lookup = None
             scan.branches = [one for one in scan.branches if one not in searches]
             scan.prepare()
+        self._rows = None
+
+    def look_within(self, scan: Scan, span: Span) -> None:
+        self.spanned = scan, span
+        self.reads |= {slot for _, slot in span.ends}
+
+    def _choose_ranges(self, batch: Batch, scan: Scan, span: Span) -> None:
+        table = scan.table
+        if scan.is_narrowed or not (scan.is_whole or self._looked_up):
+            self.spanned = None  # the plan has found another way to narrow the scan
+            return
+        # each pair that is found meets each row, and without an index vectors would do this
+        most = max(table.size // _INDEX_COST, _SPANNED_FREE) - self._looked_up
+        lookup = None
+        if batch.size <= min(most, index_choice.TERMS_MAX):
+            operators, slots = zip(*span.ends, strict=True)
+            lookup = index_choice.for_ends(span.declared, operators, batch.as_lists(slots).rows(slots))
+            count = index_choice.expected(self.context.transaction, table.namespace, lookup)
+            self._looked_up += batch.size + int(min(count, most))
+            lookup = lookup if count <= most else None
+        if lookup is None:
+            self.spanned = None
+        scan.read_by(lookup, None)
         self._rows = None
 
     def _choose_listed(self, batch: Batch, source: Listed, on: Sequence[Equality]) -> None:
@@ -380,6 +413,8 @@ class HashJoin(Join):
                 self._look_up_if_few(batch, *self.for_few_rows)
             if self.indexed is not None and not self.indexed[0].is_narrowed:
                 self._choose_pairs(batch, *self.indexed)
+            elif self.spanned is not None:
+                self._choose_ranges(batch, *self.spanned)
             elif self.listed is not None:
                 self._choose_listed(batch, *self.listed)
             if self._rows is None:
@@ -390,7 +425,7 @@ class HashJoin(Join):
                 if not fits:
                     await self._check_dates(batch)
                     # an index has found only the partners of this batch
-                    rest = left if self.indexed is None and self.listed is None else None
+                    rest = None if self.indexed or self.spanned or self.listed else left
                     async for joined in self._spilled(chained([batch], rest), chained(batches, right)):
                         yield joined
                     if rest is None:

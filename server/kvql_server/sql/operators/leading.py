@@ -8,7 +8,7 @@ entries. So joins, groups, DISTINCT and UNION need not know about the order, and
 from __future__ import annotations
 
 from collections.abc import Sequence
-from math import ceil
+from math import ceil, inf
 from typing import Any, Final, Literal, TypeAlias
 
 from kvql.errors import Error
@@ -131,6 +131,8 @@ class Leading(Operator):
         self._count = count
         self._walks = walks
         self._narrowed = narrowed
+        self.keeps_ties = False
+        """Whether the rows that equal the last one in ``keys`` are needed too, and no uncertain row may follow."""
 
     def set_count(self, count: int) -> None:
         self._count = count
@@ -158,8 +160,9 @@ class Leading(Operator):
             if not await walk.limit(size):
                 return None, 0
         self._narrowed.renew()
+        enough = inf if self.keeps_ties else self._count
         try:
-            fits, batches = await self.buffered(self.inputs[0].batches(), self.wanted | self.reads, (), self._count)
+            fits, batches = await self.buffered(self.inputs[0].batches(), self.wanted | self.reads, (), enough)
         except Error as e:
             if is_of_rows(e):  # a group may have failed only because it lacks some of its rows
                 return None, 0
@@ -168,7 +171,7 @@ class Leading(Operator):
             return None, 0
         certain = await self._certain(batches)
         if certain >= self._count or all(walk.is_complete for walk in self._walks):
-            return batches, 0
+            return _first(batches, certain) if self.keeps_ties else batches, 0
         most = self._count + max([walk.spare for walk in self._walks])
         if not certain:
             return None, size * _GROWTH_MAX if size * _GROWTH_MAX <= most else 0
@@ -193,3 +196,12 @@ class Leading(Operator):
         self._narrowed.undo()
         for scan in self._narrowed.scans:
             scan.prepare()
+
+
+def _first(batches: Sequence[Batch], count: int) -> list[Batch]:
+    out = []
+    for batch in batches:
+        if count > 0:
+            out.append(batch.part(0, min(count, batch.size)))
+        count -= batch.size
+    return out

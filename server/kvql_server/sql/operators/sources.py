@@ -42,6 +42,8 @@ if TYPE_CHECKING:
 
 _ALWAYS: Final = Condition.of(())
 FEW_PAIRS: Final = 256
+WALK_GAIN = 3
+"""An index in the order of a page replaces the values of a subquery if it reads so many times fewer pairs."""
 ROUNDS_MAX: Final = 100_000
 """The maximum number of times that the second query of WITH RECURSIVE runs."""
 
@@ -82,6 +84,7 @@ class Scan(Operator):
         self.chosen: Subquery | None = None
         """A subquery whose values are the only keys that the result can have, or the only values in ``chosen_by``."""
         self.chosen_by: Index | None = None
+        """If the scan also has a ``lookup`` in order, it decides between the two when it has these values."""
         self.branches: Sequence[Scan] = ()
         """The scans for the branches of an OR. Without ``lookup``, only the pairs that they find are read."""
         self.advice = ""
@@ -152,7 +155,7 @@ class Scan(Operator):
         self.context.is_small &= not (self.is_read and is_large)
         if not self.context.explains:
             return
-        if self.lookup is not None:
+        if self.lookup is not None and self.chosen_by is None:
             self.detail = self.lookup.described(table.namespace)
         elif self.branches:  # they were made later, so they are prepared already
             self.detail = "; or ".join(dict.fromkeys([one.detail for one in self.branches]))
@@ -188,6 +191,8 @@ class Scan(Operator):
             return self.table.read_found(path, self.found)
         if self.chosen is not None and self.chosen_by is not None:
             lookup = part_for(self.chosen_by, await self.chosen.only(), self.chosen.use)
+            if lookup is not None and (walk := self._shorter_walk(lookup)) is not None:
+                return self.table.read(path, self.order, walk, None, self.received)
             pages = self.table.read(path, self.order, lookup)
             return pages if lookup or path.keys is not None else _given_up(pages)
         values = None if self.chosen is None else keys_in(await self.chosen.only(), self.chosen.use)
@@ -199,6 +204,22 @@ class Scan(Operator):
         is_partial = self.may_stop and self.lookup is None and self.pushed is None
         first = self.table.read_first(path, self.order, self.most or 1) if is_partial else None
         return first or self.table.read(path, self.order, self.lookup, self.pushed, self.received)
+
+    def _shorter_walk(self, chosen: Lookup) -> Lookup | None:
+        """Return ``lookup`` if it has the order of a page, and probably fills it with far fewer pairs than the values
+        of a subquery have."""
+        table = self.table
+        if self.lookup is None or self.received is None:
+            return None
+        found = self.context.transaction.indexes.count(table.namespace, chosen.search)
+        if not found:
+            return None
+        needed = self.received.wanted * table.size / found
+        if needed > self.received.spare or WALK_GAIN * needed > found:
+            return None
+        if self.context.explains:
+            self.detail = self.lookup.described(table.namespace)
+        return self.lookup
 
     async def _keys_of_branches(self) -> list[str] | None:
         keys: list[str] = []

@@ -123,6 +123,10 @@ class Window(Operator):
     def partition(self) -> Sequence[Slot]:
         return self._partition
 
+    @property
+    def is_ordered(self) -> bool:
+        return bool(self._order)
+
     async def run(self) -> Batches:
         self.memory.free()
         stream, slots = self.inputs[0].batches(), self.wanted | self.reads

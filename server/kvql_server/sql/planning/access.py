@@ -305,8 +305,20 @@ def _all_or_none(truth: bool | None) -> Path:
 
 def index_in_order(scan: Scan, ordering: Ordering) -> Lookup | None:
     """Return an index that has the pairs of a scan in an order, if there is one."""
+    return None if scan.chosen else _index_in_order(scan, ordering)
+
+
+def index_beside_subquery(scan: Scan, ordering: Ordering) -> Lookup | None:
+    """Do the same for a scan that has an index for the values of a subquery. They may turn out to have many pairs."""
+    is_worth = scan.table.size > tables.ROWS_FEW and may_seek(scan)
+    if not is_worth or scan.chosen_by is None or scan.lookup is not None or scan.is_narrowed:
+        return None
+    return _index_in_order(scan, ordering)
+
+
+def _index_in_order(scan: Scan, ordering: Ordering) -> Lookup | None:
     record = scan.table.record
-    if not (ordering.fields and record.indexes and scan.table.is_current) or scan.path.keys is not None or scan.chosen:
+    if not (ordering.fields and record.indexes and scan.table.is_current) or scan.path.keys is not None:
         return None
     if any((field.name,) in ordering.fields and type_of_field(field).is_json for field in record.fields):
         return None  # the place of JSON's null depends on the dialect

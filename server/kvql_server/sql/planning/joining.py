@@ -32,7 +32,7 @@ from kvql_server.sql.operators.joined_dates import JoinedDates
 from kvql_server.sql.operators.joins import Equality, HashJoin, Join, KeyJoin, Probe, Test
 from kvql_server.sql.operators.rows import Compute
 from kvql_server.sql.operators.sources import Given, Listed, OneRow, Scan
-from kvql_server.sql.planning import access, implied, narrowing, numbered
+from kvql_server.sql.planning import access, implied, narrowing, numbered, spans
 from kvql_server.sql.planning.flow import Flow, share
 from kvql_server.sql.planning.names import Nest
 
@@ -296,7 +296,10 @@ class Joiner:
         else:
             right, either = self._read(unit), {} if links else _either(conditions, unit)
             probes = [*map(Probe, either.values(), flow.slots([link.known for link in either]))]
+            span = spans.of_join(flow, scan, conditions) if isinstance(scan, Scan) and not (links or either) else None
             join, rest = self._hashed(flow, right, unit.slots, conditions, is_outer=unit.on is not None)
+            if span is not None and isinstance(scan, Scan):
+                join.look_within(scan, span)
             if unit.listed is not None:
                 narrowing.join_listed(join, unit.listed)
             if len(unit.sides) == 1:

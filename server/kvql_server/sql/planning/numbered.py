@@ -1,4 +1,4 @@
-"""Let ``row_number() OVER (ORDER BY …)`` number only the first rows, if a LIMIT or a condition needs no others."""
+"""Let ``rank() OVER (ORDER BY …)`` get only the first rows, if a LIMIT or a condition needs no others."""
 
 from __future__ import annotations
 
@@ -7,18 +7,23 @@ from typing import Final, NamedTuple
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.expressions.trees import Node, Slot
+from kvql_server.sql.operators.aggregation import Call
 from kvql_server.sql.operators.base import Operator
+from kvql_server.sql.operators.leading import Leading
 from kvql_server.sql.operators.rows import Compute, Filter, Pass
 from kvql_server.sql.operators.sorting import Sort
 from kvql_server.sql.operators.sources import Named, Scan, Shared
-from kvql_server.sql.operators.windows import Window
+from kvql_server.sql.operators.windows import FOLLOWING, Frame, Window
 from kvql_server.sql.planning import leading
 
 _UPPER_BOUNDS: Final = frozenset({pb.OP_LE, pb.OP_LT, pb.OP_EQ, pb.OP_BETWEEN})
+_NUMBERS: Final = ("row_number", "rank")
+"""The functions whose result is at most n only in the first n rows, and in those that tie with the last of them."""
+_OF_FRAMES: Final = frozenset({"count", "sum", "avg", "min", "max", "first_value"})
 
 
 class _Numbering(NamedTuple):
-    """A window that only numbers the rows of ``sort``, and whose rows become those of a plan one by one."""
+    """A window on the rows of ``sort`` that never looks ahead, and whose rows become those of a plan one by one."""
 
     window: Window
     sort: Sort
@@ -33,20 +38,25 @@ class _Numbering(NamedTuple):
         return slot
 
     def is_number(self, slot: Slot | None) -> bool:
-        return slot is not None and any(call.result is self.origin(slot) for call, _ in self.window.calls)
+        numbers = [call.result for call, _ in self.window.calls if call.name in _NUMBERS]
+        return slot is not None and self.origin(slot) in numbers
 
     def has_order_of(self, later: Sort) -> bool:
-        """Return whether a later sort leaves the rows in the order of their numbers."""
+        """Return whether a later sort leaves the rows in the order of the window, except for ties."""
         first = later.keys[0]
         if self.is_number(first.slot):
             return not first.descending
         keys = [key._replace(slot=self.origin(key.slot)) for key in later.keys]
-        return not later.reverses_ties and keys == list(self.sort.keys[: len(keys)])
+        own = list(self.sort.keys)
+        if keys[: len(own)] == own:
+            return True
+        return not later.reverses_ties and keys == own[: len(keys)]
 
     def stop_after(self, count: int) -> None:
         first_rows = leading.first_rows(self.sort, count)
-        if first_rows is self.sort:
+        if not isinstance(first_rows, Leading):
             return
+        first_rows.keeps_ties = True
         self.window.inputs = [first_rows]
         for one in self.shared:
             one.is_narrowed = True
@@ -90,12 +100,23 @@ def _numbering(last: Operator) -> _Numbering | None:
             return None
         last = last.inputs[0]
     sort = last.inputs[0]
-    if last.partition or not isinstance(sort, Sort) or any(call.name != "row_number" for call, _ in last.calls):
+    if last.partition or not isinstance(sort, Sort) or not all(_looks_back(*both) for both in last.calls):
         return None
+    if not last.is_ordered and any(call.name != "row_number" for call, _ in last.calls):
+        return None  # the sort belongs to a subquery, and all rows tie in the window
     source = sort.inputs[0]
     while _is_repeatable(source):
         source = source.inputs[0]
     return _Numbering(last, sort, origins, shared) if isinstance(source, Scan) else None
+
+
+def _looks_back(call: Call, frame: Frame) -> bool:
+    """Return whether the result for a row depends only on the rows before it, and on those that tie with it."""
+    if call.name in _OF_FRAMES:
+        return frame.end.kind != FOLLOWING
+    if call.name == "lag":
+        return len(call.arguments) == 1  # an offset can be negative
+    return call.name in (*_NUMBERS, "dense_rank")
 
 
 def _is_repeatable(operator: Operator) -> bool:

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.expressions.access_path import FULL
 from kvql_server.sql.expressions.library.types import class_of
+from kvql_server.sql.expressions.plain_columns import family_of
 from kvql_server.sql.expressions.trees import EFFECT, ROWS, SUBQUERY, VOLATILE, WINDOW, Node, Slot, terms_of, walk
 from kvql_server.sql.operators import tables
 from kvql_server.sql.operators.aggregation import Aggregate
@@ -237,14 +238,15 @@ def _use_index(scan: Scan, sort: Sort, nodes: Sequence[Node]) -> None:
     ordering = _ordering(scan, sort, nodes)
     lookup = None
     if sort.count and sort.count <= FOUND_MAX and _may_reorder(scan, sort, nodes, between):
-        lookup = access.index_in_order(scan, ordering)
+        lookup = access.index_in_order(scan, ordering) or access.index_beside_subquery(scan, ordering)
     is_other = lookup and scan.lookup and scan.lookup.declared.paths[0] != lookup.declared.paths[0]
     if is_other and (between or _finds_fewer(scan, sort.count or 0)):
         lookup = None
     if lookup is not None:
         access.read_in_order(scan, ordering, lookup, sort)
+        sort.received.turned = _turned(scan, sort, nodes, len(ordering.fields))
         if between or lookup.tied:
-            _expect_few_rows(sort, between)
+            _expect_few_rows(sort, () if scan.chosen else between)
     elif between or scan.context.transaction.abilities.sorts_keys:
         return
     sort.keys = [*sort.keys, SortKey(scan.keys, sort.keys[0].descending)]
@@ -269,6 +271,18 @@ def _ordering(scan: Scan, sort: Sort, nodes: Sequence[Node]) -> Ordering:
             break
         fields.append(field.path)
     return Ordering(fields, descending, has_more=len(fields) < len(nodes))
+
+
+def _turned(scan: Scan, sort: Sort, nodes: Sequence[Node], at: int) -> tuple[int, tuple[str, ...]] | None:
+    """Return a position in the keys of a sort and its field, if an index has their order when it is read backwards."""
+    field = scan.field_of(nodes[at]) if at < len(nodes) else None
+    if field is None or field.declared is None or family_of(field.type) is None:
+        return None
+    key = sort.keys[at]
+    has_other_nulls = key.nulls_first is key.descending and not access.is_never_null(scan, nodes[at])
+    if has_other_nulls or key.descending is sort.keys[0].descending:
+        return None
+    return at, field.path
 
 
 def _may_reorder(scan: Scan, sort: Sort, nodes: Sequence[Node], between: Sequence[Operator]) -> bool:

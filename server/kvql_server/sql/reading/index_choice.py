@@ -180,6 +180,18 @@ def span_of(index: Index, values: Sequence[Any], ends: Sequence[tuple[int, Any]]
     return before + max(starts), before + min(stops)
 
 
+def for_ends(index: Index, operators: Sequence[int], rows: Iterable[Sequence[Any]]) -> Lookup:
+    """Return the part of an index whose first field satisfies all comparisons with the values of one of the rows."""
+    spans = [span_of(index, (), [*zip(operators, row, strict=True)]) for row in rows if None not in row]
+    ranges: list[tuple[str, str]] = []
+    for start, end in sorted([(start, end) for start, end in spans if end is not None and start < end]):
+        if ranges and start <= ranges[-1][1]:
+            ranges[-1] = ranges[-1][0], max(end, ranges[-1][1])
+        else:
+            ranges.append((start, end))
+    return Lookup(index, Search(index, tuple(ranges), FOUND_MAX), None, 0)
+
+
 def repeated(record: Namespace, where: Condition, lookup: Lookup, ordering: Ordering | None) -> Callable[..., Lookup]:
     """Return a fast function that reads the same index for other constants of the condition, which have the same types.
     It raises ``Unusual`` if they restrict other fields of the index."""

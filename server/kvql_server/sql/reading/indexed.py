@@ -18,7 +18,7 @@ from kvql_server.transaction import Transaction
 _PAGE: Final = 256
 _RANGES_MAX: Final = 512
 _SAMPLE: Final = 100
-_ROUND_MIN: Final = 100
+_ROUND_MIN: Final = 16
 SPARE_MAX: Final = 1000
 """The number of needless pairs that are read by an index in about the time of a small scan."""
 GIVEN_UP: Final = Page((), ())
@@ -33,13 +33,20 @@ class Rows:
     """Counts the rows of a statement that satisfy its condition. Reading in the order of ORDER BY stops when there are
     enough."""
 
-    __slots__ = ("count", "spare", "wanted")
+    __slots__ = ("count", "spare", "turned", "wanted")
 
     def __init__(self, wanted: int = 0) -> None:
         self.wanted = wanted
         self.count = 0
         self.spare = FOUND_MAX
         """The number of pairs beyond ``wanted`` after which the index is given up, unless the end is near."""
+        self.turned: tuple[int, tuple[str, ...]] | None = None
+        """The position of the first key of ORDER BY that has the other direction, and its field."""
+
+    def turn_in(self, lookup: Lookup) -> bool:
+        """Return whether the index has that field right after those that it reads in order."""
+        following = lookup.declared.paths[lookup.tied :]
+        return bool(lookup.tied and following) and self.turned == (lookup.tied - lookup.equal, following[0])
 
 
 async def read(
@@ -139,6 +146,7 @@ async def _in_order(
     # these include the transaction's own writes, which may belong anywhere in the order, so their rows do not count
     rounds = Rounds(lookup.search, lookup.tied, rows.wanted + rows.count, lambda: rows.count)
     rounds.seen.update(others)
+    rounds.turned = rows.wanted if rows.turn_in(lookup) else 0
     most = min(rows.wanted + rows.spare, FOUND_MAX)
     while rounds.is_worth(most) and (found := await transaction.indexes.find(namespace, rounds.search)) is not None:
         for keys in rounds.keys(found):
@@ -153,11 +161,13 @@ class Rounds:
     """The searches that read an index in order until a query has ``wanted`` rows. ``count`` returns how many it has.
     For ``tied``, see ``Lookup``."""
 
-    __slots__ = ("_count", "_tied", "_wanted", "search", "seen")
+    __slots__ = ("_count", "_tied", "_wanted", "search", "seen", "turned")
 
     def __init__(self, search: Search, tied: int, wanted: int, count: Callable[[], int]) -> None:
         self.search = search._replace(limit=wanted)
         self.seen: set[str] = set()
+        self.turned = 0
+        """The number of rows to take from the other end of the last ties, as for ``ORDER BY a, b DESC``, or 0."""
         self._tied, self._wanted, self._count = tied, wanted, count
 
     def keys(self, found: Found) -> Iterator[list[str]]:
@@ -185,7 +195,7 @@ class Rounds:
         return seen <= most or (seen <= most + 3 * SPARE_MAX and self._expected() <= SPARE_MAX)
 
     def _next_limit(self, limit: int) -> int:
-        likely = max(_ROUND_MIN, len(self.seen) // 4, 1.25 * self._expected())
+        likely = _ROUND_MIN + max(len(self.seen) // 4, 1.25 * self._expected())
         return int(min(4 * limit, FOUND_MAX, likely))
 
     def advance(self, last: str | None) -> bool:
@@ -198,7 +208,18 @@ class Rounds:
             start = PART.join(term_of(last).split(PART)[: self._tied])
             end = start + UNTIL
         rest = ((last + "\0", end) if order == "first" else (start, last),)
-        self.search = (
-            Search(name, rest, SPARE_MAX) if has_enough else Search(name, rest, self._next_limit(limit), order)
-        )
+        if not has_enough:
+            self.search = Search(name, rest, self._next_limit(limit), order)
+        elif self.turned:
+            self.search = self._turn(rest)
+        else:
+            self.search = Search(name, rest, SPARE_MAX)
         return True
+
+    def _turn(self, ties: tuple[tuple[str, str | None], ...]) -> Search:
+        name, _, _, order = self.search
+        search = Search(name, ties, self.turned, "last" if order == "first" else "first")
+        self._wanted = self._count() + self.turned
+        self._tied += 1
+        self.turned = 0
+        return search

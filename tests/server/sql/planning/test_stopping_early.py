@@ -65,6 +65,16 @@ QUERIES = (
     "SELECT id, row_number() OVER (ORDER BY seen DESC) FROM users WHERE id % 2 = 0 ORDER BY seen DESC LIMIT 5",
     f"SELECT * FROM ({NUMBERED}) AS s WHERE n BETWEEN 11 AND 20 AND id > 400",
     f"WITH s AS ({NUMBERED}) SELECT id, n FROM s WHERE n > 2 AND n < 2 + 7",
+    "SELECT id, rank() OVER (ORDER BY seen DESC) FROM users ORDER BY seen DESC, id LIMIT 6",
+    "SELECT id, lag(at) OVER (ORDER BY id), sum(at) OVER (ORDER BY id) FROM posts ORDER BY id LIMIT 5",
+    "SELECT * FROM (SELECT id, rank() OVER (ORDER BY seen DESC) AS r FROM users) AS s WHERE r <= 5",
+    "SELECT id FROM posts WHERE author >= 1 ORDER BY author, at DESC LIMIT 5",
+    "SELECT id FROM posts WHERE author <= 1 ORDER BY author DESC, at LIMIT 5 OFFSET 2",
+    "SELECT id FROM posts WHERE author IN (SELECT id FROM users WHERE id = 1) ORDER BY at DESC LIMIT 5",
+    "SELECT id FROM posts WHERE author IN (SELECT id FROM users WHERE id = 7) ORDER BY at DESC LIMIT 5",
+    "SELECT w.n, p.id FROM (VALUES (3, 9), (7, 12), (NULL, 4), (50, 40)) AS w (n, m)"
+    " LEFT JOIN posts p ON p.at >= w.n AND p.at < w.m",
+    f"SELECT (SELECT count(*) FROM posts WHERE at BETWEEN u.id AND u.seen) {FIRST_USERS}",
 )
 
 
@@ -104,6 +114,11 @@ def test_few_rows_are_read(con, text, monkeypatch):
         f"WITH s AS ({NUMBERED}) SELECT id, (SELECT max(n) FROM s) FROM s WHERE n = 3",
         "SELECT row_number() OVER (ORDER BY at), lead(id, 900) OVER (ORDER BY at) FROM posts LIMIT 3",
         "SELECT row_number() OVER (ORDER BY at), count(*) OVER () FROM posts LIMIT 3",
+        "SELECT count(*) OVER () FROM (SELECT * FROM posts ORDER BY at) AS s LIMIT 3",
+        "SELECT lag(id, -900) OVER (ORDER BY at) FROM posts LIMIT 3",
+        "SELECT sum(id) OVER (ORDER BY at ROWS BETWEEN 1 PRECEDING AND 90 FOLLOWING) FROM posts LIMIT 3",
+        "SELECT count(*) FROM (SELECT dense_rank() OVER (ORDER BY seen DESC) AS r FROM users) AS s WHERE r <= 30",
+        "SELECT count(p.id) FROM users u LEFT JOIN posts p ON p.at BETWEEN u.seen AND u.id WHERE u.id > 397",
         "SELECT max(at) FROM (SELECT -at AS at FROM posts) AS s",
         "SELECT max(at) FROM (SELECT at FROM posts LIMIT 5) AS s",
         "SELECT max(at) FROM (SELECT id, at FROM posts) AS s WHERE id % 100 = 0",
@@ -120,6 +135,10 @@ def test_a_page_with_a_rare_filter_stays_with_its_index(con):
     )
     assert con.execute(f"EXPLAIN ANALYZE {text}").fetchone()[1] == "index posts (at), in order"
     assert con.execute(text).fetchall() == [(n,) for n in sorted(range(1, 1201), key=at) if at(n) % 50 == 1][:22]
+
+
+def test_a_page_that_lacks_a_few_rows_reads_a_few_more(con):
+    assert read(con, "SELECT id FROM posts WHERE id % 10 > 0 ORDER BY at LIMIT 20") < 50
 
 
 def at(post):

@@ -1,0 +1,81 @@
+"""Let a join on a range, such as ``at >= day AND at < day + interval '1 day'``, read only this part of an index.
+
+The join still checks its conditions, so the index may find too much.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server.catalog.records import Index
+from kvql_server.sql.expressions.index_terms import sortable_terms
+from kvql_server.sql.expressions.plain_columns import compare_as_stored, family_of
+from kvql_server.sql.expressions.restrictions import MIRRORED
+from kvql_server.sql.expressions.scope import Found
+from kvql_server.sql.expressions.trees import Node
+from kvql_server.sql.operators.joins import Span
+from kvql_server.sql.operators.sources import Scan
+from kvql_server.sql.planning import access
+from kvql_server.sql.planning.flow import Flow
+
+_LOWER: Final = (pb.OP_GT, pb.OP_GE)
+_TIMES: Final = ("timestamptz", "timestamp")
+
+
+class _End(NamedTuple):
+    """A comparison of a column of the scan with a value of the rows before the join."""
+
+    field: Found
+    operator: int
+    value: Node
+
+
+def of_join(flow: Flow, scan: Scan, conditions: Sequence[Node]) -> Span | None:
+    """Return the range of an index that has the partners of each row of ``flow``, and let it compute the ends."""
+    if not (scan.is_large and access.may_seek(scan)) or scan.awaited is not None:
+        return None
+    ends = [end for one in conditions for end in _ends(scan, one)]
+    for lower in [one for one in ends if one.operator in _LOWER]:
+        upper = next((one for one in ends if one.operator not in _LOWER and one.field.path == lower.field.path), None)
+        if upper is None or (index := _index(scan, lower.field)) is None:
+            continue
+        slots = flow.slots([lower.value, upper.value])
+        if all(compare_as_stored(lower.field.type, slot.type) for slot in slots):
+            return Span(index, [(lower.operator, slots[0]), (upper.operator, slots[1])])
+    return None
+
+
+def _ends(scan: Scan, condition: Node) -> Iterator[_End]:
+    op, sides = condition.op, condition.children
+    if condition.step.flags or condition.contains:
+        return
+    comparisons: list[tuple[Node, int, Node]] = []
+    if op == pb.OP_BETWEEN:
+        comparisons = [(sides[0], pb.OP_GE, sides[1]), (sides[0], pb.OP_LE, sides[2])]
+    elif op in MIRRORED and op != pb.OP_EQ:
+        comparisons = [(sides[0], op, sides[1]), (sides[1], MIRRORED[op], sides[0])]
+    for column, operator, value in comparisons:
+        field = scan.field_of(column)
+        if not (field and field.declared) or sortable_terms(field.declared):
+            continue
+        if value.slots.isdisjoint({scan.keys, scan.entries}) and _is_safe(value, field):
+            yield _End(field, operator, value)
+
+
+def _is_safe(value: Node, field: Found) -> bool:
+    """Return whether an end may be computed for rows that another condition would have kept from it."""
+    if value.op in (pb.OP_ADD, pb.OP_SUBTRACT) and family_of(field.type) in _TIMES:
+        time, distance = value.children
+        return _is_column(time) and not distance.slots
+    return _is_column(value)
+
+
+def _is_column(node: Node) -> bool:
+    return node.reference is not None and (node.field is None or node.field.declared is not None)
+
+
+def _index(scan: Scan, field: Found) -> Index | None:
+    usable = [one for one in scan.table.record.indexes if not (one.condition or one.nulls_equal or one.method)]
+    return next((one for one in usable if one.paths[0] == field.path), None)
