@@ -17,7 +17,7 @@ from kvql_server.sql.expressions.items import FILTER, HAS_OPERAND, WITHIN_GROUP,
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.operand_types import OperandType, common, of_type
 from kvql_server.sql.expressions.library.signatures import ALTERNATIVE, Parameter
-from kvql_server.sql.expressions.trees import SUBQUERY, Node, Nodes, of_slot, reduced
+from kvql_server.sql.expressions.trees import SUBQUERY, Node, Nodes, of_slot, reduced, without_casts
 from kvql_server.sql.expressions.weights import COMPARISONS
 from kvql_server.sql.operators.base import Context
 
@@ -171,6 +171,8 @@ def _wanted(node: Node, operands: Operands) -> Operands:
     if op == pb.OP_CALL:
         arguments = [*_arguments(node, operands[: node.step.arity]), *[None] * count][: node.step.arity]
         return [*arguments, BOOL if node.step.flags & FILTER else None]
+    if op == pb.OP_SUBTRACT and operands[0] is None and _names_members(node.children[1], operands[1]):
+        return [JSONB]
     if op in _ARITHMETIC and alike is not None:
         if alike.category == "D" and op == pb.OP_ADD:
             alike = INT4 if alike.name == "date" else INTERVAL
@@ -179,6 +181,13 @@ def _wanted(node: Node, operands: Operands) -> Operands:
         elif alike == JSONB:
             alike = TEXT if op == pb.OP_SUBTRACT else named("numeric")
     return [alike] * count if op in _ALIKE or op in _ARITHMETIC else ()
+
+
+def _names_members(node: Node, sql: SqlType | None) -> bool:
+    """Return whether the operand after ``-`` is removed from JSON. A text from a row can be a time instead."""
+    if sql is None or (sql.element or sql).category != "S":
+        return False
+    return sql.element is not None or (node.op == pb.OP_CAST and without_casts(node).op == pb.OP_CONSTANT)
 
 
 def _are_open(node: Node, operands: Operands) -> bool:
