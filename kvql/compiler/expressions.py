@@ -16,6 +16,7 @@ from kvql.compiler import rewrites
 from kvql.compiler.parameters import Parameters
 from kvql.full_names import InPublic
 from kvql.names import USER
+from kvql.node import changed
 from kvql.span import Span
 from kvql.subscripts import follows_slice
 from kvql.v1 import kvql_pb2 as pb
@@ -253,6 +254,8 @@ def _expand(node: ast.Expression | ast.Order | ast.Window | ast.FrameEnd) -> tup
         ):
             return _expand(ast.Compare(node.operator, left, right, span=node.span))
         case ast.Compare(left=ast.Row() as row, right=ast.Subquery(select=select)):
+            if values := rewrites.as_row(node.operator, row, select):
+                return _expand(changed(node, right=values))
             compared = rewrites.compared_with_rows(node.operator, row, select)
             return [], _Step(pb.OP_SUBQUERY, select=compared)
         case ast.Quantified(left=ast.Row() as row, right=ast.Select() as select) if not rewrites.is_membership(node):

@@ -51,6 +51,27 @@ def is_membership(node: ast.Quantified) -> bool:
     return node.operator == ("<>" if node.every else "=")
 
 
+def as_row(operator: str, row: ast.Row, select: ast.Select) -> ast.Row | None:
+    """Return a subquery for each column of a cursor, as in ``(at, id) > (SELECT at, id FROM t WHERE id = 7)``.
+
+    An index can start at their values. Return None for a query that is slow to repeat, or may then find another row.
+    """
+    source = select.source
+    where = select.where
+    if operator not in _STRICT or len(select.items) != len(row.items):
+        return None
+    if not isinstance(source, ast.Source) or source.joins or select != ast.Select(select.items, False, source, where):
+        return None
+    if not isinstance(where, ast.Compare) or where.operator != "=":
+        return None
+    if found((row, source, where), ast.Call) or found((row, where), ast.Select) or found(row, ast.Star):
+        return None
+    if not all(isinstance(item.expression, ast.Column) and item.alias is None for item in select.items):
+        return None
+    values = [ast.Subquery(changed(select, items=(item,)), span=select.span) for item in select.items]
+    return ast.Row(tuple(values), span=select.span)
+
+
 def compared_with_rows(operator: str, row: ast.Row, select: ast.Select) -> ast.Select:
     """Return a query that compares a row with each row of another query."""
     from kvql.functions import Kind, is_of

@@ -56,7 +56,7 @@ _WORDS = {
         "@.{number} {sign} (SELECT max(m) - {int} FROM a)",
         "@.{number} = ANY (ARRAY(SELECT m FROM a WHERE id < {int}))",
         "(@.n, @.id) {sign} ((SELECT n FROM b WHERE id = 3), (SELECT id FROM b WHERE id = {int}))",
-        "(@.n, @.id) {sign} ({int}, {int})",
+        "(@.n, @.id) {sign} ({int}, {int})", "(@.{number}, @.id) {sign} (SELECT m, id FROM a WHERE id = {int} * 2)",
         "(@.up, @.n) IN (SELECT {number}, n FROM a WHERE id < {int})",
     ),
     "inner": ("{table} y", "{table} y", "c y JOIN a z ON z.id = y.up AND z.n = {int}", "{outer}"),

@@ -49,6 +49,7 @@ QUERIES = (
     f"SELECT (SELECT id FROM posts WHERE at > u.seen ORDER BY at LIMIT 1) {FIRST_USERS}",
     "SELECT id FROM posts WHERE at <= (SELECT at FROM posts WHERE id = 77) ORDER BY at DESC LIMIT 5 OFFSET 1",
     "SELECT id FROM posts WHERE at <= (SELECT at FROM posts WHERE id = -1) ORDER BY at DESC LIMIT 5",
+    "SELECT id FROM posts WHERE (at, id) > (SELECT p.at, p.id FROM posts p WHERE p.id = 77) ORDER BY at, id LIMIT 5",
     "SELECT id FROM posts WHERE (author, at) IN (SELECT id, seen FROM users WHERE id = 7)",
     "SELECT id FROM users WHERE name::text LIKE 'user39%' ESCAPE '/' ORDER BY id LIMIT 5",
     "SELECT id FROM users WHERE staff",
@@ -127,6 +128,18 @@ def test_few_rows_are_read(con, text, monkeypatch):
 )
 def test_later_rows_are_read_if_they_matter(con, text, monkeypatch):
     assert con.execute(text).fetchall() == without_seeking(con, text, monkeypatch)
+
+
+@pytest.mark.parametrize("sign", ["<", "<=", ">", ">="])
+@pytest.mark.parametrize("cursor", [5, 97, -1], ids=["found", "with NULL", "missing"])
+def test_a_cursor_compares_like_any_subquery(con, sign, cursor):
+    text = f"SELECT (seen, id) {sign} (SELECT seen, id FROM users WHERE id = {cursor} {{}}) FROM users ORDER BY id"
+    assert con.execute(text.format("")).fetchall() == con.execute(text.format("LIMIT 1")).fetchall()
+
+
+def test_a_cursor_must_be_one_row(con):
+    with pytest.raises(kvql.Error, match="more than one row"):
+        con.execute("SELECT id FROM posts WHERE (at, id) > (SELECT at, id FROM posts WHERE author = 1)")
 
 
 def test_a_page_with_a_rare_filter_stays_with_its_index(con):
