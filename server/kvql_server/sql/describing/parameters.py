@@ -29,8 +29,6 @@ MARK: Final = (1 << 61) + secrets.randbits(60)
 _SOME_ARRAY: Final = TEXT.array._replace(title="anyarray")
 """An array of any type. It has texts unless another use of the parameter tells its type."""
 
-_OF_OPEN: Final = {"@@": TEXT, "array_cat": _SOME_ARRAY}
-"""The types that PostgreSQL gives the operands of these calls if none has a type."""
 _ALIKE: Final = COMPARISONS | {pb.OP_DISTINCT, pb.OP_IN, pb.OP_BETWEEN, pb.OP_JSON_ARRAY}
 _ARITHMETIC: Final = frozenset({pb.OP_ADD, pb.OP_SUBTRACT, pb.OP_MULTIPLY, pb.OP_DIVIDE, pb.OP_MODULO})
 
@@ -166,8 +164,6 @@ def _wanted(node: Node, operands: Operands) -> Operands:
         return [_of_alternatives(operands)] * count
     if op == pb.OP_CALL and node.name in ("<<", ">>") and alike is not None and alike.name in ("inet", "cidr"):
         return [named("inet")] * count
-    if op == pb.OP_CALL and node.name.lower() in _OF_OPEN and _are_open(node, operands):
-        return [_OF_OPEN[node.name.lower()]] * count
     if op == pb.OP_CALL:
         arguments = [*_arguments(node, operands[: node.step.arity]), *[None] * count][: node.step.arity]
         return [*arguments, BOOL if node.step.flags & FILTER else None]
@@ -188,12 +184,6 @@ def _names_members(node: Node, sql: SqlType | None) -> bool:
     if sql is None or (sql.element or sql).category != "S":
         return False
     return sql.element is not None or (node.op == pb.OP_CAST and without_casts(node).op == pb.OP_CONSTANT)
-
-
-def _are_open(node: Node, operands: Operands) -> bool:
-    """Return whether all operands are parameters without a type, or texts in quotes."""
-    both = zip(node.children, operands, strict=False)
-    return all(child.op == pb.OP_CONSTANT and sql in (None, TEXT) for child, sql in both)
 
 
 def _is_choice(node: Node) -> bool:
