@@ -10,8 +10,7 @@ from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.expressions.restrictions import Written
 from kvql_server.sql.expressions.trees import Slot
-from kvql_server.sql.operators.base import Operator
-from kvql_server.sql.operators.subqueries import is_of_rows
+from kvql_server.sql.operators.base import Operator, is_of_rows
 from kvql_server.sql.reading import index_choice
 
 if TYPE_CHECKING:

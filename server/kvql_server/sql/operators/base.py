@@ -36,6 +36,13 @@ if TYPE_CHECKING:
 Batches: TypeAlias = AsyncIterator[Batch]
 DEPTH_MAX: Final = 350
 """The maximum number of operators that wait for each other. Each is a call in Python, which allows 1,000."""
+_OF_ROWS: Final = ("21", "22")
+"""The classes of the errors that depend on the values in rows."""
+
+
+def is_of_rows(error: errors.Error) -> bool:
+    """Return whether an error depends on the values in rows."""
+    return error.sqlstate.startswith(_OF_ROWS)
 
 
 def columnar() -> Any:

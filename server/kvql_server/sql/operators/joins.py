@@ -28,7 +28,7 @@ from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.readings import time_in
 from kvql_server.sql.expressions.traps import searched
 from kvql_server.sql.expressions.trees import Node, Slot, blamed
-from kvql_server.sql.operators.base import Batches, Operator, chained, columnar, peeked
+from kvql_server.sql.operators.base import Batches, Operator, chained, columnar, is_of_rows, peeked
 from kvql_server.sql.operators.batches import BATCH_ROWS, Batch, with_nulls
 from kvql_server.sql.operators.joined_dates import JoinedDates
 from kvql_server.sql.operators.rows import KEY_BYTES
@@ -189,10 +189,26 @@ class Probe(NamedTuple):
 
 
 class Span(NamedTuple):
-    """An index that finds partners, and the slots of the first input that its first field is compared with."""
+    """An index that finds partners, and a plan that computes for the rows of ``given`` the ``ends`` of their ranges."""
 
     declared: Index
-    ends: Sequence[tuple[int, Slot]]
+    given: Given
+    last: Operator
+    operators: Sequence[int]
+    """How the first field of the index is compared with each end."""
+    ends: Sequence[Slot]
+
+    async def lookup_for(self, batch: Batch) -> index_choice.Lookup | None:
+        """Return the ranges of these rows, or None if an end cannot be computed."""
+        ends = self.ends
+        self.given.rows = [batch]
+        try:
+            rows = [row async for some in self.last.batches() for row in some.as_lists(ends).rows(ends)]
+        except Error as e:
+            if is_of_rows(e):  # the join reports it, unless another condition keeps the row from this one
+                return None
+            raise
+        return index_choice.for_ends(self.declared, self.operators, rows)
 
 
 class HashJoin(Join):
@@ -265,9 +281,10 @@ class HashJoin(Join):
 
     def look_within(self, scan: Scan, span: Span) -> None:
         self.spanned = scan, span
-        self.reads |= {slot for _, slot in span.ends}
+        span.last.need(frozenset(span.ends))
+        self.reads |= span.given.wanted
 
-    def _choose_ranges(self, batch: Batch, scan: Scan, span: Span) -> None:
+    async def _choose_ranges(self, batch: Batch, scan: Scan, span: Span) -> None:
         table = scan.table
         if scan.is_narrowed or not (scan.is_whole or self._looked_up):
             self.spanned = None  # the plan has found another way to narrow the scan
@@ -276,8 +293,8 @@ class HashJoin(Join):
         most = max(table.size // _INDEX_COST, _SPANNED_FREE) - self._looked_up
         lookup = None
         if batch.size <= min(most, index_choice.TERMS_MAX):
-            operators, slots = zip(*span.ends, strict=True)
-            lookup = index_choice.for_ends(span.declared, operators, batch.as_lists(slots).rows(slots))
+            lookup = await span.lookup_for(batch)
+        if lookup is not None:
             count = index_choice.expected(self.context.transaction, table.namespace, lookup)
             self._looked_up += batch.size + int(min(count, most))
             lookup = lookup if count <= most else None
@@ -414,7 +431,7 @@ class HashJoin(Join):
             if self.indexed is not None and not self.indexed[0].is_narrowed:
                 self._choose_pairs(batch, *self.indexed)
             elif self.spanned is not None:
-                self._choose_ranges(batch, *self.spanned)
+                await self._choose_ranges(batch, *self.spanned)
             elif self.listed is not None:
                 self._choose_listed(batch, *self.listed)
             if self._rows is None:

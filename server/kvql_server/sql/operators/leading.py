@@ -15,11 +15,10 @@ from kvql.errors import Error
 from kvql_server.engines.index_entries import AFTER_NULL, PART, Search, term_of
 from kvql_server.sql.expressions.index_terms import part
 from kvql_server.sql.expressions.trees import Slot
-from kvql_server.sql.operators.base import Batches, Operator
+from kvql_server.sql.operators.base import Batches, Operator, is_of_rows
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.operators.joins import HashJoin
 from kvql_server.sql.operators.sources import Scan
-from kvql_server.sql.operators.subqueries import is_of_rows
 from kvql_server.sql.reading import index_choice
 from kvql_server.sql.reading.index_choice import FOUND_MAX, Lookup
 

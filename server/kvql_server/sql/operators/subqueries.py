@@ -21,7 +21,7 @@ from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.operand_types import TRUTH_TYPE
 from kvql_server.sql.expressions.subquery_results import Failure, Members
 from kvql_server.sql.expressions.trees import Node, Slot
-from kvql_server.sql.operators.base import Batches, Operator, columnar, peeked
+from kvql_server.sql.operators.base import Batches, Operator, columnar, is_of_rows, peeked
 from kvql_server.sql.operators.batches import BATCH_ROWS, ONE_ROW, Batch
 from kvql_server.sql.operators.evaluation import Evaluator
 from kvql_server.sql.operators.joins import Join, Partners
@@ -35,19 +35,12 @@ if TYPE_CHECKING:
 LATERAL: Final = pb.OP_UNSPECIFIED
 """The use of a subquery after FROM, beside the operators for those in expressions."""
 _ROWS_NEEDED: Final[dict[int, int]] = {pb.OP_EXISTS: 1, pb.OP_SUBQUERY: 2}
-_OF_ROWS: Final = ("21", "22")
-"""The classes of the errors that depend on the values in rows."""
 _KEPT_BYTES_MAX: Final = 32 * 1024 * 1024
 """The memory for the results of one subquery after which they are forgotten, and computed again if necessary."""
 _PIECE_BYTES: Final = _KEPT_BYTES_MAX // 8
 _FIRST_PIECE: Final = 4
 _OUTER_FEW: Final = 16
 """For so few different outer values, it is faster to list the rows after IN than to ask for each value."""
-
-
-def is_of_rows(error: Error) -> bool:
-    """Return whether an error depends on the values in rows."""
-    return error.sqlstate.startswith(_OF_ROWS)
 
 
 class Subquery:

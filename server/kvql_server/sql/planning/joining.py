@@ -296,7 +296,7 @@ class Joiner:
         else:
             right, either = self._read(unit), {} if links else _either(conditions, unit)
             probes = [*map(Probe, either.values(), flow.slots([link.known for link in either]))]
-            span = spans.of_join(flow, scan, conditions) if isinstance(scan, Scan) and not (links or either) else None
+            span = spans.of_join(scan, conditions) if isinstance(scan, Scan) and not (links or either) else None
             join, rest = self._hashed(flow, right, unit.slots, conditions, is_outer=unit.on is not None)
             if span is not None and isinstance(scan, Scan):
                 join.look_within(scan, span)

@@ -16,7 +16,7 @@ from kvql_server.sql.expressions.restrictions import MIRRORED
 from kvql_server.sql.expressions.scope import Found
 from kvql_server.sql.expressions.trees import Node
 from kvql_server.sql.operators.joins import Span
-from kvql_server.sql.operators.sources import Scan
+from kvql_server.sql.operators.sources import Given, Scan
 from kvql_server.sql.planning import access
 from kvql_server.sql.planning.flow import Flow
 
@@ -32,8 +32,8 @@ class _End(NamedTuple):
     value: Node
 
 
-def of_join(flow: Flow, scan: Scan, conditions: Sequence[Node]) -> Span | None:
-    """Return the range of an index that has the partners of each row of ``flow``, and let it compute the ends."""
+def of_join(scan: Scan, conditions: Sequence[Node]) -> Span | None:
+    """Return the range of an index that has the partners of each row before a join."""
     if not (scan.is_large and access.may_seek(scan)) or scan.awaited is not None:
         return None
     ends = [end for one in conditions for end in _ends(scan, one)]
@@ -41,9 +41,11 @@ def of_join(flow: Flow, scan: Scan, conditions: Sequence[Node]) -> Span | None:
         upper = next((one for one in ends if one.operator not in _LOWER and one.field.path == lower.field.path), None)
         if upper is None or (index := _index(scan, lower.field)) is None:
             continue
+        given = Given(scan.context, [])
+        flow = Flow(given)
         slots = flow.slots([lower.value, upper.value])
         if all(compare_as_stored(lower.field.type, slot.type) for slot in slots):
-            return Span(index, [(lower.operator, slots[0]), (upper.operator, slots[1])])
+            return Span(index, given, flow.last, [lower.operator, upper.operator], slots)
     return None
 
 
@@ -60,12 +62,12 @@ def _ends(scan: Scan, condition: Node) -> Iterator[_End]:
         field = scan.field_of(column)
         if not (field and field.declared) or sortable_terms(field.declared):
             continue
-        if value.slots.isdisjoint({scan.keys, scan.entries}) and _is_safe(value, field):
+        if value.slots.isdisjoint({scan.keys, scan.entries}) and _is_plain(value, field):
             yield _End(field, operator, value)
 
 
-def _is_safe(value: Node, field: Found) -> bool:
-    """Return whether an end may be computed for rows that another condition would have kept from it."""
+def _is_plain(value: Node, field: Found) -> bool:
+    """Return whether an end is a column, or a time at a fixed distance from one."""
     if value.op in (pb.OP_ADD, pb.OP_SUBTRACT) and family_of(field.type) in _TIMES:
         time, distance = value.children
         return _is_column(time) and not distance.slots

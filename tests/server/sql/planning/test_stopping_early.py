@@ -142,6 +142,19 @@ def test_a_cursor_must_be_one_row(con):
         con.execute("SELECT id FROM posts WHERE (at, id) > (SELECT at, id FROM posts WHERE author = 1)")
 
 
+def test_the_end_of_a_range_fails_only_for_rows_that_need_it():
+    with kvql.connect(":memory:", autocommit=True) as own:
+        own.executescript("""
+            CREATE TABLE days (day timestamp); INSERT INTO days VALUES ('2020-01-05'), ('9999-12-31');
+            CREATE TABLE visits (at timestamp); CREATE INDEX ON visits (at);
+            INSERT INTO visits SELECT timestamp '2020-01-01' + n * interval '6 hours' FROM generate_series(1, 400) AS n
+        """)
+        within = "at >= day AND at < day + interval '1 day'"
+        guarded = f"SELECT count(*), count(at) FROM days LEFT JOIN visits ON day < '9000-01-01' AND {within}"
+        assert own.execute(guarded).fetchall() == [(5, 4)]
+        assert read(own, f"{guarded} WHERE day < '9000-01-01'") < 50
+
+
 def test_a_page_with_a_rare_filter_stays_with_its_index(con):
     text = (
         "SELECT p.id FROM posts p JOIN users u ON u.id = p.author WHERE p.at % 50 = 1 ORDER BY p.at, p.id DESC LIMIT 22"
