@@ -149,6 +149,16 @@ def _first_year(case: Case, difference: Difference) -> bool:
     return is_parsed and _same_after(case, difference, lambda cell, _: re.sub(r"^(0001-.*) BC$", r"\1", cell))
 
 
+def _formats_integer(case: Case) -> bool:
+    """Return whether ``to_char`` gets an ``int4``. The label can name the wider type that the generator first chose."""
+    for call in tree.walk(case.sql):
+        if call.label.startswith("to_char("):
+            _, *inner = [node.type for node in tree.walk(call) if node is call or node.type]
+            if inner[:1] == ["int4"]:
+                return True
+    return False
+
+
 def _overflow_in_postgres(case: Case, difference: Difference) -> bool:
     """PostgreSQL 15 gives a wrong result for a huge number, and each cell that differs has the marks of that fault."""
     if difference.verdict is not Verdict.SILENT or difference.aspect != "rows":
@@ -165,7 +175,7 @@ def _overflow_in_postgres(case: Case, difference: Difference) -> bool:
         if "width_bucket(numeric, numeric, numeric, int4)" in labels:
             has_long_bound = any(re.search(r"\d{16}", text) for text in texts)
             return has_long_bound and theirs.isdigit() and str(int(theirs) - 1) == ours
-        if "to_char(int4, text)" in labels:
+        if _formats_integer(case):
             is_scaled = any("V" in text for text in texts)
             has_limit = not texts.isdisjoint(("2147483647", "-2147483648"))
             # ten times a limit wraps round to 0 or -10, which shows that a column has such a value

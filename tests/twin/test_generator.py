@@ -171,6 +171,14 @@ def test_only_an_overflow_of_postgresql_is_excused(label, constant, theirs, ours
     assert bool(intended.entry_for(case, compare.difference(case, *outcomes))) == is_excused
 
 
+@pytest.mark.parametrize(("type", "is_excused"), [("int4", True), ("int8", False)])
+def test_only_an_int4_wraps_round_in_to_char(type, is_excused):
+    call = sql(sql("n", type=type), Constant(type="text", values=("99V9",)), type="text", label="to_char(int8, text)")
+    case = Case(call, "expressions")
+    outcomes = [Outcome([answer("text", cell)], [], []) for cell in (" -10", " ###")]
+    assert bool(intended.entry_for(case, compare.difference(case, *outcomes))) == is_excused
+
+
 def test_a_zero_may_lose_its_sign_only_through_an_array():
     answers = answer("float8", "-0"), answer("float8", "0")
     assert intended.entry_for(*difference(*answers, inner_type="float8[]"))

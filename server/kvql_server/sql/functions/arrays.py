@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Hashable, Iterable, Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from itertools import takewhile
 from typing import TYPE_CHECKING, Any, Final
@@ -113,7 +114,8 @@ def _of_arrays(builder: Builder, name: str, operands: list[Item], plain: Plain) 
         for is_item, item in sorted(places, key=lambda one: (one[1].is_given, one[0]))
     ]
     sql = next((one.sized(()) for one in found if one is not UNKNOWN), UNKNOWN)
-    if sql is UNKNOWN and name.isidentifier() and all(is_quoted(item) or not item.types for _, item in places):
+    is_open = sql is UNKNOWN and name.isidentifier() and all(is_quoted(item) or not item.types for _, item in places)
+    if is_open:
         sql = conversions.TEXT.array
     if sql.element is None:
         return plain(operands)
@@ -143,6 +145,8 @@ def _of_arrays(builder: Builder, name: str, operands: list[Item], plain: Plain) 
         return _position(builder, name, operands, lambda _: result)
     if name == "array_fill":
         result = computed(builder, sql_arrays.bound(sql_arrays.filled, array, builder.rules), kind, result, items[1])
+    if is_open and result.is_constant and kind is array and result.types:
+        return replace(marked(result, kind), is_given=True)  # like ARRAY['1'], it can still become one of numbers
     return marked(result, kind) if result.types == {Type.JSON} else result
 
 

@@ -148,3 +148,8 @@ def test_an_invalid_threshold_fails_where_it_is_used(con):
     with fails("22023", "similarity_threshold"):
         con.execute("SELECT similarity_op('a', 'a')")
     con.execute("RESET pg_trgm.similarity_threshold")
+
+
+def test_an_array_made_of_quoted_constants_takes_the_type_of_its_place(con):
+    text = "SELECT n FROM (VALUES (1), (2), (3)) v (n) WHERE n <> ALL (array_append('{1}', '2'))"
+    assert firsts(con, text) == [3]
