@@ -18,6 +18,7 @@ from tests.twin.vocabulary import Vocabulary
 REFUSED_SHARE_MAX: Final = 0.05
 """KVQL may refuse this share of the statements that PostgreSQL answers."""
 _TOGETHER: Final = 6
+_AS_TRANSACTION: Final = {"SAVEPOINT s": "BEGIN", "RELEASE s": "COMMIT", "ROLLBACK TO s": "ROLLBACK"}
 _TABLES: Final = "SELECT relname FROM pg_class WHERE relnamespace = 'public'::regnamespace AND relkind = 'r'"
 
 
@@ -346,14 +347,24 @@ class Runner:
         return has_passed and compare.difference(case, expected, self.ours.run(case)) is None
 
     def _is_checked_again(self, case: Case, difference: Difference) -> bool:
-        """Return whether PostgreSQL refuses a later execution only inside one transaction, beside a NOT VALID key."""
+        """Return whether PostgreSQL refuses a later write only inside one transaction, beside a NOT VALID key."""
         is_later = case.is_undone and difference.where not in ("", "execution 1")
-        if not is_later or not any(re.search("FOREIGN KEY.*NOT VALID", str(one.sql)) for one in self._history):
+        has_steps = case.executions == 1 and "; " in str(case.sql)
+        has_key = any(re.search("FOREIGN KEY.*NOT VALID", str(one.sql)) for one in self._history)
+        if not has_key or not (is_later or has_steps):
             return False
         self._refresh()
         self._is_stale = True
         apart = replace(case, is_undone=False)
-        return compare.difference(apart, self.theirs.run(apart), self.ours.run(apart)) is None
+        if is_later:
+            return compare.difference(apart, self.theirs.run(apart), self.ours.run(apart)) is None
+        for text in case.before:
+            self.theirs.ask(text)
+        steps = [_AS_TRANSACTION.get(text, text) for text in str(case.sql).split("; ")]
+        errors = {self.theirs.ask(text).error for text in steps}
+        found = self.ours.run(replace(case, is_undone=True))
+        expected = found._replace(probes=[*map(self.theirs.ask, case.probes)])
+        return errors == {""} and compare.difference(case, expected, found) is None
 
     def _is_unique_at_end(self, case: Case, difference: Difference) -> bool:
         """Return whether PostgreSQL has KVQL's outcome if it checks no unique index, and its rows then satisfy all."""

@@ -122,6 +122,19 @@ def test_a_duplicate_is_also_judged_beside_on_conflict(postgres, monkeypatch, va
     assert runner.results.intended[intended.UNIQUE_AT_END] == is_excused
 
 
+@pytest.mark.parametrize(("value", "is_excused"), [("parent", True), ("8", False)])
+def test_a_second_update_is_excused_only_for_an_unchanged_key(postgres, ours, monkeypatch, value, is_excused):
+    ask = ours.ask
+    monkeypatch.setattr(ours, "ask", lambda text, *more: ask(text.replace("= 8", "= parent"), *more))
+    table = "CREATE TABLE t (id int PRIMARY KEY, parent int); INSERT INTO t VALUES (1, 7)"
+    setup = Case(sql(table, "; ALTER TABLE t ADD FOREIGN KEY (parent) REFERENCES t NOT VALID"), "setup", changes=True)
+    steps = sql(f"UPDATE t SET id = id; SAVEPOINT s; UPDATE t SET parent = {value}; ROLLBACK TO s")
+    runner = Runner(postgres[0], ours)
+    runner.play([setup, Case(steps, "writes", probes=("SELECT * FROM t",), changes=True, is_undone=True)])
+    assert runner.results.intended[intended.UNCHANGED_KEY] == is_excused
+    assert bool(runner.results.of(Verdict.ACCEPTS)) != is_excused
+
+
 def test_rows_that_only_a_merge_join_loses_have_no_single_answer(postgres, ours):
     theirs, mirror = postgres
     zone = Case(sql("SET TimeZone = 'America/New_York'"), "setup", changes=True)
