@@ -100,12 +100,14 @@ def _zero_in_array(case: Case, difference: Difference) -> bool:
     ``json`` and in the text of ROW, it must come from a float."""
     has_array = any(node.type in ("float4[]", "float8[]") for node in tree.walk(case.sql))
     has_float = _has_type(case, "float4") or _has_type(case, "float8")
-    has_row = has_float and "row::text" in tree.labels(case.sql)
+    has_row = has_float and any(label.startswith(("row::text", "row(")) for label in tree.labels(case.sql))
 
     def change(cell: str, type: str) -> str:
         if has_array and type in ("float4", "float8") and cell == "-0":
             return "0"
         if (has_array or has_row) and type.removesuffix("[]") in ("text", "varchar", "bpchar", "name"):
+            return _MINUS_ZERO.sub("0", cell)
+        if (has_float or has_array) and type == "record":
             return _MINUS_ZERO.sub("0", cell)
         if has_float and type == "json":
             return _normal_json(_MINUS_ZERO.sub("0", cell))
