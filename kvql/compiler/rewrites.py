@@ -54,15 +54,18 @@ def is_membership(node: ast.Quantified) -> bool:
 def as_row(operator: str, row: ast.Row, select: ast.Select) -> ast.Row | None:
     """Return a subquery for each column of a cursor, as in ``(at, id) > (SELECT at, id FROM t WHERE id = 7)``.
 
-    An index can start at their values. Return None for a query that is slow to repeat, or may then find another row.
+    An index can start at their values. Return None for any other query. The source may be a view with ``random()``,
+    which gives another row each time, so only one of the columns may be open.
     """
     source = select.source
     where = select.where
-    if operator not in _STRICT or len(select.items) != len(row.items):
+    if operator not in _STRICT or len(select.items) != 2 or len(row.items) != 2:
         return None
     if not isinstance(source, ast.Source) or source.joins or select != ast.Select(select.items, False, source, where):
         return None
     if not isinstance(where, ast.Compare) or where.operator != "=":
+        return None
+    if select.items[1].expression not in (where.left, where.right):
         return None
     if found((row, source, where), ast.Call) or found((row, where), ast.Select) or found(row, ast.Star):
         return None

@@ -137,9 +137,17 @@ def test_a_cursor_compares_like_any_subquery(con, sign, cursor):
     assert con.execute(text.format("")).fetchall() == con.execute(text.format("LIMIT 1")).fetchall()
 
 
+def test_the_columns_of_a_subquery_come_from_one_row():
+    with kvql.connect(":memory:", autocommit=True) as own:
+        rows = "(VALUES (1, 9), (2, 1)) AS t (a, b)"
+        own.execute(f"CREATE VIEW pick AS SELECT 1 AS k, a, b FROM {rows} ORDER BY random() LIMIT 1")
+        found = {own.execute("SELECT (1, 5) < (SELECT a, b FROM pick WHERE k = 1)").fetchone() for _ in range(40)}
+    assert found == {(True,)}
+
+
 def test_a_cursor_must_be_one_row(con):
     with pytest.raises(kvql.Error, match="more than one row"):
-        con.execute("SELECT id FROM posts WHERE (at, id) > (SELECT at, id FROM posts WHERE author = 1)")
+        con.execute("SELECT id FROM posts WHERE (at, author) > (SELECT at, author FROM posts WHERE author = 1)")
 
 
 def test_the_end_of_a_range_fails_only_for_rows_that_need_it():
