@@ -51,7 +51,11 @@ def with_executemany(door, statements: list[Sent]) -> list[Outcome]:
             outcomes += [{"error": None}] * len(same)
         except kvql.Error as e:  # it shows only the first error, and adds the row to its message
             row = e.statement or 0
-            outcomes += [{"error": None}] * row + [{"error": (e.sqlstate,)}] + [{}] * (len(same) - row - 1)
+            rest = same[row + 1 :]
+            outcomes += [{"error": None}] * row + [{"error": (e.sqlstate,)}]
+            # in a transaction it stops there, although a parameter that the client refuses does not end the transaction
+            is_stopped = getattr(door, "current", door.connection).transaction_state != "none"
+            outcomes += with_executemany(door, rest) if is_stopped else [{}] * len(rest)
     return outcomes
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from datetime import timedelta
 
 import pytest
 from kvql_server.statements.prepared import code
@@ -22,6 +23,13 @@ def test_every_road_is_taken_and_answers_alike(is_postgres):
             pytest.fail(str(searching.shrunk(finding)))
     assert comparing.never_taken(roads, taken) == []
     assert taken["statements with errors"] < taken["statements"] // 2
+
+
+@pytest.mark.parametrize("name", ["executemany", "executemany, asyncio"])
+def test_the_rows_after_a_refused_parameter_are_sent_again(name):
+    [road] = [one for one in ROADS if one.name == name]
+    writes = [Sent("PUT ? 1", (key,)) for key in ("a", timedelta(seconds=60), "b")]
+    assert comparing.compare(Case((), (Sent("BEGIN"), *writes, Sent("COMMIT"))), road) is None
 
 
 @pytest.mark.long
