@@ -96,7 +96,10 @@ def of_tables(random: Random, forms: tuple[bool, ...], *, is_postgres: bool = Fa
         if case.is_undone:
             statements += [Sent("BEGIN"), *burst, *map(Sent, case.probes), Sent("ROLLBACK")]
         else:
-            statements += _wrapped(random, burst)
+            wrapped = _wrapped(random, burst)
+            if case.kind == "effects" and PAUSE in wrapped:  # a restart ends the session, with its numbers and locks
+                wrapped.remove(PAUSE)
+            statements += wrapped
         statements += map(Sent, case.effects)
     indexes = [
         f"CREATE INDEX ON {table.name} ({', '.join([one.name for one in table.columns[at : at + width]])})"
