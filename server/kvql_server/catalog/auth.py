@@ -402,7 +402,7 @@ class Access:
     ) -> Error:
         """Return the error 3F000 for a namespace that was not found. Its hint says how to restore it, or suggests a
         similar name. ``is_table`` means that the statement has asked for a table."""
-        if (dropped := await self.last_dropped(transaction, principal, name)) is not None:
+        if (dropped := await anext(self.dropped(transaction, principal, name), None)) is not None:
             is_table = bool(dropped[1].namespace.fields)
             hint = f"it was dropped; restore it with {restoring(name)}"
         else:
@@ -460,14 +460,6 @@ class Access:
         async for key, dropped in self.catalog.dropped(transaction, name):
             if subject.is_admin or subject.owns(dropped.namespace):
                 yield key, dropped
-
-    async def last_dropped(
-        self, transaction: Transaction, principal: Principal, name: str
-    ) -> tuple[str, Dropped] | None:
-        """Return the newest of those with this name."""
-        # read to the end, because asyncio would close the nested generators of an unfinished scan all at once
-        found = [one async for one in self.dropped(transaction, principal, name)]
-        return found[0] if found else None
 
     async def near(self, transaction: Transaction, principal: Principal, name: str) -> str | None:
         """Return the namespace whose name is most similar to ``name``, of those that the user may read. It is for the

@@ -155,7 +155,7 @@ async def restore(transaction: Transaction, call: Call) -> Result:
     name, new = command.namespace, command.name or command.namespace
     rules.check_known(name)
     transaction.guard(SYSTEM_NAMESPACE, f"{DROPPED}{name}/", prefix_end(f"{DROPPED}{name}/"))
-    found = await call.access.last_dropped(transaction, call.principal, name)
+    found = await anext(call.access.dropped(transaction, call.principal, name), None)
     if found is None:
         raise errors.error(
             errors.NO_SUCH_NAMESPACE,
