@@ -222,7 +222,12 @@ _STOPPING = Road(
 )
 _STOPPING_EARLY = (
     _STOPPING,
-    replace(_STOPPING, name="pages, columns", changes=_EARLY | _COLUMNS, door=doors.Port),
+    replace(
+        _STOPPING,
+        name="pages, columns",
+        changes=_EARLY | _COLUMNS | {sources: _EARLY[sources] | _COLUMNS[sources]},
+        door=doors.Port,
+    ),
     replace(
         _STOPPING,
         name="pages, kept plans",
