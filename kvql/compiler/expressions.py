@@ -254,8 +254,8 @@ def _expand(node: ast.Expression | ast.Order | ast.Window | ast.FrameEnd) -> tup
         ):
             return _expand(ast.Compare(node.operator, left, right, span=node.span))
         case ast.Compare(left=ast.Row() as row, right=ast.Subquery(select=select)):
-            if values := rewrites.as_row(node.operator, row, select):
-                return _expand(changed(node, right=values))
+            if cursor := rewrites.as_row(node.operator, row, select):
+                return _expand(changed(node, right=cursor))
             compared = rewrites.compared_with_rows(node.operator, row, select)
             return [], _Step(pb.OP_SUBQUERY, select=compared)
         case ast.Quantified(left=ast.Row() as row, right=ast.Select() as select) if not rewrites.is_membership(node):

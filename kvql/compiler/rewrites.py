@@ -67,7 +67,8 @@ def as_row(operator: str, row: ast.Row, select: ast.Select) -> ast.Row | None:
         return None
     if select.items[1].expression not in (where.left, where.right):
         return None
-    if found((row, source, where), ast.Call) or found((row, where), ast.Select) or found(row, ast.Star):
+    inner = [one for part in (row, source, where) for one in part.walk()]
+    if any(isinstance(one, ast.Call | ast.Select | ast.Star) for one in inner):
         return None
     if not all(isinstance(item.expression, ast.Column) and item.alias is None for item in select.items):
         return None
