@@ -51,6 +51,11 @@ class Quotas:
     def check(self, growth: Growth) -> None:
         """Raise error 53400 if a commit of this size would exceed a quota. No other request may run between this check
         and the commit."""
+        self._make_room(growth)
+        self._expect(growth)
+
+    def _make_room(self, growth: Growth) -> None:
+        """Remove expired pairs if a commit needs their space. Raise 53400 if it still does not fit."""
         error = self._error(growth)
         if error is not None:
             for _ in range(_EXPIRY_STEPS):
@@ -59,6 +64,8 @@ class Quotas:
             error = self._error(growth)
         if error is not None:
             raise error
+
+    def _expect(self, growth: Growth) -> None:
         for storage in self._expected.keys() & growth.pairs.keys():
             pairs, size = self._expected[storage]
             self._expected[storage] = _Size(pairs + growth.pairs[storage], size + growth.bytes[storage])
@@ -81,12 +88,13 @@ class Quotas:
     def reserved(self, growth: Growth) -> Iterator[None]:
         """Check a large commit, and count its growth while it is being applied, so that other commits cannot use the
         same free space."""
+        self._make_room(growth)  # first, because the expected size does not follow expiry
         storages = growth.pairs.keys() & self._catalog.quotas.keys()
         for storage in storages:
             self._unfinished[storage] += 1
             self._expected.setdefault(storage, _Size(*self._engine.size(storage)))
         try:
-            self.check(growth)
+            self._expect(growth)
             yield
         finally:
             for storage in storages:

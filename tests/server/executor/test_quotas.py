@@ -10,6 +10,7 @@ import pytest
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.executor import Executor, Lane
 from kvql_server.request.scheduler import Scheduler
+from kvql_server.transaction import bulk_writes, write_set
 
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
@@ -85,6 +86,18 @@ def test_expired_pairs_make_space_at_once(store: TimedStore) -> None:
     assert store.first.refusal("PUT d 4").sqlstate == "53400"
     store.clock.advance(61)
     store("PUT d 4")
+
+
+def test_expired_pairs_make_space_for_a_large_commit(store: TimedStore, monkeypatch: pytest.MonkeyPatch) -> None:
+    store("ALTER NAMESPACE s SET (max_keys = 6); PUT short 1 TTL 1m")
+    monkeypatch.setattr(write_set, "SPILL_BYTES", 1)
+    monkeypatch.setattr(write_set, "AHEAD_WRITES", 2)
+    monkeypatch.setattr(bulk_writes, "SMALL_WRITES", 1)
+    insert = "INSERT INTO s VALUES ('x', 1), ('y', 1), ('z', 1) RETURNING key"
+    assert store.first.refusal(insert).sqlstate == "53400"
+    store.clock.advance(61)
+    store(insert)
+    assert store.first.refusal("PUT d 4").message == "namespace s has 6 of 6 keys"
 
 
 def test_bytes(store: TimedStore) -> None:
