@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
-from itertools import groupby
+from itertools import groupby, pairwise
 from random import Random
 from typing import NamedTuple
 
@@ -58,6 +58,8 @@ def shrunk(finding: Finding) -> Finding:
 
     def still_differs(case: Case) -> bool:
         nonlocal finding
+        if _has_end_without_begin(case):  # a shared connection refuses that, which would hide the real difference
+            return False
         found = comparing.compare(case, finding.difference.road)
         if found is not None:
             finding = finding._replace(case=case, difference=found)
@@ -73,6 +75,11 @@ def shrunk(finding: Finding) -> Finding:
     if origin is not None:
         shrink.statement(origin, lambda smaller: still_differs(_with(before, origin, smaller)), _ATTEMPTS)
     return finding
+
+
+def _has_end_without_begin(case: Case) -> bool:
+    marks = [one.text for one in case.statements if one.text in ("BEGIN", "COMMIT", "ROLLBACK")]
+    return any("BEGIN" not in both for both in pairwise(["", *marks]))
 
 
 def _remove(current: Callable[[], Case], part: str, still_differs: Callable[[Case], bool]) -> None:
