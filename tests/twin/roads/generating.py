@@ -42,6 +42,14 @@ def _wrapped(random: Random, burst: list[Sent]) -> list[Sent]:
     return burst
 
 
+def _in_one_session(random: Random, burst: list[Sent]) -> list[Sent]:
+    """Put all statements into a transaction, or none. ``currval`` and advisory locks belong to a session, which ends at
+    a restart. A transaction of a shared connection has another one."""
+    if random.random() < 0.3:
+        return [Sent("BEGIN"), *burst, Sent(random.choice(("COMMIT", "ROLLBACK")))]
+    return burst
+
+
 # ── the scenes of the twin ────────────────────────────────────────────────────────────────────────────────────────
 
 
@@ -92,14 +100,14 @@ def of_tables(random: Random, forms: tuple[bool, ...], *, is_postgres: bool = Fa
     statements = [PAUSE]
     for case in scene.cases:
         burst = sent_of(_repeated(random, case, random.choice(forms)), is_postgres=is_postgres)
+        if case.kind == "effects":
+            statements += _in_one_session(random, [*map(Sent, case.before), *burst, *map(Sent, case.effects)])
+            continue
         statements += map(Sent, case.before)
         if case.is_undone:
             statements += [Sent("BEGIN"), *burst, *map(Sent, case.probes), Sent("ROLLBACK")]
         else:
-            wrapped = _wrapped(random, burst)
-            if case.kind == "effects" and PAUSE in wrapped:  # a restart ends the session, with its numbers and locks
-                wrapped.remove(PAUSE)
-            statements += wrapped
+            statements += _wrapped(random, burst)
         statements += map(Sent, case.effects)
     indexes = [
         f"CREATE INDEX ON {table.name} ({', '.join([one.name for one in table.columns[at : at + width]])})"
