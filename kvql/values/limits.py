@@ -28,6 +28,12 @@ def check_decimal(value: Decimal) -> Decimal:
     return value
 
 
+def decimal_of(number: float) -> Decimal:
+    """Return a float as it is displayed, not its exact binary value: 0.1 becomes 0.1, as in PostgreSQL. The result has
+    no exponent, like a decimal that was stored or sent."""
+    return Decimal(format(check_decimal(Decimal(repr(number))), "f"))
+
+
 def too_many_digits() -> errors.Error:
     """Return error 22003 for a decimal number with too many digits."""
     return errors.error(errors.OVERFLOW, f"a decimal has at most {DECIMAL_DIGITS_MAX:,} digits")

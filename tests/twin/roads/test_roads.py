@@ -32,6 +32,12 @@ def test_the_rows_after_a_refused_parameter_are_sent_again(name):
     assert comparing.compare(Case((), (Sent("BEGIN"), *writes, Sent("COMMIT"))), road) is None
 
 
+def test_a_large_float_becomes_the_same_decimal_here_and_on_a_server():
+    [road] = [one for one in ROADS if one.name == "prepared, server"]
+    query = Sent("SELECT '3.4e38'::float4::numeric, 3e20::numeric * 1.50, -3e20::numeric")
+    assert comparing.compare(Case((), (query,)), road) is None
+
+
 @pytest.mark.long
 def test_a_function_that_keeps_its_first_key_is_found_and_shrunk(monkeypatch):
     def stale(self, message, name, at=0):

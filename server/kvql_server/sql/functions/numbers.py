@@ -27,7 +27,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.functions import Volatility
 from kvql.values import DECIMAL_DIGITS_MAX, EXACT, INTEGER_MAX, Type, check_decimal
-from kvql.values.limits import too_many_digits
+from kvql.values.limits import decimal_of, too_many_digits
 from kvql_server.sql.expressions import calls, comparands
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library import functions, operators
@@ -56,9 +56,7 @@ if TYPE_CHECKING:
 _help: Final = partial(Help, "numbers")
 _ANY_NUMBER: Final = NUMBER._replace(sql="float8")
 _NOT_DECIMAL: Final = Parameter("float8", {Type.FLOAT: None, Type.INTEGER: float})
-_AS_DECIMAL: Final = Parameter(
-    "numeric", {**DECIMAL.accepts, Type.FLOAT: lambda number: check_decimal(Decimal(repr(number)))}
-)
+_AS_DECIMAL: Final = Parameter("numeric", {**DECIMAL.accepts, Type.FLOAT: decimal_of})
 
 
 def _same(arguments: Sequence[OperandType]) -> OperandType:

@@ -13,6 +13,7 @@ from typing import Any, ClassVar, Final
 
 from kvql import errors
 from kvql.values import DECIMAL_DIGITS_MAX, EXACT, INTEGER_MAX, INTEGER_MIN, Type, check_decimal
+from kvql.values.limits import decimal_of
 from kvql_server.sql.expressions.library.types.base import Conversion, DataType, all_match, define, invalid, refused
 
 _LONG: Final = 1_100
@@ -194,8 +195,7 @@ class Numeric(Number):
         if type(value) is int:
             return Decimal(value)
         if type(value) is float:
-            # convert a float as it is displayed, not its exact binary value: 0.1 becomes 0.1, as in PostgreSQL
-            return _without_minus_zero(check_decimal(Decimal(repr(value))))
+            return _without_minus_zero(decimal_of(value))
         raise refused(value, "DECIMAL")
 
     def fit(self, value: Decimal) -> Decimal:
