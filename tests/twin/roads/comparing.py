@@ -113,6 +113,8 @@ def _send(door, road: Road, statements: list[Sent], now: list[int]) -> list[Outc
                 now[0] += 1_000_000
                 if road.restarts and not in_block:
                     door.restart()
+                if road.reconnects and not in_block:
+                    door.reconnect()
             in_block = sent.text == "BEGIN" or (in_block and sent.text not in ("COMMIT", "ROLLBACK"))
             outcomes.append({} if sent == PAUSE else door.execute(sent))
             if sent.text == "COMMIT" and outcomes[-1]["error"]:

@@ -162,6 +162,13 @@ class Port(Remote):
 
     def open(self) -> None:
         super().open()
+        self._connect()
+
+    def reconnect(self) -> None:
+        self._port.close()
+        self._connect()
+
+    def _connect(self) -> None:
         address = f"host=127.0.0.1 port={self._listener.port} dbname=kvql user=admin password=word sslmode=disable"
         self._port = psycopg.connect(address, autocommit=True)
         self._notices = []

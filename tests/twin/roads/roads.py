@@ -93,6 +93,8 @@ class Road:
     changes: Changes = field(default_factory=dict, hash=False)
     in_folder: bool = False
     restarts: bool = False
+    reconnects: bool = False
+    """Whether the session ends where another road restarts, and with it the statements that it has prepared."""
     adds_indexes: bool = False
     reads_others: bool = False
     """Whether it reads other pairs than the general path. Then it may get other errors and notices from them."""
@@ -113,7 +115,8 @@ class Road:
     @property
     def general(self) -> Road:
         """The road with which this one is compared. Only in a folder does a change of columns keep ``key.version``."""
-        return Road("general", (), doors.Port if self.is_postgres else doors.Local, in_folder=self.in_folder)
+        door = doors.Port if self.is_postgres else doors.Local
+        return Road("general", (), door, in_folder=self.in_folder, reconnects=self.restarts and self.is_postgres)
 
 
 SENDING = (

@@ -9,7 +9,7 @@ import pytest
 from kvql_server.statements.prepared import code
 
 from tests.twin.roads import comparing, generating, searching
-from tests.twin.roads.cases import Case, Sent
+from tests.twin.roads.cases import PAUSE, Case, Sent
 from tests.twin.roads.roads import ROADS
 
 
@@ -36,6 +36,14 @@ def test_a_large_float_becomes_the_same_decimal_here_and_on_a_server():
     [road] = [one for one in ROADS if one.name == "prepared, server"]
     query = Sent("SELECT '3.4e38'::float4::numeric, 3e20::numeric * 1.50, -3e20::numeric")
     assert comparing.compare(Case((), (query,)), road) is None
+
+
+@pytest.mark.long
+def test_a_statement_is_prepared_again_on_both_sides_of_a_restart():
+    [road] = [one for one in ROADS if one.name == "restarted, port"]
+    query = Sent("SELECT n FROM t WHERE n = $1", (1,))
+    statements = (query, Sent("ALTER TABLE t ALTER n TYPE numeric"), PAUSE, query)
+    assert comparing.compare(Case((Sent("CREATE TABLE t (n int)"),), statements, is_postgres=True), road) is None
 
 
 @pytest.mark.long
