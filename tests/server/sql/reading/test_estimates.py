@@ -9,6 +9,7 @@ from kvql_server.engines.errors import NotLoaded
 from kvql_server.engines.hashtable import frame_cache
 from kvql_server.engines.hashtable.layers.file import Pieces
 from kvql_server.engines.index_entries import Search
+from kvql_server.engines.indexes import Indexes
 from kvql_server.engines.sorted_texts import SortedTexts
 from kvql_server.sql.expressions.index_terms import part
 from kvql_server.sql.operators.tables import Table
@@ -61,6 +62,17 @@ def reading(busy, condition, mode="EXPLAIN"):
 def index_of(engine, *columns):
     paths = tuple((column,) for column in columns)
     return next(one for some in engine.indexes._of.values() for one in some.values() if one.name.paths == paths)
+
+
+@pytest.mark.long
+def test_a_server_that_stops_saves_its_new_index(served, folder, monkeypatch):
+    served.run("CREATE INDEX ON t (kind, status)")
+    step(served.executor.engine.close())
+    monkeypatch.setattr(Indexes, "_add_page", None)
+    with kvql.connect(str(folder), autocommit=True) as con:
+        query = "SELECT id FROM t WHERE kind = 9 AND status = 'rare'"
+        assert con.execute(f"EXPLAIN {query}").fetchone()[1] == "index t (kind, status)"
+        assert len(con.execute(query).fetchall()) == ROWS // 1000
 
 
 def test_texts_are_counted_exactly():

@@ -176,7 +176,7 @@ def _saves_at_close(state: State, limits: Limits) -> bool:
     """Save if the next opening would take long otherwise."""
     if state.lacks_indexes:
         return False  # the layer would lack their entries
-    if not limits.has_worker and (state.has_checkpoint or state.has_new_index):
+    if state.has_new_index or (state.has_checkpoint and not limits.has_worker):
         return True
     return state.log.exceeds(limits.bytes, limits.commits)
 

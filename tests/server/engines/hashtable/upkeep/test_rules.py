@@ -102,7 +102,7 @@ def test_after_a_failure_only_vacuum_writes_files():
         ({"log": LogSize(commits=256)}, [Job.SAVE], [Job.SAVE]),
         ({"log": HUGE, "lacks_indexes": True}, [], []),
         ({"has_checkpoint": True}, [Job.SAVE], []),
-        ({"has_new_index": True}, [Job.SAVE], []),
+        ({"has_new_index": True}, [Job.SAVE], [Job.SAVE]),
         ({"has_purged": True}, [Job.ERASE], []),
         ({"is_history_due": True, "is_overdue": True}, [Job.TEND_HISTORY, Job.ERASE], []),
     ],
