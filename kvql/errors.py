@@ -125,7 +125,7 @@ class MetadataWarning(ResultWarning):
 
 
 class TransactionWarning(Warning, RuntimeWarning):
-    """The writes of a finished block were discarded, or a rollback came too late."""
+    """The writes of a finished block were discarded, a rollback came too late, or a block cannot do what was asked."""
 
 
 class ReplicaWarning(Warning, RuntimeWarning):

@@ -14,14 +14,15 @@ import os
 import threading
 import weakref
 from collections.abc import Callable, ItemsView, Iterator, KeysView, MutableMapping, Sequence, ValuesView
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from datetime import timedelta
 from decimal import Decimal
 from numbers import Real
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from kvql import errors
+from kvql import ast, errors
+from kvql.blocks import Block, Held, TransactionBlock
 from kvql.client.opening import access_of
 from kvql.dbapi import Attempts, Connection, Row
 from kvql.names import in_quotes
@@ -108,11 +109,6 @@ def _stop_all(owners: list[Owner]) -> None:
         owner.stop()
 
 
-class _Held(threading.local):
-    connection: Connection | None = None
-    listed: Listed | None = None
-
-
 class Store(MutableMapping[str, Any]):
     """The pairs of a namespace, in the order of their keys. Each change is committed at once, except in a transaction.
 
@@ -148,7 +144,7 @@ class Store(MutableMapping[str, Any]):
         self._namespace = namespace
         self._encode = encoder
         self._decode = decoder
-        self._held = _Held()
+        self._held = Held()
         self._name = in_quotes(self._namespace)
         self._replica: Replica | None = None
         self._functions: Functions | None = None
@@ -172,29 +168,53 @@ class Store(MutableMapping[str, Any]):
             weakref.finalize(self, _stop_all, self._threads)
         self._threads.append(owner)
 
-    def connection(self) -> AbstractContextManager[Connection]:
+    @contextmanager
+    def connection(self) -> Iterator[Connection]:
         """Lend a connection for statements. Inside ``transaction``, it is the connection of the transaction.
 
-        Until the end of the block, this thread's reads use the connection, and not the replica."""
-        return self._connection(commits_last=False)
+        Until the end of the block, this thread's reads use a connection, and not the replica."""
+        with self._connection(commits_last=False) as connection:
+            yield connection
+
+    def _connection(
+        self, block: Block | None = None, *, writes: bool = True, commits_last: bool = True
+    ) -> AbstractContextManager[Connection]:
+        """``commits_last`` means that the block reads nothing after a commit."""
+        connection = self._held.choose(self._pool, writes=writes) if self._held.blocks else None
+        if connection is None:
+            return self._borrow(block or Block(), commits_last)
+        return nullcontext(connection) if block is None else self._nest(block, connection)
 
     @contextmanager
-    def _connection(self, *, commits_last: bool = True) -> Iterator[Connection]:
-        """``commits_last`` means that the block reads nothing after a commit."""
-        if self._held.connection is not None:
-            yield self._held.connection
-            return
+    def _nest(self, block: Block, connection: Connection) -> Iterator[Connection]:
+        blocks = self._held.blocks
+        blocks[block] = connection
+        try:
+            block.cover_task()
+            yield connection
+        finally:
+            block.is_open = False
+            blocks.pop(block, None)
+
+    @contextmanager
+    def _borrow(self, block: Block, commits_last: bool) -> Iterator[Connection]:
+        blocks = self._held.blocks
+        beside = next(iter(blocks.values())) if blocks else None
         replica = self._replica
         before = 0 if replica is None else replica.revision
         committed: int | None = None
         try:
-            with self._pool.connection() as connection:
+            with self._pool._lend(None, beside) as connection:
                 earlier = connection._client.last_revision
-                self._held.connection = connection
+                blocks[block] = connection
                 try:
+                    block.cover_task()
                     yield connection
                 finally:
-                    self._held.connection = None
+                    block.is_open = False
+                    del blocks[block]
+                    if blocks:  # the nested block of another task must not keep a connection that the pool lends again
+                        self._held.forget(connection)
                     last = connection._client.last_revision
                     committed = 0 if last == earlier else last
         except Exception as e:
@@ -206,11 +226,13 @@ class Store(MutableMapping[str, Any]):
             replica.catch_up(before, committed or 0, is_last=commits_last)
 
     def transaction(self, *, read_only: bool = False, retries: int = 0) -> Attempts[Connection]:
-        """Run this thread's operations in a transaction. Use it like ``Connection.transaction``."""
+        """Run the operations of this thread or task in a transaction. Use it like ``Connection.transaction``.
+
+        It also covers the tasks that start inside the block, until the block ends."""
         return _Transaction(self, read_only, retries)
 
-    def _rows(self, statement: str, parameters: Sequence[Any] = ()) -> list[Row]:
-        with self._connection() as connection:
+    def _rows(self, statement: str, parameters: Sequence[Any] = (), *, writes: bool = True) -> list[Row]:
+        with self._connection(writes=writes) as connection:
             cursor = connection.execute(statement, parameters)
             cursor.row_factory = None  # the program may have set one on the connection that it has borrowed
             return [] if cursor.columns is None else cursor.fetchall()
@@ -231,16 +253,16 @@ class Store(MutableMapping[str, Any]):
     def get(self, key: str, default: Any = None) -> Any:
         # the inherited method would take a KeyError of the decoder for a missing key
         replica = self._replica
-        if replica is not None and self._held.connection is None and (found := replica.find(_checked(key))) is not None:
+        if replica is not None and not self._held.blocks and (found := replica.find(_checked(key))) is not None:
             return self._decode(found[0].load()) if found else default
-        rows = self._rows("SELECT value WHERE key = ?", [_checked(key)])
+        rows = self._rows("SELECT value WHERE key = ?", [_checked(key)], writes=False)
         return self._decode(rows[0][0]) if rows else default
 
     def __contains__(self, key: object) -> bool:
         replica = self._replica
-        if replica is not None and self._held.connection is None and (found := replica.find(_checked(key))) is not None:
+        if replica is not None and not self._held.blocks and (found := replica.find(_checked(key))) is not None:
             return bool(found)
-        return bool(self._rows("SELECT key WHERE key = ?", [_checked(key)]))
+        return bool(self._rows("SELECT key WHERE key = ?", [_checked(key)], writes=False))
 
     def __setitem__(self, key: str, value: Any) -> None:
         self.set(key, value)
@@ -308,7 +330,7 @@ class Store(MutableMapping[str, Any]):
     def popitem(self) -> tuple[str, Any]:
         """Remove the pair with the smallest key, and return it."""
         absent = object()
-        while rows := self._rows("SHOW KEYS LIMIT 1"):
+        while rows := self._rows("SHOW KEYS LIMIT 1", writes=False):
             if (value := self.pop(rows[0][0], absent)) is not absent:  # otherwise another client was faster
                 return rows[0][0], value
         raise KeyError("popitem(): the namespace is empty")
@@ -316,7 +338,7 @@ class Store(MutableMapping[str, Any]):
     def setdefault(self, key: str, default: Any = None) -> Any:
         """Store ``default`` unless the key exists, and return the stored value. Concurrent callers get the same one."""
         insert = "INSERT (key, value) VALUES (?, ?) ON CONFLICT DO NOTHING RETURNING value"
-        with self._connection():  # only the server knows whether the key exists now
+        with self._connection(writes=False):  # only the server knows whether the key exists now
             while (value := self.get(key, _MISSING)) is _MISSING:
                 if rows := self._rows(insert, [key, self._encode(default)]):
                     return self._decode(rows[0][0])
@@ -325,8 +347,8 @@ class Store(MutableMapping[str, Any]):
     # ── many pairs ────────────────────────────────────────────────────────────────────────────────────────────────
 
     def __len__(self) -> int:
-        count = self._replica.count() if self._replica is not None and self._held.connection is None else None
-        return int(self._rows("COUNT")[0][0]) if count is None else count
+        count = self._replica.count() if self._replica is not None and not self._held.blocks else None
+        return int(self._rows("COUNT", writes=False)[0][0]) if count is None else count
 
     def __iter__(self) -> Iterator[str]:
         if (pairs := self._copied()) is not None:
@@ -344,12 +366,12 @@ class Store(MutableMapping[str, Any]):
 
     def _copied(self) -> list[tuple[str, Pair]] | None:
         """Return the pairs of the replica in their order, or None if the server must be asked."""
-        return self._replica.in_order() if self._replica is not None and self._held.connection is None else None
+        return self._replica.in_order() if self._replica is not None and not self._held.blocks else None
 
     def _scan(self, columns: str) -> Iterator[Row]:
         """Read a page at a time, so that a slow loop holds no connection and meets no statement timeout."""
         statement, last = f"SELECT {columns} WHERE key > ? ORDER BY key LIMIT {PAGE_ROWS}", ""
-        while rows := self._rows(statement, [last]):
+        while rows := self._rows(statement, [last], writes=False):
             yield from rows
             if len(rows) < PAGE_ROWS:
                 return
@@ -372,7 +394,7 @@ class Store(MutableMapping[str, Any]):
         """The revision whose state the replica has. Without a replica, the newest revision of the store."""
         if (state := self._state()) is not None:
             return state[0]
-        with self._connection() as connection:
+        with self._connection(writes=False) as connection:
             return connection.execute("SELECT 1").revision
 
     @property
@@ -413,7 +435,7 @@ class Store(MutableMapping[str, Any]):
         listeners = Listeners(functions)
         try:
             if self._replica is None:
-                with self._connection() as connection:
+                with self._connection(writes=False) as connection:
                     client = connection._client.sibling()
                 self._own(Notices(self._pool, client, listeners))
         except BaseException:
@@ -479,14 +501,23 @@ class _Values(ValuesView[Any]):
 
 
 class _Transaction(Attempts[Connection]):
-    """Keeps a connection for the thread during each attempt."""
+    """Keeps a connection for the task during each attempt."""
 
     def __init__(self, store: Store, read_only: bool, retries: int) -> None:
         # no reference to ``self``: if a signal keeps ``__exit__`` from running, freeing this object ends the loan
         self._lent = lent = ExitStack()
-        super().__init__(
-            lambda begin: lent.enter_context(store._connection())._begin(begin), retries=retries, read_only=read_only
-        )
+        self._held = store._held
+
+        def begin(statement: ast.Begin) -> tuple[Connection, ast.Name | None]:
+            block = TransactionBlock(read_only=read_only)
+            return lent.enter_context(store._connection(block, writes=not read_only))._begin(statement)
+
+        super().__init__(begin, retries=retries, read_only=read_only)
+
+    def _commit(self, connection: Connection) -> None:
+        if self._held.has_written(connection):
+            self._held.refuse_to_wait(connection)  # after this error, the pool rolls back
+        super()._commit(connection)
 
     def __enter__(self) -> Connection:
         try:

@@ -7,13 +7,14 @@ import threading
 import time
 from collections import deque
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
 from queue import Empty, SimpleQueue
 from types import TracebackType
 from typing import Any, Final
 
 from kvql import errors
+from kvql.client.opening import absolute, ca_of, folder_of, place_of
 from kvql.dbapi import Connection, connect
 from kvql.errors import Error
 from kvql.transport import forks
@@ -66,12 +67,14 @@ class ConnectionPool:
                 "a pool cannot use :memory:, because each connection would have its own store",
                 hint="use a folder, or pass max_size=1",
             )
-        self._target = target
         self._parsed = parse_target(target)
-        self._folder = (
-            os.path.abspath(os.path.expanduser(self._parsed.place)) if self._parsed.kind == "folder" else None
-        )
-        self._options = options
+        # later connections must find the same files, also after ``os.chdir``
+        self._target = place_of(self._parsed, None, None) if self._parsed.kind == "folder" else target
+        self._options = options | {
+            "namespace": options.get("namespace") or self._parsed.namespace,
+            "ca": absolute(ca_of(options.get("ca"))) or options.get("ca"),  # an empty text overrides KVQL_CA
+            "files": folder_of(options.get("files")),
+        }
         self._autocommit = autocommit
         self._min_size = min_size
         self._max_size = max_size
@@ -109,9 +112,9 @@ class ConnectionPool:
         self._check_open()
         if self._parsed.kind == "memory":
             raise TypeError("cannot pickle a store in :memory:; use a folder")
-        options = {**self._options, "namespace": self._options.get("namespace") or self._parsed.namespace}
+        options = dict(self._options)
         options |= {"min_size": 0, "max_size": self._max_size, "timeout": self._timeout, "autocommit": self._autocommit}
-        return partial(ConnectionPool, **options), (self._folder or self._target,)
+        return partial(ConnectionPool, **options), (self._target,)
 
     def _connect(self, timeout: float) -> Connection:
         """Open a connection. If the server was there before, it may restart now, so try again until the timeout."""
@@ -133,18 +136,30 @@ class ConnectionPool:
                 self._namespace = connection.namespace
                 return connection
 
-    @contextmanager
-    def connection(self, timeout: float | None = None) -> Iterator[Connection]:
+    def connection(self, timeout: float | None = None) -> AbstractContextManager[Connection]:
         """Lend a connection to a ``with`` block. Commit at the end of the block, or roll back if it raised an error.
 
         Raise error 53400 if no connection becomes free within ``timeout`` seconds (default: the ``timeout`` of the
         pool), and any error of ``kvql.connect``. A connection that broke connects again by itself.
         """
+        return self._lend(timeout, None)
+
+    @property
+    def _is_exhausted(self) -> bool:
+        return len(self._loans) >= self._max_size
+
+    @contextmanager
+    def _lend(self, timeout: float | None, beside: Connection | None) -> Iterator[Connection]:
+        """``beside`` is a connection that the thread already holds. Such a thread may exceed ``max_size``, because it
+        could wait for itself."""
         ends = time.monotonic() + (self._timeout if timeout is None else timeout)
         loan = _Loan()
         try:
-            self._admit(loan, ends)
-            connection = self._take(loan, ends)
+            if beside is None:
+                self._admit(loan, ends)
+            else:
+                self._loans.add(loan)
+            connection = self._take(loan, ends, beside)
             yield connection
             if not connection.closed:
                 connection.commit()
@@ -175,14 +190,21 @@ class ConnectionPool:
             with suppress(Empty):
                 self._returned.get(timeout=min(left_s, _LOOK_S))
 
-    def _take(self, loan: _Loan, ends: float) -> Connection:
+    def _take(self, loan: _Loan, ends: float, beside: Connection | None) -> Connection:
         self._check_open()
         with self._lock:
             if self._idle:
                 loan.connection = self._idle[-1][1]
                 del self._idle[-1]
                 return loan.connection
-        loan.connection = self._connect(max(ends - time.monotonic(), 1.0))
+        if beside is not None and self._parsed.kind == "memory":
+            self._min_size += 1  # close none of them early: the store ends with the first one
+            client = beside._client.sibling()
+            client.namespace = self._namespace or ""
+            client.claims = beside._first_claims
+            loan.connection = Connection(client, autocommit=self._autocommit)
+        else:
+            loan.connection = self._connect(max(ends - time.monotonic(), 1.0))
         return loan.connection
 
     def _give_back(self, loan: _Loan) -> None:

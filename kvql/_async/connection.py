@@ -65,6 +65,8 @@ class AsyncConnection:
     """The value of ``autocommit`` before ``isolation_level`` became None."""
     _is_in_block = False
     """Whether a block has begun the open transaction, so that it decides the fate of the blocks inside it."""
+    _has_retries = False
+    """Whether that block was given ``retries``."""
     _unsaved: Unsaved | None = None
 
     def __init__(self, client: AsyncClient, *, autocommit: bool = False) -> None:
@@ -450,10 +452,7 @@ class AsyncConnection:
         ``AsyncAttempts`` shows how to write it.
         """
         self._check_open()
-        # a savepoint is not repeated alone, because an error that needs a repetition ends the whole transaction
-        return AsyncAttempts(
-            self._begin, retries=retries if self.transaction_state == "none" else 0, read_only=read_only
-        )
+        return AsyncAttempts(self._begin, retries=retries, read_only=read_only)
 
     async def _begin(self, statement: ast.Begin) -> tuple[AsyncConnection, ast.Name | None]:
         """Begin a transaction, or set a savepoint if one is open. Return the connection and the savepoint's name."""

@@ -66,6 +66,8 @@ class Connection:
     """The value of ``autocommit`` before ``isolation_level`` became None."""
     _is_in_block = False
     """Whether a block has begun the open transaction, so that it decides the fate of the blocks inside it."""
+    _has_retries = False
+    """Whether that block was given ``retries``."""
     _unsaved: Unsaved | None = None
 
     def __init__(self, client: Client, *, autocommit: bool = False) -> None:
@@ -451,8 +453,7 @@ class Connection:
         ``Attempts`` shows how to write it.
         """
         self._check_open()
-        # a savepoint is not repeated alone, because an error that needs a repetition ends the whole transaction
-        return Attempts(self._begin, retries=retries if self.transaction_state == "none" else 0, read_only=read_only)
+        return Attempts(self._begin, retries=retries, read_only=read_only)
 
     def _begin(self, statement: ast.Begin) -> tuple[Connection, ast.Name | None]:
         """Begin a transaction, or set a savepoint if one is open. Return the connection and the savepoint's name."""

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 from kvql import ast, errors
 from kvql.errors import Error
-from kvql.repeating import IS_REPEAT
+from kvql.repeating import IS_REPEAT, TAKES_TURN
 
 if TYPE_CHECKING:
     from kvql._sync.connection import Connection
@@ -26,6 +26,10 @@ _REPEATED: Final = frozenset({errors.CONFLICT, errors.DEADLOCK, errors.CONNECTIO
 _LEFT: Final = (
     "the transaction was not committed: it met a conflict (40001) or lost the connection (08006), and return or break "
     "ended the loop that repeats it; remove the return or break, or use .run(function)"
+)
+_NOT_REPEATED: Final = (
+    "`with` repeats nothing, so retries cannot save this transaction from a conflict (40001)\n"
+    "HINT: write for attempt in transaction(retries=5), or use .run(function)"
 )
 
 
@@ -43,6 +47,9 @@ class Attempts(Generic[C]):
 
     Do not leave such a loop with ``return`` or ``break``: if the commit then fails, nothing repeats it. The
     transaction is not committed, and you get a ``RuntimeWarning``.
+
+    Without a loop, ``retries`` lets the block wait for the write turn of a folder before it begins, which avoids
+    conflicts. Where that cannot help, as on a server, you get a ``TransactionWarning``.
 
     Inside an open transaction the block is a savepoint. If the block raises, only its own changes are undone, and the
     transaction can go on. After a conflict, the outermost block is repeated.
@@ -95,15 +102,32 @@ class Attempts(Generic[C]):
     def __enter__(self) -> C:
         self._connection = None
         try:
-            token = IS_REPEAT.set(self._is_repeat)
+            mark = IS_REPEAT if self._is_repeat else TAKES_TURN
+            token = mark.set(self._is_repeat or self._needs_turn)
             try:
                 self._connection, self._savepoint = self._begin(self._statement)
             finally:
-                IS_REPEAT.reset(token)
+                mark.reset(token)
+            if self._left > 0 or self._is_repeat:
+                self._note_retries(self._connection)
         except (Exception, KeyboardInterrupt):
             self._abandon()
             raise
         return self._connection
+
+    @property
+    def _needs_turn(self) -> bool:
+        """Whether the caller wants to survive conflicts, but has no loop."""
+        return self._left > 0 and not self._looped and not self._statement.read_only
+
+    def _note_retries(self, connection: Connection) -> None:
+        if self._savepoint is None:
+            connection._has_retries = True
+            can_help = connection._client.is_local
+        else:
+            can_help = connection._has_retries
+        if self._needs_turn and not can_help:
+            _warn_not_repeated()
 
     def _abandon(self) -> None:
         """Roll back after the exception of a signal handler. Otherwise later statements would join the transaction."""
@@ -135,6 +159,8 @@ class Attempts(Generic[C]):
             self._end_savepoint(connection, savepoint, well)
             return
         connection._is_in_block = False
+        if connection._has_retries:
+            connection._has_retries = False
         if well and state == "open":
             self._commit(connection)
         elif state != "none" and not connection.closed:
@@ -180,12 +206,20 @@ class Attempts(Generic[C]):
         if self._savepoint is None and failure.sqlstate in _REPEATED:
             if not self._looped and failure.sqlstate == errors.CONFLICT:
                 failure.hint = "repeat the transaction: for attempt in con.transaction(retries=5)"
+                if self._needs_turn and self._connection is not None and self._connection._client.is_local:
+                    _warn_not_repeated()  # the block has lost the turn
             elif self._looped and self._left > 0:
                 self._left -= 1
                 self._failed = self._is_repeat = True
                 return True
         self._done = True
         return False
+
+
+def _warn_not_repeated() -> None:
+    from kvql.client.doubts import emit
+
+    emit(errors.TransactionWarning(_NOT_REPEATED))
 
 
 def _aborted() -> Error:

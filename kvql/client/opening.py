@@ -118,7 +118,9 @@ def folder_of(files: str | os.PathLike[str] | None) -> str | None:
 
 
 def place_of(target: Target, user: str | None, password: str | None) -> str:
-    """Return what the server's package needs to open a store in this process."""
+    """Return what the server's package needs to open a store in this process. A folder's path is absolute."""
+    if target.kind == "folder":
+        return os.path.realpath(os.path.expanduser(target.place))
     return with_login(target.place, user, password) if target.kind == "redis" else target.place
 
 
@@ -138,7 +140,7 @@ def access_of(
         target=target,
         user=user or target.user,
         password=next((p for p in (password, target.password) if p is not None), os.environ.get("KVQL_PASSWORD")),
-        ca=ca_of(ca),
+        ca=absolute(ca_of(ca)),
         insecure=insecure,
         timeout_s=timeout,
     )
@@ -150,3 +152,8 @@ def ca_of(ca: str | os.PathLike[str] | None) -> str | None:
     The current folder is never searched, because an attacker may have put a file there.
     """
     return (os.fspath(ca) if ca is not None else os.environ.get("KVQL_CA")) or None
+
+
+def absolute(path: str | None) -> str | None:
+    """Fix the path of a file that each reconnection reads. Links stay, because a renewal may replace them."""
+    return path if path is None or os.path.isabs(path) else os.path.join(os.getcwd(), path)

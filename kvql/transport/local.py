@@ -168,6 +168,11 @@ class LocalTransport:
     def is_writing(self) -> bool:
         return getattr(self._store, "is_writing", False)
 
+    @property
+    def has_firm_turn(self) -> bool:
+        """Whether a transaction of this connection makes all other writers wait, even those of its own thread."""
+        return any(getattr(session, "has_firm_turn", False) for session in self._lanes.values())
+
     def progress(self, lane: int) -> tuple[int, int, int]:
         return getattr(self._lanes.get(lane), "progress", (0, 0, 0))
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import threading
 from collections.abc import Iterator
 from pathlib import Path
@@ -158,3 +159,24 @@ def test_invalid_pools(tmp_path: Path) -> None:
             kvql.ConnectionPool(tmp_path / "store", **sizes)
     with pytest.raises(kvql.NotSupportedError):
         kvql.ConnectionPool(":memory:")
+
+
+def test_relative_paths_are_fixed_at_the_start(tmp_path, monkeypatch) -> None:
+    (tmp_path / "other").mkdir()
+    monkeypatch.chdir(tmp_path)
+    with kvql.ConnectionPool("kvql+file:store?ns=shop", files=".", autocommit=True) as pool:
+        monkeypatch.chdir("other")
+        with pool.connection() as first, pool.connection() as second:
+            second.executescript("PUT a 1; EXPORT TO 'a.csv'")
+            assert (first.get("a"), second.namespace) == (1, "shop")
+    assert not os.listdir() and (tmp_path / "a.csv").exists()
+
+
+@pytest.mark.long
+def test_a_relative_ca_file_is_fixed_at_the_start(server, tmp_path, monkeypatch) -> None:
+    folder, name = os.path.split(server.ca)
+    monkeypatch.chdir(folder)
+    with kvql.ConnectionPool(f"kvql://admin@localhost:{server.port}", password=PASSWORD, ca=name, min_size=0) as pool:
+        monkeypatch.chdir(tmp_path)
+        with pool.connection() as con:
+            assert con.execute("SELECT 1").fetchall() == [(1,)]

@@ -19,7 +19,7 @@ from kvql import errors
 from kvql.commands import COMMANDS
 from kvql.imports import load_all
 from kvql.origin import Claims
-from kvql.repeating import IS_REPEAT
+from kvql.repeating import IS_REPEAT, TAKES_TURN
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values.intervals import with_plain_intervals
@@ -347,9 +347,10 @@ class LocalSession:
         is_firm = may_lock and (request.locks_rows or (command == "transaction" and request.transaction.immediate))
         is_firm = is_firm or (command == "lock" and may_lock and transaction is not None)
         is_firm = is_firm or (writes and lane.block.reads_committed)
-        if not (commits or writes or is_firm) or (transaction is not None and transaction.failed):
-            return
         begins = command == "transaction" and request.transaction.action == pb.TransactionCommand.BEGIN
+        will_write = begins and may_lock and TAKES_TURN.get()
+        if not (commits or writes or is_firm or will_write) or (transaction is not None and transaction.failed):
+            return
         lane.has_waited = False
         self._alone_until_s = 0.0
         if has_turn and (commits or is_firm) and shared.sharing is not None:
@@ -536,6 +537,11 @@ class LocalSession:
     def progress(self) -> tuple[int, int, int]:
         work = self._work
         return (0, 0, 0) if work is None else (work.pairs_read, work.pairs_expected, work.spilled)
+
+    @property
+    def has_firm_turn(self) -> bool:
+        shared = self._shared
+        return shared.has_turn and shared.turn.is_firm and shared.turn.lane is self._lane
 
     @property
     def in_transaction(self) -> bool:

@@ -27,6 +27,8 @@ _ANSWER_S: Final = 60.0
 BYTES_MAX: Final = 256 << 10
 """About how many bytes of values are read, or written without a look at the free memory, in one round trip."""
 _NUMBER: Final = ord(":")
+_PATHS: Final = ("ssl_ca_certs", "ssl_ca_path", "ssl_certfile", "ssl_keyfile")
+"""Each reconnection reads these files, perhaps after ``os.chdir``."""
 _SWITCHES: Final = ("ssl_check_hostname", "ssl_validate_ocsp", "ssl_validate_ocsp_stapled")
 _BOOLEANS: Final = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False}
 
@@ -60,6 +62,7 @@ class Address:
             plain = {"text": True, "typed": False}[options.pop("values", "typed")]
             arguments: dict[str, Any] = {name: value for name, value in options.items() if name.startswith("ssl_")}
             arguments |= {name: _BOOLEANS[options[name].lower()] for name in _SWITCHES if name in options}
+            arguments |= {name: os.path.abspath(options[name]) for name in _PATHS if options.get(name)}
             port = parts.port or PORT
         except (ValueError, KeyError, Error):
             raise _invalid("it is written redis://user@host:6379/0?write=yes") from None

@@ -1,0 +1,169 @@
+"""The transactions of a dict beside other tasks and threads."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager, suppress
+
+import pytest
+from kvql_server.frontends.local import write_turn
+
+import kvql
+from kvql.errors import TransactionWarning
+from tests.servers import PASSWORD
+
+pytestmark = pytest.mark.filterwarnings("error::kvql.errors.TransactionWarning")
+LOCK = "SELECT key FROM main FOR UPDATE"
+
+
+@pytest.fixture(params=["folder", ":memory:"])
+def store(request, tmp_path):
+    with kvql.open(tmp_path if request.param == "folder" else request.param) as made:
+        yield made
+
+
+@pytest.fixture
+def never_waits(monkeypatch):
+    monkeypatch.delattr(write_turn.WriteTurn, "wait")
+
+
+@asynccontextmanager
+async def other_task(store, statement="UPSERT undone 1", **options):
+    """Keep a transaction open in another task, and roll it back at the end."""
+
+    async def hold():
+        with store.transaction(**options) as con:
+            con.execute(statement)
+            await asyncio.Event().wait()
+
+    task = asyncio.create_task(hold())
+    await asyncio.sleep(0)
+    try:
+        yield
+    finally:
+        task.cancel()
+        with suppress(asyncio.CancelledError):
+            await task
+
+
+async def put(store, key):
+    store[key] = 1
+
+
+@pytest.mark.parametrize("retries", [0, 3])
+async def test_another_task_commits_separately(store, never_waits, retries):
+    async with other_task(store, retries=retries):
+        store["kept"] = 1
+        assert store == {"kept": 1}
+    assert store == {"kept": 1}
+
+
+async def test_tasks_that_start_inside_are_covered_until_the_end(store):
+    with suppress(ZeroDivisionError), store.transaction():
+        await asyncio.gather(put(store, "a"), put(store, "b"))
+        assert len(store) == 2
+        late = asyncio.create_task(put(store, "late"))
+        raise ZeroDivisionError
+    await late
+    assert store == {"late": 1}
+
+
+async def test_more_transactions_than_connections(store, never_waits):
+    async def work(n):
+        with suppress(ZeroDivisionError), store.transaction():
+            store[f"k{n}"] = n
+            await asyncio.sleep(0)
+            if n % 2:
+                raise ZeroDivisionError
+
+    await asyncio.gather(*map(work, range(12)))
+    assert sorted(store.values()) == [0, 2, 4, 6, 8, 10]
+
+
+async def test_a_task_joins_the_holder_of_a_lock_and_warns(store, never_waits):
+    async with other_task(store, LOCK):
+        with pytest.warns(TransactionWarning, match="another task") as caught:
+            store["a"] = 1
+        assert (store["a"], caught[0].filename) == (1, __file__)
+    assert not store
+
+
+async def test_an_open_transaction_does_not_wait_for_the_lock_of_a_task(store, never_waits):
+    async def write():
+        with store.transaction():
+            store["a"] = 1
+            await is_locked.wait()
+
+    is_locked = asyncio.Event()
+    writer = asyncio.create_task(write())
+    async with other_task(store, LOCK):
+        is_locked.set()
+        with pytest.raises(kvql.Error, match="another task of this thread"):
+            await writer
+    assert not store
+
+
+async def test_a_write_inside_the_savepoint_of_another_task_warns(store):
+    with store.transaction():
+        async with other_task(store):
+            with pytest.warns(TransactionWarning, match="another task"):
+                store["a"] = 1
+
+
+def test_a_block_covers_the_loop_that_it_runs(store):
+    with asyncio.Runner(loop_factory=asyncio.new_event_loop) as older, suppress(ZeroDivisionError), store.transaction():
+        with pytest.warns(TransactionWarning, match="another task"):
+            older.run(put(store, "a"))
+        raise ZeroDivisionError
+    assert not store
+
+
+@pytest.mark.long
+async def test_on_a_server(server):
+    with kvql.open(f"kvql://admin@localhost:{server.port}", password=PASSWORD, ca=server.ca, namespace="shop") as store:
+        async with other_task(store, "COUNT", read_only=True):
+            store["kept"] = 1
+        async with other_task(store):
+            with pytest.warns(TransactionWarning, match="another task"):
+                store["undone"] = 2
+        with pytest.warns(TransactionWarning, match="repeats nothing"), store.transaction(retries=3):
+            store["kept"] += 1
+        assert store.transaction(retries=3).run(lambda _: dict(store)) == {"kept": 2}
+
+
+@pytest.mark.long
+def test_blocks_with_retries_queue(store, monkeypatch):
+    def add(_):
+        with store.transaction(retries=1):
+            seen = store.get("n", 0)
+            time.sleep(0.001)
+            store["n"] = seen + 1
+
+    monkeypatch.setattr(write_turn, "IDLE_NS", 10**12)
+    with ThreadPoolExecutor(4) as threads:
+        list(threads.map(add, range(40)))
+    assert store["n"] == 40
+
+
+@pytest.mark.parametrize("options", [{}, {"retries": 3, "read_only": True}])
+def test_other_blocks_take_no_turn(tmp_path, never_waits, options):
+    with kvql.open(tmp_path) as store, store.transaction(**options), ThreadPoolExecutor(1) as thread:
+        assert thread.submit(store.incr, "n").result() == 1
+
+
+def test_retries_warn_where_the_turn_cannot_help(tmp_path):
+    with kvql.open(tmp_path) as store, kvql.open(tmp_path) as other:
+        with store.transaction(retries=3), store.transaction(retries=3):
+            store["n"] = 0
+        with (
+            store.transaction(),
+            pytest.warns(TransactionWarning, match="repeats nothing"),
+            store.transaction(retries=3),
+        ):
+            store["n"] = 1
+        warns = pytest.warns(TransactionWarning, match="repeats nothing")
+        with warns, pytest.raises(kvql.Error) as caught, store.transaction(retries=3):
+            store["n"] += other.incr("n")
+        assert (caught.value.sqlstate, store["n"]) == ("40001", 2)
