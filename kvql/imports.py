@@ -46,6 +46,9 @@ _LEFT_OUT: Final = (
     "kvql_server.system.event_loop",
     "kvql_server.system.exits",
     "kvql_server.tools",
+    # their package imports the one for this system
+    "kvql_server.system.os_calls.posix",
+    "kvql_server.system.os_calls.windows",
 )
 """The packages and modules that ``load_all`` does not look for."""
 _NEEDED: Final = (

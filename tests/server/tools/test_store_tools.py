@@ -158,8 +158,8 @@ def test_the_id_of_a_dead_process_is_not_printed(store: Path) -> None:
     dead.wait()
     (store / "LOCK").write_text(f"{dead.pid}\nkvql://localhost:7443\n")
     with (store / "LOCK").open() as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        done = run("verify", store)
+        fcntl.flock(lock, fcntl.LOCK_SH)  # as a reader does, which leaves the lines of the dead server
+        done = run("users", "list", "--data", store)
         assert done.exit_code == exits.LOCKED and "in use by another process" in done.output
         assert "localhost:7443" not in done.output + run("status", store).output
 

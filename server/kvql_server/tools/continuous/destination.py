@@ -6,7 +6,6 @@ the work is done inside it. The next restore removes what a killed one has left.
 
 from __future__ import annotations
 
-import fcntl
 import os
 import shutil
 from contextlib import suppress
@@ -15,9 +14,10 @@ from typing import Final
 
 from kvql_server.engines import base
 from kvql_server.engines.disk import manifest
-from kvql_server.engines.disk.os_files import OsFiles, try_flock
+from kvql_server.engines.disk.os_files import OsFiles
 from kvql_server.engines.hashtable.recovery import OURS
 from kvql_server.system import private_file
+from kvql_server.system.os_calls import FolderLock, native
 from kvql_server.tools.continuous.marks import RESTORED
 from kvql_server.tools.targets import NoBackup
 
@@ -33,7 +33,7 @@ class Destination:
         self._work = os.path.join(self.name, WORK) if self._is_inside else self.name + WORK
         self.folder = os.path.join(self._work, "store")
         self._files = OsFiles()
-        self._fd = -1
+        self._lock: FolderLock | None = None
 
     def begin(self) -> None:
         self._check_empty(self._half_moved())
@@ -42,11 +42,13 @@ class Destination:
         except base.Nested as e:
             raise NoBackup(str(e)) from None
         os.makedirs(self._work, 0o700, exist_ok=True)
-        fd = os.open(self._work, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
-        if not try_flock(fd, fcntl.LOCK_EX):
-            os.close(fd)
+        if os.path.islink(self._work):
+            raise NoBackup(f"{self._work} is a symbolic link; remove it")
+        lock = native.folder_lock(self._work)
+        if not lock.try_lock():
+            lock.close()
             raise base.Locked(f"another restore is writing to {self.name}")
-        self._fd = fd
+        self._lock = lock
         self._clear()
         os.mkdir(self.folder, 0o700)
 
@@ -76,29 +78,30 @@ class Destination:
         self._check_empty(set())
         self._files.sync_folder(self.folder)
         if not self._is_inside:
-            os.rename(self.folder, self.name)
+            native.rename(self.folder, self.name)
             self._files.sync_folder(os.path.dirname(self.name))
             return
         private_file.close_folder(Path(self.name))
         for name in os.listdir(self.folder):
             self._give_away(name)
             if name != manifest.NAME:
-                os.rename(os.path.join(self.folder, name), os.path.join(self.name, name))
+                native.rename(os.path.join(self.folder, name), os.path.join(self.name, name))
         self._files.sync_folder(self.name)
-        os.rename(os.path.join(self.folder, manifest.NAME), os.path.join(self.name, manifest.NAME))
+        native.rename(os.path.join(self.folder, manifest.NAME), os.path.join(self.name, manifest.NAME))
         self._files.sync_folder(self.name)
 
     def _give_away(self, name: str) -> None:
         """Otherwise root would lock the owner of the folder out."""
         owner = os.stat(self.name)
-        if owner.st_uid != os.geteuid():
+        path = os.path.join(self.folder, name)
+        if owner.st_uid != os.stat(path).st_uid:  # on Windows, both are 0
             with suppress(OSError):
-                os.chown(os.path.join(self.folder, name), owner.st_uid, owner.st_gid)
+                os.chown(path, owner.st_uid, owner.st_gid)
 
     def close(self) -> None:
-        if self._fd >= 0:
+        if self._lock is not None:
             with suppress(OSError):
                 self._clear()
                 os.rmdir(self._work)
-            os.close(self._fd)
-            self._fd = -1
+            self._lock.close()
+            self._lock = None

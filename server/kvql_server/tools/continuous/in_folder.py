@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import errno
-import fcntl
 import heapq
+import math
 import os
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
@@ -13,14 +13,16 @@ from typing import Final
 from kvql_server.engines.base import Nested
 from kvql_server.engines.disk.manifest import refuse_nested, write_whole
 from kvql_server.engines.disk.os_files import OsFiles, OsReader
+from kvql_server.engines.disk.program_lock import wait_for
 from kvql_server.system.backup_options import FolderAddress
+from kvql_server.system.os_calls import native
 from kvql_server.tools.continuous.errors import Away, Denied, NoPlace, Refused
 from kvql_server.tools.continuous.objects import PIECES, POINTS, TEMPORARY, Listed
 
 PAGE_NAMES = 50_000
 _FOLDERS: Final = (POINTS, PIECES, TEMPORARY)
 _LASTING: Final = (errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOTDIR, errno.EEXIST, errno.ENAMETOOLONG)
-_NO_LINKS: Final = (errno.EPERM, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS)
+_NO_LINKS: Final = (errno.EPERM, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL)
 
 
 class InFolder:
@@ -90,7 +92,7 @@ class InFolder:
 
     def put(self, name: str, data: bytes) -> None:
         with self._written(data) as written:
-            os.rename(written, self._path(name))
+            native.rename(written, self._path(name))
             self._files.sync_folder(os.path.dirname(self._path(name)))
 
     def create(self, name: str, data: bytes) -> bool:
@@ -145,12 +147,9 @@ def _link(path: str, new_path: str) -> bool:
     except OSError as e:
         if e.errno not in _NO_LINKS:
             raise
-    fd = os.open(os.path.dirname(new_path), os.O_RDONLY | os.O_CLOEXEC)  # as on exFAT
-    try:
-        fcntl.flock(fd, fcntl.LOCK_EX)
+    with closing(native.folder_lock(os.path.dirname(new_path))) as lock:  # as on exFAT
+        wait_for(lock.try_lock, math.inf)
         if os.path.exists(new_path):
             return False
-        os.rename(path, new_path)
+        native.rename(path, new_path)
         return True
-    finally:
-        os.close(fd)

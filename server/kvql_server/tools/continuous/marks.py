@@ -4,21 +4,22 @@ a restored store."""
 from __future__ import annotations
 
 import errno
-import fcntl
 import hashlib
 import os
-from contextlib import suppress
+from contextlib import closing, suppress
+from functools import partial
 from typing import Final
 
 import msgspec
 
 from kvql_server.engines import base
 from kvql_server.engines.disk.manifest import write_whole
-from kvql_server.engines.disk.os_files import OsFiles, open_lock_file, try_flock
+from kvql_server.engines.disk.os_files import OsFiles, open_lock, open_lock_file
 from kvql_server.engines.disk.program_lock import wait_for
 from kvql_server.system import backup_reports
 from kvql_server.system.backup_options import Address, S3Address
 from kvql_server.system.backup_reports import Report
+from kvql_server.system.os_calls import FileLock, native
 
 RESTORED: Final = "restored.json"
 LOCK_WAIT_S = 0.5
@@ -57,8 +58,8 @@ def is_held(path: bytes, identity: str) -> bool:
     """Return whether a process on this machine holds the lock of a ``Marks``."""
     with suppress(OSError):
         if _identity(os.stat(path)) == identity:
-            with open(path, "rb") as file:
-                return not try_flock(file.fileno(), fcntl.LOCK_SH)
+            with closing(open_lock(os.fsdecode(path), read_only=True)) as file:
+                return not file.try_lock(shared=True)
     return False
 
 
@@ -72,12 +73,12 @@ class Marks:
         stem = os.path.join(os.path.abspath(folder), f"backup-{key}")
         self.lock = os.fsencode(f"{stem}.lock")
         self._report_path = f"{stem}.json"
-        self._fd = _opened(f"{stem}.lock")
-        if self._fd is None:
+        self._file = _opened(f"{stem}.lock")
+        if self._file is None:
             self.lock_id = str(os.stat(folder).st_ino)
         else:
-            self.lock_id = _identity(os.fstat(fd := self._fd))
-            if not wait_for(lambda: try_flock(fd, fcntl.LOCK_EX), LOCK_WAIT_S):
+            self.lock_id = _identity(os.stat(self.lock))
+            if not wait_for(partial(_try_lock, self._file), LOCK_WAIT_S):
                 self.close()
                 raise base.Locked(f"another process already writes the backup of {folder} to {address.name}")
         self.report = backup_reports.read(self._report_path)
@@ -85,10 +86,10 @@ class Marks:
     def write(self, report: Report) -> None:
         """Try to replace the report. A backup is not less valid without it."""
         self.report = report
-        if self._fd is None:
+        if self._file is None:
             return
         with suppress(OSError):
-            if not os.path.samestat(os.stat(self.lock), os.fstat(self._fd)):
+            if native.file_id(os.fsdecode(self.lock)) != native.file_id(self._file.fd):
                 return  # the folder was replaced
             with open(open_lock_file(self._report_path), "r+b") as file:
                 file.write(report.encode())
@@ -96,22 +97,32 @@ class Marks:
     def change_identity(self) -> None:
         """Make later writers of this folder count as those of a copy. A snapshot of a disk has the same lock as its
         original, and only a refusal shows that there are two."""
-        if self._fd is not None:
+        if self._file is not None:
             with suppress(OSError):
-                os.utime(self._fd)
+                os.utime(self.lock)
 
     def close(self) -> None:
-        if self._fd is not None:
-            os.close(self._fd)
-            self._fd = None
+        if self._file is not None:
+            self._file.close()
+            self._file = None
 
 
-def _opened(path: str) -> int | None:
+def _try_lock(file: FileLock) -> bool:
     try:
-        return open_lock_file(path)
+        return file.try_lock()
+    except OSError as e:
+        if e.errno != errno.EBADF:
+            raise
+    # on NFS, a file that cannot be written has only shared locks
+    return file.is_free() and file.try_lock(shared=True)
+
+
+def _opened(path: str) -> FileLock | None:
+    try:
+        return open_lock(path)
     except OSError as e:
         if e.errno not in _UNWRITABLE:
             raise
     with suppress(OSError):
-        return os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        return open_lock(path, read_only=True)
     return None
