@@ -48,7 +48,8 @@ class SchemaRecord(Owned, frozen=True):
 
     grants: tuple[Grant, ...] = ()
     machine: str = ""
-    """For a temporary schema: where its session runs, in the process with the number ``process``."""
+    """For a temporary schema: how others find out whether the program or server with the id ``process`` is alive.
+    Release 0.5.0 has the name of a machine and a process id here."""
     process: int = 0
     seen_at: int = 0
     """The last time at which that process has confirmed that the session is open."""

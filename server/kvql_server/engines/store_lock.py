@@ -3,6 +3,18 @@
 from __future__ import annotations
 
 import math
+import os
+from typing import Final
+
+HAS_LOCK: Final = 1 << 62
+"""This bit of a program's id means that a lock shows whether it is alive. Release 0.5.0 has no such lock."""
+PROCESS_BITS: Final = 0xFFFF_FFFF
+"""These bits are the id of its process. Use them only for messages."""
+
+
+def new_program_id() -> int:
+    random_bits = int.from_bytes(os.urandom(4)) >> 2
+    return HAS_LOCK | random_bits << 32 | os.getpid()
 
 
 class Lock:
@@ -13,6 +25,8 @@ class Lock:
 
     held_until = math.inf
     """The time (``time.monotonic``) up to which the lock is certainly held."""
+    is_advisory = False
+    """Whether a process without the lock could still write to the files."""
     secret = ""
     """A random text that only servers of this store can read, or "" if no other server can use the store."""
 

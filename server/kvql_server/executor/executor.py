@@ -217,8 +217,8 @@ class Executor:
         """The engine, if other servers share its store."""
         self.clock = SystemClock() if clock is None else clock
         self.settings = Settings() if settings is None else settings
-        self.is_alone = self.peers is None and not start_namespace
-        """Whether this is the only server of its store, so that no other process has sessions."""
+        self.is_alone = self.peers is None and not engine.abilities.is_shared
+        """Whether this is the only process with the store, so that no other one has sessions."""
         self.catalog = Catalog()
         self.access = Access(self.catalog, self.settings, start_namespace)
         self.watches = Watches(self.settings)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import math
-import os
 import time
 from contextlib import closing
 from typing import TYPE_CHECKING, Final
@@ -17,8 +16,9 @@ from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import schemas
 from kvql_server.catalog.auth import Principal
-from kvql_server.catalog.records import NAMESPACE, Namespace, decode
+from kvql_server.catalog.records import NAMESPACE, SCHEMA, Namespace, decode
 from kvql_server.catalog.schemas import SchemaRecord
+from kvql_server.engines import management
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put, StoreFull
 from kvql_server.request.context import Call, Lane
 from kvql_server.request.lock_modes import ACCESS_SHARE, TABLE
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 _LOG: Final = logging.getLogger("kvql.server")
 CONFIRM_US: Final = 3_600 * 1_000_000
 ABANDONED_US: Final = 24 * CONFIRM_US
-"""The time without a confirmation after which a session on another machine counts as ended."""
+"""The time without a confirmation after which a session on another server counts as ended."""
 _RETRY_S: Final = 0.2
 
 
@@ -53,7 +53,7 @@ async def sweep(executor: Executor) -> bool:
     for name, record in found.items():
         if name in own.open and record.seen_at + CONFIRM_US < now:
             statement = _confirm
-        elif name not in own.open and (executor.is_alone or _has_ended(record, now)):
+        elif name not in own.open and await _has_ended(executor, name, record, now):
             statement = _discard
         else:
             continue
@@ -90,11 +90,18 @@ async def _confirm(transaction: Transaction, call: Call) -> Result:
     return Result()
 
 
-def _has_ended(record: SchemaRecord, now: int) -> bool:
-    if record.machine != temporary.machine():
-        return record.seen_at + ABANDONED_US < now
-    try:
-        os.kill(record.process, 0)  # it only tests whether the process exists
-    except OSError as e:
-        return isinstance(e, ProcessLookupError)
-    return record.process == os.getpid()
+async def _has_ended(executor: Executor, name: str, record: SchemaRecord, now: int) -> bool:
+    """Decide about a schema that no session of this process has open."""
+    if executor.is_alone:
+        return True
+    sharing = management.sharing(executor.engine)
+    if sharing is None:  # servers have no lock in common
+        return record.process == executor.sessions.temporary.server or record.seen_at + ABANDONED_US < now
+    if record.process == sharing.program:
+        return True
+    if record.machine == temporary.LOCKED:
+        return sharing.has_ended(record.process)
+    # without a lock of its own, a program has certainly ended only if the whole folder was unlocked since
+    with closing(executor.engine.snapshot()) as snapshot:
+        entry = await snapshot.get(SYSTEM_NAMESPACE, SCHEMA + name)
+    return entry is not None and entry.revision <= sharing.opened_revision

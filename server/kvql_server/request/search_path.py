@@ -82,6 +82,8 @@ class TemporarySchemas:
     def __init__(self) -> None:
         self.open: set[str] = set()
         self.due_s = math.inf
+        self.server = int.from_bytes(os.urandom(6))
+        """Marks the schemas of this server, if others share its store."""
 
     @property
     def is_due(self) -> bool:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvql import errors
 from kvql_server.engines.management import Sharing
+from kvql_server.engines.store_lock import HAS_LOCK, PROCESS_BITS, new_program_id
 
 if TYPE_CHECKING:
     from kvql_server.engines.management import Words
@@ -30,22 +31,16 @@ _PATIENT_S: Final = 0.05
 _POLL_S: Final = 0.008
 _NEXT_NS: Final = 50_000_000
 """The time for which a waiter stays the next one without a sign of life."""
-
-
-def _is_alive(process: int) -> bool:
-    try:
-        os.kill(process, 0)
-    except OSError as e:
-        return isinstance(e, PermissionError)
-    return True
+_SALT: Final = int.from_bytes(os.urandom(8))
+"""Two containers can have the same ids for a process and its thread."""
 
 
 class WriteTurn:
     def __init__(self, sharing: Sharing | None) -> None:
         self._sharing = sharing
         self._own_words = [0] * (POSTPONED + 1)
-        self._process = os.getpid()
-        self._program = int.from_bytes(os.urandom(3)) << 32 | self._process  # containers can have the same process id
+        self._process = _SALT ^ os.getpid()
+        self._program = new_program_id() if sharing is None else sharing.program
         self.lane: Lane | None = None
         """The last lane of this program that took the turn."""
         self.is_firm = False
@@ -79,9 +74,13 @@ class WriteTurn:
         now = monotonic_ns()
         if holder and blocks_thread and words[LAST] == self._process ^ get_ident():
             return True  # the holder cannot go on while its thread waits
-        if holder and now < words[HELD_UNTIL] <= now + IDLE_NS and _is_alive(holder & 0x7FFF_FFFF):
+        if holder and now < words[HELD_UNTIL] <= now + IDLE_NS and not self._has_ended(holder):
             return False
         return not self._has_earlier(work)
+
+    def _has_ended(self, holder: int) -> bool:
+        # the turn of a holder without a lock ends only with its lease
+        return self._sharing is not None and bool(holder & HAS_LOCK) and self._sharing.has_ended(holder)
 
     def is_overdue(self, work: Work) -> bool:
         """Return whether a request has used half of its time, so that it waits only for a firm turn."""
@@ -105,7 +104,7 @@ class WriteTurn:
 
     def refusal(self, message: str) -> errors.Error:
         holder = self._words[HOLDER]
-        who = f"process {holder & 0x7FFF_FFFF}" if holder else "another program"
+        who = f"process {holder & PROCESS_BITS}" if holder else "another program"
         if holder == self._program:
             who = "another connection of this program"
         return errors.error(errors.LOCK_NOT_AVAILABLE, f"{message}: {who} holds it", hint="end its transaction first")
@@ -115,6 +114,8 @@ class WriteTurn:
 
         Return whether another thread or program has written last, and has ended its transaction."""
         words = self._words
+        if lane is not None and self._sharing is not None and not self._sharing.show_presence():
+            self._program &= ~HAS_LOCK
         writer = self._process ^ get_ident()
         follows_other = words[LAST] != writer and not words[HOLDER]
         words[LAST] = writer

@@ -17,11 +17,13 @@ from kvql_server.engines import base
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import SEE, write_all
 from kvql_server.engines.disk.os_files import StoreFiles
+from kvql_server.engines.disk.presence import Presence
 from kvql_server.engines.disk.program_lock import (
     BEGAN,
     DIRTY,
     END,
     FAILED,
+    OPENED,
     TIME,
     WANTED,
     WRITER,
@@ -76,6 +78,8 @@ class Sharing:
         """A function that is called if the open layers are worth closing in an idle program, once they are removed."""
         self.current_at = 0
         """A time at which this program had all published commits."""
+        self._presence = Presence(following.lock.folder)
+        self.program = self._presence.id
         self._following = following
         self._recover = recover
         self._clock = following.wal.clock
@@ -109,6 +113,18 @@ class Sharing:
     def words(self) -> Words:
         """The page that all programs map. The words from 16 on belong to the caller."""
         return self._following.lock.words
+
+    @property
+    def opened_revision(self) -> int:
+        """The revision at the last moment when no program that can write had opened the folder."""
+        return self.words[OPENED]
+
+    def show_presence(self) -> bool:
+        """Let others find out whether this ``program`` is alive. Return False if that is not possible."""
+        return not self.read_only and self._presence.show()
+
+    def has_ended(self, program: int) -> bool:
+        return self._presence.has_ended(program)
 
     def read_note(self, size: int) -> bytes:
         """Return the first bytes of the page's note."""
@@ -490,6 +506,7 @@ class Sharing:
             following.wal.log.segment.file.close()
             following.saver.close()
             following.wal.store.watchers.close()
+            self._presence.release()
             following.lock.release()
 
     def _leave(self) -> None:

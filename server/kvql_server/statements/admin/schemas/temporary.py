@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-from contextlib import suppress
 from typing import Final
 
 from kvql import errors
@@ -12,6 +10,7 @@ from kvql.result import Result
 from kvql_server.catalog import schemas
 from kvql_server.catalog.records import NAMESPACE, SCHEMA
 from kvql_server.catalog.schemas import SchemaRecord
+from kvql_server.engines import management
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.request.context import Call
 from kvql_server.statements import formats
@@ -22,13 +21,9 @@ from kvql_server.statements.constraints.checking import check_deferred
 from kvql_server.transaction import Transaction
 
 OBJECTS_MAX: Final = 1_000
-
-
-def machine() -> str:
-    """Return a name for the processes whose numbers mean the same. Each container has its own."""
-    with suppress(OSError):
-        return f"{os.uname().nodename} {os.readlink('/proc/self/ns/pid')}"
-    return os.uname().nodename
+LOCKED: Final = "lock"
+LEASED: Final = "lease"
+"""The values of ``SchemaRecord.machine``: whether the lock of a program shows that the session may be open."""
 
 
 async def prepare(transaction: Transaction, call: Call) -> None:
@@ -43,7 +38,10 @@ async def prepare(transaction: Transaction, call: Call) -> None:
     with transaction.looking():
         exists = await schemas.schema(transaction, name) is not None
     if not exists:
-        own = SchemaRecord(subject.name, subject.id, machine=machine(), process=os.getpid(), seen_at=transaction.time)
+        sharing = management.sharing(call.engine)
+        kind = LOCKED if sharing is not None and sharing.show_presence() else LEASED
+        program = call.sessions.temporary.server if sharing is None else sharing.program
+        own = SchemaRecord(subject.name, subject.id, machine=kind, process=program, seen_at=transaction.time)
         schemas.put(transaction, name, own)
     call.lane.path.acts_on_commit |= bool(call.request.create_namespace.on_commit)
 
