@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple, TypeAlias
 
 from kvql_server.engines import base
 from kvql_server.engines.disk.files import File
-from kvql_server.engines.disk.record import RECORD_EXTRA_BYTES
+from kvql_server.engines.disk.record import RECORD_EXTRA_BYTES, RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, previous_crc
 from kvql_server.engines.store_lock import Lock
 from kvql_server.system.logs import logger
 
@@ -245,6 +245,8 @@ class Log:
                 batches, self._queue = self._queue, []
             try:
                 self._lock.check()
+                if batches and self._lock.is_advisory:
+                    _check_end(batches[0])
                 self._write(batches)
                 if batches:
                     self._written_revision = batches[-1].revision
@@ -378,6 +380,14 @@ class Log:
         with self._queue_lock:
             self._queue.append(_Batch(self.segment, self.segment.end, final, revision))
             self.segment.end += len(final)
+
+
+def _check_end(batch: _Batch) -> None:
+    """Raise OSError unless the file ends with the record that ``batch`` continues. Only zeros may follow it."""
+    expected = previous_crc(batch.data) if batch.offset > SEGMENT_HEADER_BYTES else b""
+    found = batch.segment.file.read_at(len(expected) + RECORD_HEADER_BYTES, batch.offset - len(expected))
+    if not found.startswith(expected) or found[len(expected) :].strip(b"\0"):
+        raise OSError(errno.ESTALE, f"it does not end at offset {batch.offset}, so another process has changed it")
 
 
 def _call(future: asyncio.Future[None], callback: Callable[..., None], *arguments: object) -> None:

@@ -9,6 +9,7 @@ import errno
 import os
 import stat
 import time
+import warnings
 from collections.abc import Callable
 from contextlib import closing, suppress
 from typing import Any, Final, NamedTuple, TypeVar
@@ -118,10 +119,58 @@ GATEWAYS: Final = "gateways.json"
 LOCK_AGAIN_S: Final = 0.05
 """The number of seconds after which a failed attempt to lock a folder is repeated. ``kvql-server status`` may have
 locked the folder for a moment."""
+TAKE_OVER_S = 1.0
+"""Where locks have no effect: the seconds in which the former writer can finish a write that it has begun."""
+
+
+class Mark:
+    """Random bytes in a locked file. They change only if the lock has failed to keep another process out."""
+
+    _BYTES: Final = 8
+
+    def __init__(self, file: FileLock, offset: int, *, is_new: bool) -> None:
+        self._file = file
+        self._offset = offset
+        self._value = os.urandom(self._BYTES) if is_new else self._read()
+        if is_new:
+            native.write_at(file.fd, self._value, offset)
+
+    def _read(self) -> bytes:
+        # not from a mapping, which may not show the writes of another machine
+        return native.read_at(self._file.fd, self._BYTES, self._offset)
+
+    def is_intact(self) -> bool:
+        return self._file.fd < 0 or self._read() == self._value
+
+    def check(self) -> None:
+        if not self.is_intact():
+            raise OSError(errno.ESTALE, "another process has opened the store, because file locks have no effect there")
+
+
+def locks_work(path: str) -> bool:
+    """Return whether the lock that the caller holds on a file would keep others out."""
+    try:
+        with closing(open_lock(path, read_only=True)) as other:
+            return not other.is_free()
+    except FileNotFoundError:  # another process is taking the store over
+        return False
+    except OSError:
+        return True
+
+
+def warn_of_locks(folder: str) -> None:
+    message = (
+        f"file locks have no effect in {folder}: if a second program opens the store, the first one stops working\n"
+        "HINT: use one program at a time, or move the store to a local disk or a Docker volume"
+    )
+    warnings.warn(message, RuntimeWarning, stacklevel=1)
 
 
 class OsLock(Lock):
     """The lock of a server or a repair: an exclusive lock on the file LOCK. Programs take a ``ProgramLock``."""
+
+    is_advisory = True
+    _mark: Mark | None = None
 
     def __init__(self, folder: str) -> None:
         self._path = os.path.join(folder, LOCK)
@@ -129,15 +178,39 @@ class OsLock(Lock):
         locks.add(self)
         try:
             lock_or_refuse(self._file, folder, shared=False)
-        except base.Locked:
+            if locks_work(self._path):
+                self._sign()
+            else:
+                warn_of_locks(folder)
+                self._take_over()
+        except BaseException:
             self._file.close()
             raise
+
+    def _sign(self) -> None:
         native.truncate(self._file.fd, 0)
         native.write_at(self._file.fd, f"{os.getpid()}\n".encode(), 0)
         self._held = native.file_id(self._file.fd)
 
+    def _take_over(self) -> None:
+        """Stop the former writer by replacing LOCK, which it checks before and after each write.
+
+        Refusing the new one is not possible: without locks, a killed writer looks like an idle one.
+        """
+        may_be_open = os.fstat(self._file.fd).st_size > 0
+        with suppress(FileNotFoundError):
+            native.remove(self._path)
+        self._file.close()
+        self._file = open_lock(self._path)
+        self._sign()
+        self._mark = Mark(self._file, _LOCK_BYTES_MAX, is_new=True)  # any process that opens the store erases it
+        time.sleep(TAKE_OVER_S if may_be_open else LOCK_AGAIN_S)
+        self.check()
+
     def check(self) -> None:
         check_same(self._path, self._held)
+        if self._mark is not None:
+            self._mark.check()
 
     def announce(self, url: str, command: str = "") -> None:
         native.write_at(self._file.fd, f"{os.getpid()}\n{url}\n{command}\n".encode(), 0)
@@ -150,7 +223,8 @@ class OsLock(Lock):
 
     def release(self) -> None:
         if self._file.fd >= 0:
-            native.truncate(self._file.fd, 0)
+            if self._mark is None or self._mark.is_intact():
+                native.truncate(self._file.fd, 0)
             # Unlock the file explicitly. Closing it is not enough: a child that is being forked may have it open.
             self._file.unlock()
             self._file.close()

@@ -59,6 +59,11 @@ pack_rest: Final = _REST.pack
 pack_crc: Final = _CRC.pack
 
 
+def previous_crc(data: bytes) -> bytes:
+    """Return the bytes with which the log must end before the record at the start of ``data``."""
+    return data[_PREFIX.size : _PREFIX.size + _CRC.size]
+
+
 # ── payloads ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
