@@ -13,8 +13,8 @@ LOCK := requirements/dev.txt
 DOCS_STAMP := $(VENV)/.installed-docs
 DOCS_LOCK := requirements/docs.txt
 
-# how many pytest workers: for two cores, and more because tests often wait, the long ones most
-WORKERS ?= $(if $(filter test,$@),3,4)
+# how many pytest workers: for two cores, and more for the long tests, which often wait
+WORKERS ?= $(if $(filter test,$@),2,4)
 ROW ?= page
 N ?= 20000
 ROUNDS ?= 500
@@ -23,7 +23,7 @@ SECONDS ?= 1800
 # without the compiled files of tests and of changed modules, each process compiles them again
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install shell cluster cluster-down shards shards-down edge edge-down test test-long test-all check check-release check-types check-others format proto grammar sync reference docs pictures console check-console golden bench twin fuzz logictest soak soak-kill mutants examples lock dist clean
+.PHONY: help install shell cluster cluster-down shards shards-down edge edge-down test test-long test-all costly check check-release check-types check-others format proto grammar sync reference docs pictures console check-console golden bench twin fuzz logictest soak soak-kill mutants examples lock dist clean
 
 help: ## this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## (.*)/  make \1\t\2/' | expand -t 20
@@ -84,6 +84,10 @@ test-long: $(STAMP) ## the other tests: slow ones, and those that need root, etc
 
 test-all: $(STAMP) ## both
 	@$(TESTS) $(PYTEST)
+
+costly: $(STAMP) ## time the tests that could be quick, and write tests/costly.txt, which `make test` leaves out
+	@$(TESTS) -m 'not long or costly' --times=build/times/costly.jsonl
+	@$(RUN) -m tests.costly build/times/costly.jsonl
 
 check: $(STAMP) ## format, lint, types, layers, drift of generated code, golden coverage, house rules
 	@$(MAKE) --no-print-directory --jobs=2 check-types check-others

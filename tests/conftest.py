@@ -23,6 +23,7 @@ from tests.folders import Opener
 from tests.hash_tables import killed_store
 from tests.server_pool import ServerPool
 from tests.servers import Server, TwoServers
+from tests.timing import Timing
 
 # tests fork children while gRPC runs threads; gRPC's fork handlers could end such a child before it starts
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
@@ -33,6 +34,7 @@ os.environ.setdefault("KVQL_SERVER_LOCK_IDLE_S", "0.02")
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--golden-rewrite", action="store_true", help="write the golden transcripts anew")
     parser.addoption("--sample", metavar="SEED", help="run only a share of the cases of tests with the mark `sampled`")
+    parser.addoption("--times", metavar="FILE", help="record the time of each case, and print the costliest tests")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -44,6 +46,8 @@ def pytest_configure(config: pytest.Config) -> None:
     providers._get_local_constants = providers.Constants
     config.pluginmanager.import_plugin("tests.openers")
     config.pluginmanager.import_plugin("tests.selection")
+    if path := config.getoption("--times"):
+        config.pluginmanager.register(Timing(path))
     if config.pluginmanager.has_plugin("xdist"):
         config.pluginmanager.import_plugin("tests.scheduling")
 

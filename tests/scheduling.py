@@ -24,7 +24,8 @@ def unit_of(item: pytest.Function) -> str:
     if group := item.get_closest_marker("xdist_group"):
         return group.args[0]
     fixtures = item._fixtureinfo.name2fixturedefs.values()
-    if item.get_closest_marker("long") and all(found[-1].scope != "module" for found in fixtures):
+    is_slow = item.get_closest_marker("long") and not item.get_closest_marker("costly")
+    if is_slow and all(found[-1].scope != "module" for found in fixtures):
         return item.nodeid.partition("[")[0] if item.get_closest_marker("quick") else item.nodeid
     engine = item.callspec.params.get("engine", "") if hasattr(item, "callspec") else ""
     return f"{item.path} {engine}"
