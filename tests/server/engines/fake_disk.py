@@ -207,6 +207,7 @@ class Disk:
 
 class DiskLock:
     held_until = math.inf
+    is_advisory = False
     secret = ""
 
     def __init__(self, disk: Disk) -> None:
