@@ -12,7 +12,6 @@ import os
 import secrets
 import shlex
 import shutil
-import stat
 import sys
 from pathlib import Path
 from typing import Final
@@ -61,7 +60,7 @@ def _read(file: Path) -> str:
     it."""
     with os.fdopen(os.open(file, os.O_RDONLY | os.O_NOFOLLOW), "rb") as opened:
         status = os.fstat(opened.fileno())
-        if private_file.is_foreign(status) or stat.S_IMODE(status.st_mode) & 0o077:
+        if private_file.is_foreign(status) or private_file.is_exposed(file, status):
             raise users.UsersFileError(f"{file} can be read by others, or belongs to another user; remove it")
         try:
             return first_line(opened)

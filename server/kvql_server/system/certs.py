@@ -331,7 +331,8 @@ def load(folder: Path) -> tuple[bytes, bytes]:
     if private_file.is_foreign(status):
         raise CertificateError(f"{key_path} belongs to another user, who could read what clients send")
     mode = stat.S_IMODE(status.st_mode)
-    if mode & 0o077:
+    is_given_by_root = status.st_uid == 0 and not mode & 0o037  # PostgreSQL accepts such a key, too
+    if not is_given_by_root and private_file.is_exposed(key_path, status):
         raise CertificateError(f"{key_path} can be read by others (mode {mode:o}); run: chmod 600 {key_path}")
     private = _load_key(key_path, key)
     try:

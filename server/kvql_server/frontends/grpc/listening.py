@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import ipaddress
 import os
-import resource
 import socket
 from collections.abc import Sequence
 from pathlib import Path
@@ -17,6 +16,7 @@ from kvql.keepalive import keepalive
 from kvql_server.frontends.grpc.certificate_reload import Certificates
 from kvql_server.system import certs, exits, hangup
 from kvql_server.system.exits import StartError
+from kvql_server.system.os_calls import native
 from kvql_server.system.settings import Settings
 
 INT_MAX: Final = 2**31 - 1
@@ -49,20 +49,13 @@ def credentials(settings: Settings, port: int, certificates: Certificates | None
 def connections_max(host: str, port: int, settings: Settings) -> int:
     """Let this process open as many files as the system allows. Returns the maximum number of connections for each
     address on which the server listens."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if soft != hard:
-        # macOS refuses to raise the limit of open files above the limit of its kernel
-        with contextlib.suppress(ValueError, OSError):
-            resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-            soft = hard
-    if soft == resource.RLIM_INFINITY:
-        return INT_MAX
+    files = native.allow_files(INT_MAX)
     # gRPC counts connections for each address on which it listens; localhost always has two addresses
     addresses = 2 if host == "localhost" else 1
     with contextlib.suppress(OSError):  # ignore an unknown host here: the server reports it when it starts to listen
         addresses = max(addresses, len(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)))
     others = sum(map(bool, (settings.redis, settings.http, settings.postgres)))
-    return min(max(soft - _OWN_FILES, soft // 2) // (addresses + others), INT_MAX)
+    return min(max(files - _OWN_FILES, files // 2) // (addresses + others), INT_MAX)
 
 
 def listener(

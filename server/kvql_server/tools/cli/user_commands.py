@@ -20,6 +20,7 @@ from kvql.files.text import first_line
 from kvql.names import quoted
 from kvql_server.catalog import users as file
 from kvql_server.catalog.users import ADMINISTRATOR, UsersFileError
+from kvql_server.system import private_file
 from kvql_server.system.exits import FAILED, FOLDER, USERS, StartError, fail, load_settings
 
 if TYPE_CHECKING:
@@ -133,8 +134,8 @@ def _password_in(file: str) -> str:
     """Return the password in the first line of the file. If other users may read the file, exit with code 1."""
     try:
         with open(file, "rb") as opened:
-            mode = os.fstat(opened.fileno()).st_mode
-            if stat.S_ISREG(mode) and mode & 0o077:
+            status = os.fstat(opened.fileno())
+            if stat.S_ISREG(status.st_mode) and private_file.is_exposed(Path(file), status):
                 fail(f"{file} may be read by others; run: chmod 600 {file}", FAILED)
             return first_line(opened)
     except OSError as e:
