@@ -7,7 +7,6 @@ import logging
 import os
 import sys
 import time
-from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Final
 
@@ -25,14 +24,17 @@ from kvql_server.tools.commands import backup, copy, reset_time, restore, status
 SWITCH_S: Final = 0.0005
 """The time, in seconds, after which a computing thread must give Python's global lock to the event loop. Python's
 default of 5 ms would delay short requests."""
+_ON_WINDOWS: Final = ("backup", "copy", "reset-time", "restore", "status", "verify")
+"""The commands that need only a folder."""
 
 
 @click.group(context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(__version__, message="kvql-server %(version)s", help="Show the version and exit.")
-def main() -> None:
+@click.pass_context
+def main(context: click.Context) -> None:
     """Run a KVQL server, and manage its certificates, users and store."""
-    if find_spec("fcntl") is None:
-        fail("the server needs Linux or macOS; on Windows use WSL, or kvql :memory: without a server", 1)
+    if sys.platform == "win32" and context.invoked_subcommand not in _ON_WINDOWS:
+        fail("the server needs Linux or macOS; on Windows use WSL, or open a folder without a server: kvql ./shop", 1)
 
 
 @main.command()

@@ -71,7 +71,8 @@ def _main(argv: Sequence[str]) -> int:
             raise
         # discard the rest of the output: the interpreter writes it at exit, and would raise a second error
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-        if isinstance(e, BrokenPipeError):
+        # Windows reports a closed pipe with EINVAL
+        if isinstance(e, BrokenPipeError) or (os.name == "nt" and e.errno == errno.EINVAL and not e.filename):
             return exits.PIPE_CLOSED
         print(f"kvql: {e.filename or 'standard output'}: {e.strerror}", file=sys.stderr)
         return exits.USAGE

@@ -90,6 +90,8 @@ class Session:
 
     def _postpone_suspension(self) -> None:
         """Let Ctrl-Z wait until the running write has ended, because a suspended writer would block all others."""
+        if not hasattr(signal, "SIGTSTP"):  # Windows
+            return
         if self.access.target.parsed.kind != "folder" or threading.current_thread() is not threading.main_thread():
             return
 

@@ -112,13 +112,14 @@ def write(path: str, names: Sequence[str], types: Sequence[ResultColumn], rows: 
     writer, longest, rows = chosen_package(), 0, iter(rows)
     columns = [_Column(one.declared, one.type) for one in types]
     pattern = "{" + ", ".join([f'"c{at}": %s' for at in range(len(names))]) + "}\n"
-    with tempfile.NamedTemporaryFile("w", encoding="utf-8", suffix=".jsonl", dir=os.path.dirname(path)) as spool:
-        while batch := list(islice(rows, _BATCH_ROWS)):
-            cells = [column.cells(values) for column, values in zip(columns, zip(*batch, strict=True), strict=True)]
-            lines = [pattern % row for row in zip(*cells, strict=True)]
-            longest = max(longest, *map(len, lines))
-            spool.writelines(lines)
-        spool.flush()
+    with tempfile.TemporaryDirectory(prefix=".kvql-export-", dir=os.path.dirname(path)) as folder:
+        # on Windows, the writer can open this file only after it is closed
+        with open(os.path.join(folder, "rows.jsonl"), "w", encoding="utf-8", newline="") as spool:
+            while batch := list(islice(rows, _BATCH_ROWS)):
+                cells = [column.cells(values) for column, values in zip(columns, zip(*batch, strict=True), strict=True)]
+                lines = [pattern % row for row in zip(*cells, strict=True)]
+                longest = max(longest, *map(len, lines))
+                spool.writelines(lines)
         typed = [one.typed(name) for name, one in zip(names, columns, strict=True)]
         with converted_errors(writer, path):
             writer.write(spool.name, path, typed, longest)

@@ -114,7 +114,7 @@ class Scheduler:
         """Let threads run that wait for this core, such as those in which gRPC receives and sends messages. Otherwise
         the system may let them wait for several turns. If they keep it long, the event loop then keeps it as long."""
         before_s = time.monotonic()
-        if before_s >= self._keeps_core_s:
+        if before_s >= self._keeps_core_s and hasattr(os, "sched_yield"):  # Windows lacks it
             os.sched_yield()
             self._keeps_core_s = 2 * time.monotonic() - before_s - _AWAY_S
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import re
+import sys
 from dataclasses import dataclass, field
 from importlib.util import find_spec
 from typing import Final
@@ -33,6 +34,8 @@ class FolderAddress:
 
     @property
     def name(self) -> str:
+        if sys.platform == "win32":
+            return FILE + "/" + self.path.replace(os.sep, "/")
         return FILE + self.path
 
 
@@ -92,6 +95,8 @@ def address_of(url: str) -> Address:
         path = re.sub("^localhost/", "/", url[len(FILE) :])
         if not path.startswith("/") or "\0" in unquote(path):
             raise SettingsError("a file URL needs an absolute path, as in file:///backups/kvql")
+        if sys.platform == "win32":  # file:///D:/backups
+            return FolderAddress(os.path.abspath(re.sub("^/(?=[A-Za-z]:|//)", "", unquote(path))))
         return FolderAddress(os.path.normpath("/" + unquote(path).lstrip("/")))
     if not url.lower().startswith(S3):
         raise SettingsError("the URL of a backup must begin with file:// or s3://")

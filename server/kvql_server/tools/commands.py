@@ -450,6 +450,8 @@ def _send(
 
     if places.is_url(folder) or folder.startswith(MONGODB) or backup_options.is_url(folder):
         fail("a backup at a URL needs a store in a folder; copy other stores to a new folder", USAGE)
+    if follow and sys.platform == "win32":
+        fail("--follow needs Linux or macOS; on Windows, repeat the backup with the Task Scheduler", USAGE)
     with _exit_codes(folder):
         options = backup_options.for_writing(url, key_file, no_encryption, keep)
         with places.opened(folder), following.writer(folder, options) as writer:

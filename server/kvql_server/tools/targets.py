@@ -7,6 +7,7 @@ import contextlib
 import os
 import shutil
 import signal
+import sys
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Protocol
 
@@ -14,6 +15,7 @@ from kvql_server.engines.base import Nested
 from kvql_server.engines.disk.files import Files, Reader
 from kvql_server.engines.disk.manifest import refuse_nested
 from kvql_server.engines.store_lock import Lock
+from kvql_server.system.os_calls import native
 
 if TYPE_CHECKING:
     from kvql_server.engines.etcd import NewStore
@@ -79,7 +81,7 @@ class FolderTarget:
             self._made = True
 
     def finish(self) -> None:
-        os.rename(self.folder, self.name)
+        native.rename(self.folder, self.name)
         try:
             self.files.sync_folder(os.path.dirname(self.name))
         except OSError:
@@ -94,6 +96,9 @@ class FolderTarget:
 @contextlib.contextmanager
 def _undisturbed() -> Iterator[None]:
     """Return a context manager that delays signals, so that Ctrl+C cannot interrupt the code inside it."""
+    if sys.platform == "win32":  # it cannot delay them; at worst, an empty folder stays
+        yield
+        return
     before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM, signal.SIGINT})
     try:
         yield

@@ -18,7 +18,7 @@ def _reader() -> Callable[[int, int, int], bytes | None]:
         import ctypes
 
         function = ctypes.PyDLL(None).preadv64v2  # it keeps Python's lock, because it never waits
-    except (ImportError, OSError, AttributeError):
+    except (ImportError, OSError, AttributeError, TypeError):  # Windows raises the last one
         return lambda fd, length, offset: None
     vector = ctypes.c_size_t * 2  # struct iovec: an address and a length
     function.argtypes = (ctypes.c_int, ctypes.c_void_p, ctypes.c_int, ctypes.c_int64, ctypes.c_int)

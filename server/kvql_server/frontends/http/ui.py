@@ -22,9 +22,8 @@ _CONNECTIONS_MAX: Final = 200
 
 def serve(client: Client, name: str, port: int, on_link: Callable[[str], None]) -> None:
     """Serve until Ctrl-C or SIGTERM. ``on_link`` gets the first link, and a new one after each was used."""
-    # Windows' default event loop cannot wait for the first byte of a connection
-    with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner, contextlib.suppress(KeyboardInterrupt):
-        runner.run(_serve(client, name, port, on_link))
+    with contextlib.suppress(KeyboardInterrupt):
+        asyncio.run(_serve(client, name, port, on_link))
 
 
 async def _serve(client: Client, name: str, port: int, on_link: Callable[[str], None]) -> None:

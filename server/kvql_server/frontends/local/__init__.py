@@ -154,14 +154,6 @@ def _open_engine(place: str, clock: SystemClock, read_only: bool, sync: str, tim
         if sync != "always":  # lock other programs out, because they follow only commits that are on the disk
             return opening.in_folder(place, clock, is_brief=True, sync=sync)
         return opening.beside_others(place, clock, read_only=read_only, wait_s=timeout)
-    except ModuleNotFoundError as e:
-        if e.name != "fcntl":
-            raise
-        raise errors.error(
-            errors.NOT_SUPPORTED,
-            "stores in folders need Linux or macOS",
-            hint="use :memory:, or connect to a server: kvql://USER@HOST/NAMESPACE",
-        ) from None
     except base.Locked as e:
         hint = None
         if isinstance(e, base.Served):

@@ -13,6 +13,7 @@ import asyncio
 import logging
 import socket
 import ssl
+import sys
 from abc import abstractmethod
 from collections.abc import Callable
 from functools import partial
@@ -117,14 +118,15 @@ class Listener(Generic[C]):
 
     async def negotiate(self, connection: C, client: socket.socket) -> bool:
         """Return whether a TLS handshake follows. Raises OSError to refuse the client."""
-        if await _first_byte(client) == _TLS:
+        # Windows' event loop cannot wait for a byte without reading it. Only ``kvql ui`` runs there, without TLS.
+        if sys.platform != "win32" and await _first_byte(client) == _TLS:
             return True
         self.check_near(client)
         return False
 
     def check_near(self, client: socket.socket) -> None:
         """Refuse a client on another machine, because it does not use TLS."""
-        if client.family != socket.AF_UNIX and not is_loopback(client.getsockname()[0], 0):
+        if client.family in (socket.AF_INET, socket.AF_INET6) and not is_loopback(client.getsockname()[0], 0):
             client.send(self.needs_tls)
             raise ConnectionError
 

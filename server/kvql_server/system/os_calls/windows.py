@@ -13,8 +13,8 @@ import re
 import struct
 import sys
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from ctypes import byref
 from ctypes.wintypes import BOOL, DWORD, HANDLE, LPCWSTR, LPVOID
 from typing import Any, Final, TypeVar
@@ -70,6 +70,8 @@ _FILES_MAX: Final = 8192
 _REMOVED: Final = re.compile(r"removed-[0-9a-f]{16}\.tmp")
 
 _kernel: Final = ctypes.WinDLL("kernel32", use_last_error=True)
+_is_read_only: Final[dict[int, bool]] = {}
+"""How each descriptor was last opened."""
 
 
 def _function(name: str, *parameters: Any, result: Any = BOOL) -> Callable[..., int]:
@@ -127,44 +129,55 @@ def _retry(function: Callable[..., T], *arguments: object) -> T:
     return function(*arguments)
 
 
-@contextmanager
-def _ignoring(*codes: int) -> Iterator[None]:
-    try:
-        yield
-    except OSError as e:
-        if e.winerror not in codes:
-            raise
+class _Ignoring:
+    """Suppress errors with these codes. A generator would keep the frames of all callers until the next garbage
+    collection, and with them a mapped file, which nobody can delete."""
+
+    def __init__(self, *codes: int) -> None:
+        self._codes = codes
+
+    def __enter__(self) -> None: ...
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> bool:
+        return isinstance(error, OSError) and error.winerror in self._codes
 
 
 def _open(path: str, access: int, disposition: int, flags: int) -> int:
     return _CreateFile(os.fspath(path), access, FILE_SHARE_READ_WRITE_DELETE, None, disposition, flags, None)
 
 
-@contextmanager
-def _handle_of(path: str, access: int) -> Iterator[int]:
-    handle = _open(path, access, OPEN_EXISTING, FILE_FLAG_BACKUP_SEMANTICS)
-    try:
-        yield handle
-    finally:
-        _CloseHandle(handle)
+class _Handle:
+    """Open a file or a folder for a block."""
+
+    def __init__(self, path: str, access: int) -> None:
+        self._handle = _open(path, access, OPEN_EXISTING, FILE_FLAG_BACKUP_SEMANTICS)
+
+    def __enter__(self) -> int:
+        return self._handle
+
+    def __exit__(self, *_: object) -> None:
+        _CloseHandle(self._handle)
 
 
-def _descriptor(handle: int) -> int:
+def _descriptor(path: str, access: int, disposition: int, flags: int) -> int:
+    handle = _retry(_open, path, access, disposition, flags)
     try:
-        return msvcrt.open_osfhandle(handle, os.O_NOINHERIT)
+        fd = msvcrt.open_osfhandle(handle, os.O_NOINHERIT)
     except OSError:
         _CloseHandle(handle)
         raise
+    _is_read_only[fd] = not access & GENERIC_WRITE
+    return fd
 
 
 def open_file(path: str, *, writable: bool) -> int:
     access = GENERIC_READ | GENERIC_WRITE if writable else GENERIC_READ
-    return _descriptor(_retry(_open, path, access, OPEN_EXISTING, 0))
+    return _descriptor(path, access, OPEN_EXISTING, 0)
 
 
 def create_file(path: str, model: str) -> int:
     """The file inherits the access rights of its folder, as its model did."""
-    return _descriptor(_retry(_open, path, GENERIC_READ | GENERIC_WRITE, CREATE_NEW, FILE_FLAG_OPEN_REPARSE_POINT))
+    return _descriptor(path, GENERIC_READ | GENERIC_WRITE, CREATE_NEW, FILE_FLAG_OPEN_REPARSE_POINT)
 
 
 def read_at(fd: int, length: int, offset: int) -> bytes:
@@ -173,7 +186,7 @@ def read_at(fd: int, length: int, offset: int) -> bytes:
     data = bytearray(min(length, _CALL_BYTES_MAX))
     start = ctypes.c_char.from_buffer(data)  # an array of ctypes would need a new class for each length
     count = DWORD()
-    with _ignoring(ERROR_HANDLE_EOF):
+    with _Ignoring(ERROR_HANDLE_EOF):
         _retry(_ReadFile, msvcrt.get_osfhandle(fd), byref(start), len(data), byref(count), _at(offset))
     return bytes(memoryview(data)[: count.value])
 
@@ -198,7 +211,7 @@ def truncate(fd: int, length: int) -> None:
 
 def sync(fd: int) -> None:
     handle = msvcrt.get_osfhandle(fd)
-    with _ignoring(ERROR_ACCESS_DENIED):
+    if not _is_read_only.get(fd):
         _FlushFileBuffers(handle)
         return
     # Readers sync a log before they copy it, but FlushFileBuffers needs a handle that can write.
@@ -218,7 +231,7 @@ sync_data = sync
 
 def sync_folder(folder: str) -> None:
     """NTFS can do this. Where it is refused, go on as SQLite does, which never syncs a folder on Windows."""
-    with _ignoring(*_BUSY, *_UNSUPPORTED, ERROR_WRITE_PROTECT), _handle_of(folder, GENERIC_WRITE) as handle:
+    with _Ignoring(*_BUSY, *_UNSUPPORTED, ERROR_WRITE_PROTECT), _Handle(folder, GENERIC_WRITE) as handle:
         _FlushFileBuffers(handle)
 
 
@@ -243,7 +256,7 @@ def _replace_open_file(path: str, new_path: str) -> None:
     name = os.path.abspath(new_path).encode("utf-16-le", "surrogatepass")
     flags = FILE_RENAME_REPLACE_IF_EXISTS | FILE_RENAME_POSIX_SEMANTICS
     info = struct.pack("IPI", flags, 0, len(name)) + name + bytes(4)  # FILE_RENAME_INFO
-    with _handle_of(path, DELETE) as handle:
+    with _Handle(path, DELETE) as handle:
         _SetFileInformationByHandle(handle, FILE_RENAME_INFO_EX, info, len(info))
 
 
@@ -251,8 +264,17 @@ def remove(path: str) -> None:
     """A deleted file may keep its name until all programs have closed it, so it first gets another name."""
     removed = os.path.join(os.path.dirname(path), f"removed-{os.urandom(8).hex()}.tmp")
     _retry(os.rename, path, removed)
-    with suppress(FileNotFoundError, PermissionError):  # ``names`` has deleted it, or will do so
-        _retry(os.unlink, removed)
+    _retry(_delete, removed)
+
+
+def _delete(path: str) -> None:
+    """Another program may be faster. Windows then denies all access to the file, until its last handle is closed."""
+    try:
+        file_id(path)
+    except (FileNotFoundError, PermissionError):
+        return
+    with suppress(FileNotFoundError):
+        os.unlink(path)
 
 
 def names(folder: str, *, may_write: bool) -> list[str]:
@@ -272,7 +294,7 @@ def file_id(file: int | str) -> tuple[int, int]:
     if isinstance(file, int):
         _GetFileInformationByHandle(msvcrt.get_osfhandle(file), info)
     else:
-        with _handle_of(file, 0) as handle:
+        with _Handle(file, 0) as handle:
             _GetFileInformationByHandle(handle, info)
     volume, _, _, _, index_high, index_low = info[7:]
     return volume, index_high << 32 | index_low
@@ -295,7 +317,7 @@ class _ByteLock:
         flags = LOCKFILE_FAIL_IMMEDIATELY | (0 if shared else LOCKFILE_EXCLUSIVE_LOCK)
         if self._held != flags:
             self.unlock()  # Windows adds a second lock, and does not change the first one
-            with _ignoring(ERROR_LOCK_VIOLATION):
+            with _Ignoring(ERROR_LOCK_VIOLATION):
                 _LockFileEx(msvcrt.get_osfhandle(self.fd), flags, 0, 1, 0, _at(_LOCKED_BYTE))
                 self._held = flags
         return self._held == flags
@@ -309,7 +331,7 @@ class _ByteLock:
     def unlock(self) -> None:
         # Do not rely on ``_held``, because Ctrl-C can come before it is set. Wine has the second code for the first.
         self._held = None
-        with _ignoring(ERROR_NOT_LOCKED, ERROR_LOCK_VIOLATION):
+        with _Ignoring(ERROR_NOT_LOCKED, ERROR_LOCK_VIOLATION):
             _UnlockFileEx(msvcrt.get_osfhandle(self.fd), 0, 1, 0, _at(_LOCKED_BYTE))
 
     def close(self) -> None:
@@ -330,7 +352,7 @@ class _NameLock:
 
     def try_lock(self) -> bool:
         if self._handle is None:
-            with _ignoring(ERROR_ACCESS_DENIED):  # another user has created it
+            with _Ignoring(ERROR_ACCESS_DENIED):  # another user has created it
                 ctypes.set_last_error(0)
                 handle = _CreateEvent(None, False, False, self._name)
                 if ctypes.get_last_error() == ERROR_ALREADY_EXISTS:

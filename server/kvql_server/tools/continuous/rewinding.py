@@ -24,6 +24,7 @@ from kvql_server.engines.hashtable.archive import MAGIC
 from kvql_server.engines.hashtable.archive.draft import VOLUME_BYTES, Binder
 from kvql_server.engines.hashtable.archive.volume import Volume, read_bytes
 from kvql_server.engines.hashtable.layers.file import Layer
+from kvql_server.system.os_calls import native
 from kvql_server.tools.continuous.choosing import Choice
 from kvql_server.tools.targets import NoBackup
 
@@ -118,7 +119,7 @@ def _compute(
     from kvql_server.tools import earlier_store  # it loads the engine, which other restores do not need
 
     later = f"{folder}-later"
-    os.rename(folder, later)
+    native.rename(folder, later)
     revision, empty = asyncio.run(earlier_store.write(later, folder, choice.moment, show, is_partial=is_partial))
     new = manifest.read(OsReader(), folder)
     old = {history.namespace: history for history in found.history or ()}

@@ -1,6 +1,7 @@
 """Put the content of an object into its envelope, which detects damage. With a key, it is encrypted by AES-256-GCM.
 
-The name of an object is part of its checksum or tag, so no object can stand in for another.
+The name of an object is part of its checksum or tag, so no object can stand in for another. Only a key needs the
+package cryptography, which is large, and does not load under Wine 8.
 """
 
 from __future__ import annotations
@@ -9,16 +10,14 @@ import hmac
 import os
 import struct
 from contextlib import suppress
-from typing import Final
+from typing import TYPE_CHECKING, Final
 from zlib import crc32
-
-from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-from cryptography.hazmat.primitives.hashes import SHA256
-from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from kvql_server.engines import base
 from kvql_server.tools.continuous.errors import Broken, Refused
+
+if TYPE_CHECKING:
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 FORMAT: Final = 1
 MAGIC: Final = b"KVQLbak\n"
@@ -39,7 +38,16 @@ def _crc(*parts: bytes | memoryview) -> bytes:
 
 
 def _derived(key: bytes, purpose: str, length: int) -> bytes:
+    from cryptography.hazmat.primitives.hashes import SHA256
+    from cryptography.hazmat.primitives.kdf.hkdf import HKDF
+
     return HKDF(SHA256(), length, salt=None, info=f"kvql backup {purpose}".encode()).derive(key)
+
+
+def _cipher_of(key: bytes) -> AESGCM:
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+    return AESGCM(_derived(key, "cipher", 32))
 
 
 class Sealer:
@@ -47,7 +55,7 @@ class Sealer:
 
     def __init__(self, url: str, key: bytes | None) -> None:
         self._url = url
-        self._cipher = None if key is None else AESGCM(_derived(key, "cipher", 32))
+        self._cipher = None if key is None else _cipher_of(key)
         self._digest_key = b"" if key is None else _derived(key, "digest", 32)
         self._key_id = _NO_KEY if key is None else _derived(key, "id", len(_NO_KEY))
         header = _HEADER.pack(MAGIC, FORMAT, self._key_id)
@@ -91,6 +99,8 @@ class Sealer:
         if self._cipher is None:
             content = body[:-_CRC_BYTES]
             return bytes(content) if body[-_CRC_BYTES:] == _crc(name.encode(), content) else None
+        from cryptography.exceptions import InvalidTag
+
         with suppress(InvalidTag, ValueError):
             return self._cipher.decrypt(body[:_NONCE_BYTES], body[_NONCE_BYTES:], self._header + name.encode())
         return None
