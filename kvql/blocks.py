@@ -8,7 +8,6 @@ could then wait for a lock of the block. That wait would stop the block too, so 
 from __future__ import annotations
 
 import sys
-import threading
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Final
 
@@ -50,8 +49,8 @@ class TransactionBlock(Block):
         self.is_in_loop = _is_in_loop()
 
 
-class Held(threading.local):
-    """The state of one store in one thread."""
+class Held:
+    """The state of one store in one thread. Create it with ``greenlets.per_thread``."""
 
     listed: Listed | None = None
 

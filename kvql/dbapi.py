@@ -74,7 +74,7 @@ def connect(
 ) -> Connection:
     """Connect to a server (``kvql://ann@localhost:7443/shop``), or open a folder or ``:memory:`` in this process.
 
-    Use a connection in one thread at a time. A forked child must connect to a server again. See
+    Use a connection in one thread at a time. In a forked child, an idle one connects again. See
     ``kvql.client.connect`` for the arguments and errors. A Redis has no transactions, so ``autocommit`` is always on
     there. ``isolation_level=None`` means autocommit, as in ``sqlite3``.
     """

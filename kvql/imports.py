@@ -22,6 +22,8 @@ from importlib.machinery import PathFinder
 from types import FrameType, ModuleType
 from typing import Any, Final
 
+from kvql.hosts import process
+
 _PACKAGES: Final = ("kvql", "kvql_server", "kvql_shell")
 _LEFT_OUT: Final = (
     # these need a large or optional package, such as numpy or gRPC
@@ -225,5 +227,4 @@ def _before_fork() -> None:
             lock.acquire()
 
 
-if hasattr(os, "register_at_fork"):  # Windows cannot fork
-    os.register_at_fork(before=_before_fork, after_in_parent=_imp.release_lock, after_in_child=_imp.release_lock)
+process.around_fork(_before_fork, _imp.release_lock)

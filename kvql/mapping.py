@@ -25,6 +25,7 @@ from kvql import ast, errors
 from kvql.blocks import Block, Held, TransactionBlock
 from kvql.client.opening import access_of
 from kvql.dbapi import Attempts, Connection, Row
+from kvql.hosts import greenlets
 from kvql.names import in_quotes
 from kvql.pool import ConnectionPool
 from kvql.replica.one_state import Listed, Place, calling_place
@@ -144,12 +145,17 @@ class Store(MutableMapping[str, Any]):
         self._namespace = namespace
         self._encode = encoder
         self._decode = decoder
-        self._held = Held()
+        self._prepare_for_threads()
         self._name = in_quotes(self._namespace)
         self._replica: Replica | None = None
         self._functions: Functions | None = None
-        self._registering = threading.Lock()
         self._threads: list[Owner] = []
+
+    def _prepare_for_threads(self) -> None:
+        """Call this again if ``threading.local`` has changed: gevent has then replaced threads by greenlets."""
+        self._local = threading.local
+        self._held = greenlets.per_thread(Held)
+        self._registering = threading.Lock()
 
     def _add_replica(self, limits: Options) -> Replica:
         from kvql.replica.local_reads import Replica  # it needs gRPC
@@ -180,6 +186,8 @@ class Store(MutableMapping[str, Any]):
         self, block: Block | None = None, *, writes: bool = True, commits_last: bool = True
     ) -> AbstractContextManager[Connection]:
         """``commits_last`` means that the block reads nothing after a commit."""
+        if self._local is not threading.local:
+            self._prepare_for_threads()
         connection = self._held.choose(self._pool, writes=writes) if self._held.blocks else None
         if connection is None:
             return self._borrow(block or Block(), commits_last)
@@ -420,6 +428,8 @@ class Store(MutableMapping[str, Any]):
         if inspect.iscoroutinefunction(function):
             raise TypeError("on_change cannot await a function: pass one that calls loop.call_soon_threadsafe")
         self._pool._check_open()
+        if self._local is not threading.local:
+            self._prepare_for_threads()
         with self._registering:
             if self._functions is None:
                 self._functions = self._listen()

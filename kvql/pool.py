@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import os
+import queue
 import threading
 import time
 from collections import deque
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
-from queue import Empty, SimpleQueue
 from types import TracebackType
 from typing import Any, Final
 
@@ -17,6 +17,7 @@ from kvql import errors
 from kvql.client.opening import absolute, ca_of, folder_of, place_of
 from kvql.dbapi import Connection, connect
 from kvql.errors import Error
+from kvql.hosts import process
 from kvql.transport import forks
 from kvql.transport.target import parse_target
 
@@ -101,8 +102,8 @@ class ConnectionPool:
         lent first."""
         # not a ``Semaphore``: the exception of a signal handler could leave it locked, or lose one of its places
         self._loans: set[_Loan] = set()
-        self._returned: SimpleQueue[None] = SimpleQueue()
-        forks.OPEN.add(self)
+        self._returned: queue.SimpleQueue[None] = queue.SimpleQueue()
+        forks.add(self, in_memory=self._parsed.kind == "memory")
 
     after_fork = _begin
 
@@ -153,6 +154,7 @@ class ConnectionPool:
         """``beside`` is a connection that the thread already holds. Such a thread may exceed ``max_size``, because it
         could wait for itself."""
         ends = time.monotonic() + (self._timeout if timeout is None else timeout)
+        process.notice()
         loan = _Loan()
         try:
             if beside is None:
@@ -187,7 +189,9 @@ class ConnectionPool:
                     f"all {self._max_size} connections of the pool are in use",
                     hint="return connections earlier, or increase max_size",
                 )
-            with suppress(Empty):
+            if self._returned.__class__ is not queue.SimpleQueue:  # gevent has patched since
+                self._returned = queue.SimpleQueue()
+            with suppress(queue.Empty):
                 self._returned.get(timeout=min(left_s, _LOOK_S))
 
     def _take(self, loan: _Loan, ends: float, beside: Connection | None) -> Connection:
@@ -246,6 +250,7 @@ class ConnectionPool:
 
     def close(self) -> None:
         """Close the pool. Connections in use are closed after their ``with`` blocks. A second call does nothing."""
+        process.notice()
         with self._lock:
             self._closed = True
             idle = [connection for _, connection in self._idle]

@@ -16,6 +16,7 @@ from kvql.compiler.parameters import encodable
 from kvql.compiler.statements import Prepared, uses_file
 from kvql.dialects import KVQL, Dialect
 from kvql.errors import Error
+from kvql.hosts import process
 from kvql.origin import NO_CLAIMS, Claims
 from kvql.result import Result
 from kvql.transport import OnCommit, Transport, Watched, forks
@@ -159,10 +160,12 @@ class BaseClient:
 
     @property
     def closed(self) -> bool:
+        process.notice()
         return self._transport.closed
 
     def check_open(self) -> None:
         """Raise ``InterfaceError`` if the connection is closed."""
+        process.notice()
         if self._transport.closed:
             raise forks.closed(forked=self._transport.forked)
 

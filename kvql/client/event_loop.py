@@ -13,7 +13,9 @@ from collections.abc import Coroutine
 from typing import Any, Final, TypeVar
 
 from kvql import errors
+from kvql.client.green_loops import own_state
 from kvql.client.shield import Shield
+from kvql.hosts import greenlets
 from kvql.transport import FRESH_S, forks
 
 T = TypeVar("T")
@@ -35,14 +37,25 @@ class Loop(asyncio.SelectorEventLoop):
         self._task: asyncio.Task[Any] | None = None
         self._poll_s = 0.0
         """The time at which the sockets and timers must be looked at again, even if callbacks are ready."""
-        forks.OPEN.add(self)
+        self._is_inherited = False
+        self._is_green = greenlets.is_patched("select")
+        forks.add(self)
 
     def after_fork(self) -> None:
-        """Do nothing in a forked process: the connection, which owns this loop, already refuses to be used there."""
+        """Stop a call that a greenlet of the parent has begun. It would take the parent's answers."""
+        self._is_inherited = self._is_green and self.is_running()
+
+    def _process_events(self, events: Any) -> None:
+        if self._is_inherited:
+            greenlets.vanish()
+        super()._process_events(events)  # type: ignore[misc]  # private, and the same in Python 3.11 to 3.14
 
     def __call__(self, work: Coroutine[Any, Any, T]) -> T:
         """Run the coroutine ``work`` and return its result. Ctrl-C cancels it; the event loop can be used again."""
         with self.shield:
+            if self._is_green:
+                with own_state():
+                    return self._run(work)
             outer = asyncio._get_running_loop()
             if outer is None:
                 return self._run(work)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Coroutine
 from typing import Any, NamedTuple
 
@@ -9,6 +10,7 @@ from kvql import ast, errors
 from kvql.client.lane import deadline_ms, located
 from kvql.client.rows import as_python
 from kvql.errors import Error
+from kvql.hosts import process
 from kvql.node import found
 from kvql.transport import Watched
 from kvql.transport.fetching import position_after
@@ -123,10 +125,13 @@ class AsyncEvents:
         self.closed = True
         self._rows = []
         if self._exchange is not None:
+            process.notice()
             exchange, self._exchange = self._exchange, None
             exchange.abandon()
 
-    __del__ = close
+    def __del__(self, is_exiting: Callable[[], bool] = sys.is_finalizing) -> None:
+        if not is_exiting():  # at its exit, Python may have emptied the modules
+            self.close()
 
 
 class Events:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Awaitable, Callable, Generator, Iterator, Sequence
 from itertools import chain, islice
 from typing import Any, Final
 
 from kvql.client.lane import Lane, located
 from kvql.errors import Error
+from kvql.hosts import process
 from kvql.result import Result
 from kvql.transport import Exchange
 from kvql.values import Json
@@ -81,6 +83,7 @@ class AsyncRows:
         exchange = self._exchange
         if exchange is None:
             return []
+        process.notice()
         if self._pause is not None:
             await self._pause()
         try:
@@ -103,10 +106,13 @@ class AsyncRows:
         """Discard the rows that were not read. Stop the statement, unless this would abort an open transaction."""
         self._first = []
         if self._exchange is not None:
+            process.notice()
             self._exchange.discard()
             self._exchange = None
 
-    __del__ = close
+    def __del__(self, is_exiting: Callable[[], bool] = sys.is_finalizing) -> None:
+        if not is_exiting():  # at its exit, Python may have emptied the modules
+            self.close()
 
 
 class Rows:

@@ -14,9 +14,12 @@ from collections.abc import Callable, Iterable, Iterator
 from types import FrameType, TracebackType
 from typing import Any, Final, TypeVar
 
+from kvql.hosts import uwsgi
+
 T = TypeVar("T")
 
-_NUMBERS: Final = tuple(map(int, signal.valid_signals()))
+_NUMBERS: Final = tuple(int(number) for number in signal.valid_signals() if not uwsgi.owns_signal(number))
+"""The signals whose handlers can be replaced and restored."""
 # use Python's internal module ``_signal``, because a call takes 0.4 µs there, and 4.6 µs in ``signal``
 _signal: Final[Any] = getattr(signal, "_signal", signal)
 _get: Final[Callable[[int], Any]] = _signal.getsignal

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from kvql import ast
 from kvql.client.base import BaseClient
@@ -18,9 +17,10 @@ from kvql.client.texts import Texts
 from kvql.compiler import Given
 from kvql.compiler.statements import uses_file
 from kvql.errors import Error
+from kvql.hosts import process
 from kvql.result import Result
 from kvql.stepping import step
-from kvql.transport import Exchange, Transport, cancelled
+from kvql.transport import Exchange, Transport, cancelled, forks
 from kvql.v1 import kvql_pb2 as pb
 
 if TYPE_CHECKING:
@@ -31,19 +31,26 @@ if TYPE_CHECKING:
     from kvql.parser import Columns
     from kvql.transport.wire import Access
 
+T = TypeVar("T")
+
 
 class Client(BaseClient):
     """A connection for one thread. Only ``cancel`` may be called from signal handlers and other threads."""
 
     def __init__(self, transport: Transport, drive: Drive) -> None:
         super().__init__(transport, Lane(1, transport.namespace), Texts())
+        self._is_ended = False
+        self._use(transport, drive)
+
+    def _use(self, transport: Transport, drive: Drive) -> None:
+        self._transport = transport
         self._drive = drive
         self._loop = None if drive is step else cast("Loop", drive)
         self._direct = transport.direct
         self.shield = self._loop.shield if self._loop else Shield(transport.cancel)
         """Delays exceptions of signal handlers while the client works."""
         self._shield = self.shield
-        self._process = os.getpid()
+        self._generation = process.current()
 
     @classmethod
     def in_process(
@@ -69,25 +76,35 @@ class Client(BaseClient):
         """Connect to a server and log in."""
         from kvql.transport.wire import WireTransport
 
-        return cls._with_loop(lambda: WireTransport.open(access, namespace))
+        return _connected(lambda: WireTransport.open(access, namespace), cls)
 
-    @classmethod
-    def _with_loop(cls, connect: Callable[[], Coroutine[Any, Any, Transport]]) -> Client:
-        from kvql.client.event_loop import Loop
+    @property
+    def closed(self) -> bool:
+        if not process.SAME[0]:
+            process.notice()
+        return self._transport.closed and not self._may_connect_again
 
-        loop = Loop()
-        with loop.shield:
-            try:
-                return cls(loop(connect()), loop)
-            except BaseException:
-                loop.end()
-                raise
+    @property
+    def _may_connect_again(self) -> bool:
+        """Whether this is a forked child, and the parent's connection to a server was idle."""
+        if self._is_ended or self._lane.transaction != "none" or self._loop is None or self._loop.is_running():
+            return False
+        return getattr(self._transport, "is_replaceable", False)
+
+    def check_open(self) -> None:
+        """Raise ``InterfaceError`` if the connection is closed. In a forked child, connect again if possible."""
+        if not process.SAME[0]:
+            process.notice()
+        if self._transport.closed:
+            if not self._may_connect_again:
+                raise forks.closed(forked=self._transport.forked)
+            _connected(self._transport.sibling, self._use)
 
     def sibling(self) -> Client:
         """Open a second connection to the same store, with the same user and namespace, for use in another thread."""
         self.check_open()
         connect = self._transport.sibling
-        made = Client(step(connect()), step) if self._drive is step else self._with_loop(connect)
+        made = Client(step(connect()), step) if self._drive is step else _connected(connect, Client)
         made.namespace, made.files = self.namespace, self.files
         made.declared_types = self.declared_types
         made.reads_committed = self.reads_committed
@@ -151,6 +168,7 @@ class Client(BaseClient):
 
     def _shielded(self, more: Callable[[], list[Row]]) -> Callable[[], list[Row]]:
         def shielded() -> list[Row]:
+            process.notice()
             if self._transport.forked:
                 self.check_open()
             with self.shield:
@@ -193,9 +211,12 @@ class Client(BaseClient):
     def _attach(self, exchange: Exchange, result: Result, source: str | None = None) -> None:
         rows = AsyncRows(exchange, list(result.rows), self._lane, source)
         drive = self._waiting() if exchange.endless else self._drive
+        transport = self._transport
 
         def more() -> list[Row]:
-            self.check_open()
+            process.notice()
+            if transport.closed:
+                raise forks.closed(forked=transport.forked)
             return drive(rows.more())
 
         result.rows = Rows(more, rows.close, rows.first)
@@ -299,6 +320,7 @@ class Client(BaseClient):
     def close(self) -> None:
         """Roll back the open transaction and close the connection. May be called more than once."""
         with self.shield:
+            self._is_ended = True
             if self.closed:
                 return
             self._direct = None
@@ -308,10 +330,10 @@ class Client(BaseClient):
                 if self._loop is not None:
                     self._loop.end()
 
-    def __del__(self) -> None:
-        if self.closed or sys.is_finalizing():
+    def __del__(self, is_exiting: Callable[[], bool] = sys.is_finalizing) -> None:
+        if is_exiting() or self.closed:  # at its exit, Python may have emptied the modules
             return
-        if self._process != os.getpid():  # a forked process must not close the parent's connection
+        if self._generation != process.current():  # a forked process must not close the parent's connection
             return
         self._transport.dropped()
         if self._loop is not None:
@@ -322,6 +344,19 @@ class Client(BaseClient):
 
     def __exit__(self, kind: type[BaseException] | None, e: BaseException | None, tb: TracebackType | None) -> None:
         self.close()
+
+
+def _connected(connect: Callable[[], Coroutine[Any, Any, Transport]], take: Callable[[Transport, Loop], T]) -> T:
+    """Connect in a new event loop, and pass both to ``take``."""
+    from kvql.client.event_loop import Loop
+
+    loop = Loop()
+    with loop.shield:
+        try:
+            return take(loop(connect()), loop)
+        except BaseException:
+            loop.end()
+            raise
 
 
 async def _next(batches: Any) -> list[Outcome] | None:

@@ -6,7 +6,6 @@ program may believe that its block has committed.
 
 from __future__ import annotations
 
-import os
 import warnings
 import weakref
 from typing import Final, NamedTuple
@@ -14,6 +13,7 @@ from typing import Final, NamedTuple
 from kvql import ast
 from kvql.client.doubts import caller
 from kvql.errors import TransactionWarning
+from kvql.hosts import process
 
 _NO_WRITES: Final = (
     ast.Query, ast.Describe, ast.ShowCreate, ast.ShowHistory, ast.ShowUsers, ast.ShowRoles, ast.ShowGrants,
@@ -29,7 +29,7 @@ class _Place(NamedTuple):
     file: str
     line: int
     module: str
-    process: int
+    generation: int
 
 
 class Unsaved:
@@ -46,7 +46,9 @@ class Unsaved:
     def begin(self, savepoint: ast.Name) -> None:
         if self._running is None and self._finished is None:
             frame = caller()
-            place = _Place(frame.f_code.co_filename, frame.f_lineno, frame.f_globals.get("__name__", ""), os.getpid())
+            place = _Place(
+                frame.f_code.co_filename, frame.f_lineno, frame.f_globals.get("__name__", ""), process.current()
+            )
             self._running = savepoint, place
             self._has_written = False
 
@@ -97,7 +99,7 @@ def _has_written(statement: ast.Statement, row_count: int) -> bool:
 
 
 def _warn(place: _Place, reason: str) -> None:
-    if place.process != os.getpid():  # the parent of a forked child may still commit
+    if place.generation != process.current():  # the parent of a forked child may still commit
         return
     message = (
         f"the writes of this transaction() block were rolled back, because {reason}. The block was only a savepoint "

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import queue
 import threading
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from queue import SimpleQueue
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -23,7 +23,7 @@ class Worker:
         self._loop = asyncio.get_running_loop()
         self._requests: asyncio.Queue[_Work | BaseException | None] = asyncio.Queue()
         """Work for the task. The last item is the function's exception, or None."""
-        self._answers: SimpleQueue[tuple[Any, BaseException | None]] = SimpleQueue()
+        self._answers: queue.SimpleQueue[tuple[Any, BaseException | None]] = queue.SimpleQueue()
         self._is_abandoned = False
 
     async def run(self, function: Callable[[], None]) -> None:

@@ -12,6 +12,7 @@ from typing import BinaryIO, Final
 
 from kvql import errors
 from kvql.files.pages import changed_file
+from kvql.hosts import process
 
 _SLACK: Final = 1 << 16
 _IN_MEMORY_MAX: Final = 1 << 20
@@ -34,8 +35,16 @@ class _Spool:
 
 
 _spools: Final = weakref.WeakValueDictionary[int, _Spool]()
-"""For each process, the newest spool."""
-_lock: Final = threading.Lock()
+"""For each generation of processes, the newest spool."""
+_lock = threading.Lock()
+
+
+def _after_fork() -> None:
+    global _lock
+    _lock = threading.Lock()
+
+
+process.in_child(_after_fork)
 
 
 class Kept:
@@ -43,6 +52,7 @@ class Kept:
     compressed file, go to a temporary file."""
 
     def __init__(self, path: str | None, name: str) -> None:
+        process.notice()
         self._path, self._name = path and os.path.abspath(path), name
         self._file: BinaryIO | None = None
         self._spool: _Spool | None = None
@@ -54,8 +64,8 @@ class Kept:
     def _spooled(self, data: bytes) -> int:
         with _lock:
             if self._spool is None:
-                shared = _spools.get(os.getpid())
-                self._spool = _spools[os.getpid()] = shared if shared and shared.size < _SHARED_MAX else _Spool()
+                shared = _spools.get(process.generation)
+                self._spool = _spools[process.generation] = shared if shared and shared.size < _SHARED_MAX else _Spool()
             return self._spool.add(data)
 
     def add(self, data: bytes) -> Callable[[], bytes]:

@@ -6,15 +6,16 @@ So a function may be slow, fail or write to the store, and the replica still fol
 from __future__ import annotations
 
 import logging
+import queue
 import threading
 import time
 import weakref
 from collections.abc import Callable, Iterable
-from queue import SimpleQueue
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.hosts import process
 from kvql.replica import threads
 
 if TYPE_CHECKING:
@@ -60,7 +61,7 @@ class Listeners:
 
     def _start(self, *, is_forked: bool) -> None:
         self.lock = threading.RLock()
-        self._wake: SimpleQueue[None] = SimpleQueue()
+        self._wake: queue.SimpleQueue[None] = queue.SimpleQueue()
         self._wake.put(None)
         threads.start(self, self._run, "kvql on_change", is_forked=is_forked)
 
@@ -86,8 +87,9 @@ class Listeners:
             self._waiting = Change(revision, frozenset(), reloaded, restored)
 
     def _run(self) -> None:
+        wake = self._wake  # a greenlet that a forked child inherits must not take the changes of the new one
         while not self._is_stopped:
-            self._wake.get()
+            wake.get()
             with self.lock:
                 change, self._waiting = self._waiting, None
                 keys, self._keys = self._keys, set()
@@ -138,8 +140,9 @@ class Notices:
         return watch
 
     def _run(self, client: Client | None, watch: Events | None) -> None:
+        generation = process.generation  # a forked child inherits greenlets
         try:
-            while not self._is_stopped:
+            while not self._is_stopped and generation == process.generation:
                 try:
                     if client is None:
                         with self._pool.connection() as connection:

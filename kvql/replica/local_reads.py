@@ -19,6 +19,8 @@ from kvql import errors
 from kvql.client.doubts import emit
 from kvql.client.event_loop import Loop
 from kvql.errors import Error, ReplicaWarning
+from kvql.hosts import process
+from kvql.hosts.process import SAME
 from kvql.replica import threads
 from kvql.replica.copies import Copy, Full, Memory, ServerClock
 from kvql.replica.feed import Feed
@@ -75,6 +77,11 @@ class Replica:
         self._has_warned = False
         self._news: list[str] = []
         """Warnings for the next read."""
+        self._is_behind = False
+        """Whether no thread has followed the server for a while, so that the next read must wait for one attempt."""
+        self._poll_at_s: float | None = None
+        """In a process that may have no threads: the time from which a read asks the server again."""
+        self._poll_pause_s = 0.0
         self._is_started = False
         self._is_stopped = False
         self._prepare()
@@ -102,6 +109,8 @@ class Replica:
         """Return the pair with this key, or no pair."""
         if type(key) is not str or not key.isascii():
             key = str(from_python(key))  # as for a parameter
+        if not SAME[0]:
+            process.notice()
         calm_s = self._calm_s
         found = self._look_up(key)
         if monotonic() > calm_s or self._calm_s is not calm_s:
@@ -177,7 +186,7 @@ class Replica:
 
     def _update_calm(self) -> None:
         has_news = self._news or (self._outage is not None and not self._has_warned)
-        if has_news or self._is_stopped or self._failure is not None or not self._copy.complete:
+        if has_news or self._is_behind or self._is_stopped or self._failure is not None or not self._copy.complete:
             self._calm_s = -math.inf
         else:
             self._calm_s = self._fresh_s + min(self.options.max_stale_s, math.inf if self._has_warned else WARNS_S)
@@ -193,15 +202,51 @@ class Replica:
                 raise copy.copy(failure)
 
     def load(self) -> None:
-        """Start the thread and wait for the first answer of the server, unless there has been one."""
-        if self._fresh_s > -math.inf or self._is_stopped:
+        """Start the thread and wait for an answer of the server, unless the copy is being followed."""
+        process.notice()
+        has_answer = self._fresh_s > -math.inf
+        is_due = self._is_behind or (self._poll_at_s is not None and monotonic() > self._poll_at_s)
+        if self._is_stopped or (has_answer and not is_due):
             return
         with self.lock:
             if not self._is_started:
                 self._is_started = True
                 threads.start(self, self._run, f"kvql replica of {self._namespace}")
-        if not self._wait_for_server(insists=False):
+        is_answered = self._wait_for_server(insists=False) if process.may_have_threads() else self._poll()
+        self._is_behind = False
+        if not is_answered and not has_answer:
             raise copy.copy(self._outage or errors.error(errors.CONNECTION_LOST, "the server does not answer"))
+
+    def _poll(self) -> bool:
+        """Catch up with the server in the caller's thread. Return false if the attempt fails."""
+        with self.lock:
+            loop = Loop()
+            try:
+                loop(self._follow_once())
+                self._poll_pause_s = 0.0
+            except (Error, Full) as e:
+                self._poll_pause_s = self._failed(e, self._poll_pause_s)
+            finally:
+                loop.end()
+            self._poll_at_s = monotonic() + max(self._poll_pause_s, min(self.options.max_stale_s, WARNS_S) / 2)
+            return self._outage is None
+
+    async def _follow_once(self) -> None:
+        def apply(events: list[PairEvent], progress: pb.Progress) -> None:
+            self._apply(events, progress)
+            self._feed.hurry()
+
+        self._serving = self._asked = self._asked + 1
+        transport = await WireTransport.open(self._access, self._namespace)
+        try:
+            while self._answered < self._serving:
+                await self._feed.follow(transport, apply)
+        finally:
+            await transport.close()
+
+    def _fall_behind(self) -> None:
+        self._is_behind = True
+        self._calm_s = -math.inf
 
     def catch_up(self, before: int, committed: int, *, is_last: bool) -> None:
         """Wait until the copy has everything that a connection has just written or read.
@@ -209,6 +254,9 @@ class Replica:
         ``before`` is the copy's revision before that, and ``committed`` the revision of the connection's commit, or 0.
         ``is_last`` means that it has read nothing after this commit."""
         if not self._is_started or self._asks_server:
+            return
+        if not process.may_have_threads():
+            self._fall_behind()
             return
         # a revision that is not above ``before`` belongs to a restored store, which the thread has not noticed yet
         if is_last and committed > before:
@@ -254,6 +302,7 @@ class Replica:
     # ── the thread ────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _run(self) -> None:
+        self._poll_at_s = None
         loop = Loop()
         try:
             with contextlib.suppress(asyncio.CancelledError):
@@ -323,6 +372,7 @@ class Replica:
         with self.lock:
             self._outage = error.with_traceback(None)
             self._tried = self._serving
+            self._is_behind = False
             self._update_calm()
             self._changed.notify_all()
 
@@ -364,6 +414,7 @@ class Replica:
     def _note_answer(self, fresh_s: float) -> None:
         self._fresh_s = max(self._fresh_s, fresh_s)
         self._answered = self._serving
+        self._is_behind = False
         self._outage = None
         if monotonic() - fresh_s < WARNS_S:
             self._has_warned = False
@@ -403,8 +454,14 @@ class Replica:
         """Go on from the parent's position, with a connection of this process."""
         inherited = self._feed
         forks.keep((inherited, self._task, self._wake))
+        is_torn = threads.was_held(self.lock)
+        if is_torn:
+            self._copy = Copy(pair_of, Memory(self.options.max_bytes))
+            self._fresh_s = -math.inf
+        if self._poll_at_s is not None or not process.was_announced:
+            self._fall_behind()  # the copy may be days old
         self._prepare()
-        self._feed.position = inherited.position
+        self._feed.position = None if is_torn else inherited.position
         self._feed.has_gone_back = inherited.has_gone_back
         self._has_warned = False
         self._update_calm()
@@ -414,5 +471,6 @@ class Replica:
     def stop(self) -> None:
         was_stopped, self._is_stopped = self._is_stopped, True
         self._calm_s = -math.inf
+        process.notice()
         if not was_stopped and (task := self._task) is not None:
             self._call_soon(task.cancel)

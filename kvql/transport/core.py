@@ -26,14 +26,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.grpc_threads import experiments
+from kvql.hosts import greenlets, process
 
 if TYPE_CHECKING:
     import grpc as grpc
 
 _SETTINGS: Final = {"GRPC_ENABLE_FORK_SUPPORT": "0", "GRPC_EXPERIMENTS": os.getenv("GRPC_EXPERIMENTS", experiments())}
 _lock = threading.Lock()
-_forks = 0
-"""Number of forks between this process and the one that imported this module."""
 _inherited = False
 """Whether ``grpc`` was loaded by the parent process and cannot be used in this one."""
 _used = False
@@ -47,6 +46,8 @@ def ready() -> Iterator[None]:
     In a forked child the first call takes 0.1 s. Fails with 08001 if gRPC cannot be loaded again.
     """
     global _inherited, _used
+    process.notice()
+    _refuse_eventlet()
     with _lock:
         if _inherited:
             try:
@@ -58,14 +59,27 @@ def ready() -> Iterator[None]:
                     hint="start the process with multiprocessing.get_context('spawn'), or connect only after the fork",
                 ) from e
             _inherited = _used = False
+        if greenlets.is_patched():
+            globals()["grpc"]._cython.cygrpc.threading = greenlets.ThreadingForGrpc()
         with nullcontext() if _used else _settings():
             yield
         _used = True
 
 
+def _refuse_eventlet() -> None:
+    patcher = sys.modules.get("eventlet.patcher")
+    if patcher is not None and patcher.is_monkey_patched("thread"):
+        raise errors.error(
+            errors.NOT_SUPPORTED,
+            "cannot connect to a server under eventlet, because gRPC would stop the process",
+            hint="use gevent or threads, or a driver for the server's PostgreSQL or Redis port",
+        )
+
+
 def _after_fork() -> None:
-    global _lock, _forks, _inherited
-    _lock, _forks, _inherited = threading.Lock(), _forks + 1, True
+    global _lock, _inherited
+    _lock = threading.Lock()
+    _inherited = True
 
 
 def _first_instance() -> ModuleType:
@@ -176,7 +190,7 @@ def _copied(path: str) -> Iterator[str]:
                 memory.write(library.read())
                 memory.flush()
                 # the path must be new, because the system does not load the same path twice, not even after a fork
-                yield f"/proc/self/fd/{'./' * _forks}{memory.fileno()}"
+                yield f"/proc/self/fd/{'./' * process.generation}{memory.fileno()}"
         else:
             import tempfile  # imported only when a copy is made, because importing ``tempfile`` is slow
 
@@ -187,5 +201,4 @@ def _copied(path: str) -> Iterator[str]:
 
 
 globals()["grpc"] = _first_instance()
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork)
+process.in_child(_after_fork)

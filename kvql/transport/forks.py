@@ -9,14 +9,14 @@ from __future__ import annotations
 
 import atexit
 import gc
-import os
 import sys
 from types import GeneratorType
 from typing import Final, Protocol
-from weakref import WeakSet
+from weakref import WeakKeyDictionary
 
 from kvql import errors, imports
 from kvql.errors import Error
+from kvql.hosts import process
 
 
 class Inherited(Protocol):
@@ -29,8 +29,18 @@ class Inherited(Protocol):
         """
 
 
-OPEN: Final[WeakSet[Inherited]] = WeakSet()
-"""All open connections and their parts. A forked child must not free them. Add each one when it is opened."""
+_open: Final[WeakKeyDictionary[Inherited, bool]] = WeakKeyDictionary()
+"""All open connections and their parts, each with the argument ``in_memory`` of ``add``."""
+
+
+def add(opened: Inherited, *, in_memory: bool = False) -> None:
+    """Protect a new connection, or a part of one, in forked children.
+
+    A store ``in_memory`` shares nothing. After a fork without hooks, the child goes on with its copy, because
+    applications under uWSGI rely on that.
+    """
+    process.notice()
+    _open[opened] = in_memory
 
 
 def closed(*, forked: bool) -> Error:
@@ -56,23 +66,24 @@ def keep(thing: object) -> None:
 
 
 def _before_fork() -> None:
-    if OPEN:
+    if _open:
         import ctypes  # noqa: F401 - in the child, the import could wait for a thread that no longer exists
 
 
 def _after_fork() -> None:
-    inherited = list(OPEN)
-    OPEN.clear()
-    for each in inherited:
-        keep(each)
-        each.after_fork()
+    for each, in_memory in list(_open.items()):
+        if process.was_announced or not in_memory:
+            del _open[each]
+            keep(each)
+            each.after_fork()
 
 
 @atexit.register
 def _before_exit() -> None:
     """Load the code for all statements if a finalizer of the program may still use an open connection, as a ``__del__``
     can. Python cannot import any more when it calls these."""
-    if all(getattr(each, "closed", True) for each in list(OPEN)):
+    process.notice()
+    if all(getattr(each, "closed", True) for each in list(_open)):
         return
     for kind in set(map(type, gc.get_objects())):
         package = str(kind.__module__).partition(".")[0]
@@ -81,5 +92,5 @@ def _before_exit() -> None:
             return
 
 
-if hasattr(os, "register_at_fork"):  # Windows cannot fork processes, so Python lacks this function there
-    os.register_at_fork(before=_before_fork, after_in_child=_after_fork)
+process.around_fork(_before_fork, lambda: None)
+process.in_child(_after_fork)

@@ -5,7 +5,6 @@ This module imports the server's package only when a store is opened. So the cli
 
 from __future__ import annotations
 
-import os
 import sys
 import threading
 import time
@@ -18,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, cast
 
 from kvql import __version__, errors
 from kvql.errors import Error
+from kvql.hosts import process
 from kvql.imports import fit_address_space
 from kvql.origin import Claims
 from kvql.result import Result
@@ -109,12 +109,12 @@ class LocalTransport:
         """In an event loop: the requests of each lane that wait for another program."""
         self._open: set[LocalExchange | LocalWatched] = set()
         self._closed = False
-        self._process = os.getpid()
+        self._generation = process.current()
         self.forked = False
         self.namespace = NAMESPACE if namespace is None else namespace
         self.user = getuser()
         self.direct: Callable[[pb.Request], Result] | None = self._direct
-        forks.OPEN.add(self)
+        forks.add(self, in_memory=store.reopen is None and self.foreign is None)
 
     @classmethod
     def open(
@@ -177,6 +177,7 @@ class LocalTransport:
         return getattr(self._lanes.get(lane), "progress", (0, 0, 0))
 
     def finish_load(self) -> None:
+        process.notice()
         if not self._closed and (finish := getattr(self._store, "finish_load", None)) is not None:
             finish()
 
@@ -192,6 +193,7 @@ class LocalTransport:
         return LocalTransport(self._store, self.namespace, owner=False)
 
     def _direct(self, request: pb.Request) -> Result:
+        process.notice()
         if self._session is None:
             if self.forked:
                 raise forks.closed(forked=True)
@@ -202,6 +204,8 @@ class LocalTransport:
         self, lane: int, namespace: str, template: Template, values: list[Any], shield: Any, claims: Claims
     ) -> Result | None:
         """Execute a statement by the function that the store has prepared for it, or return None."""
+        if not process.SAME[0]:
+            process.notice()
         if self._closed or self._stopped or (self._deferred and self._deferred.get(lane)):
             return None
         return (self._lanes.get(lane) or self._of_lane(lane)).repeat(namespace, template, values, shield, claims)
@@ -255,6 +259,7 @@ class LocalTransport:
         return results if isinstance(results, float) else results[-1]
 
     def on_commit(self, lane: int, function: OnCommit | None) -> None:
+        process.notice()
         self._of_lane(lane).on_commit = function
 
     def _of_lane(self, lane: int) -> LocalSession:
@@ -267,6 +272,7 @@ class LocalTransport:
         self._stopped.discard(lane)
 
     def end_lane(self, lane: int) -> None:
+        process.notice()
         if self._closed:  # perhaps in a forked child, which must not end the parent's transaction
             return
         self._stopped.discard(lane)
@@ -277,6 +283,7 @@ class LocalTransport:
             session.close()
 
     def cancel(self) -> None:
+        process.notice()
         for session in list(self._lanes.values()):
             session.cancel()
         for exchange in list(self._open):
@@ -292,6 +299,7 @@ class LocalTransport:
         self._end()
 
     def _end(self) -> None:
+        process.notice()
         if self._closed:
             return
         self._closed = True
@@ -310,7 +318,7 @@ class LocalTransport:
             forks.keep(vars(self).copy())
             self._store, self._owner, self._session, self._lanes = _Reopened(reopen), True, None, {}
             self._deferred = None if self._deferred is None else {}
-            forks.OPEN.add(self)
+            forks.add(self)
             return
         self.forked = self._closed = True
         self._session = None
@@ -319,7 +327,7 @@ class LocalTransport:
             exchange.after_fork()
 
     def dropped(self) -> None:
-        if self._closed or self._process != os.getpid():
+        if self._closed or self._generation != process.current():
             return
         warn_unclosed("a store in process", self)
         if not sys.is_finalizing():

@@ -19,6 +19,7 @@ from kvql import errors
 from kvql.compiler.single_keys import GET, SingleKeyStatement
 from kvql.errors import Error
 from kvql.full_names import TEMPORARY, schema_of
+from kvql.hosts import process
 from kvql.origin import Claims
 from kvql.result import Result
 from kvql.transport import FRESH_S, OnCommit, core, forks, repeats, warn_unclosed
@@ -69,7 +70,10 @@ class WireTransport:
         self._lock = asyncio.Lock()
         self._loop = asyncio.get_running_loop()
         self.closed = False
+        self._generation = process.current()
         self.forked = False
+        self.is_replaceable = False
+        """Whether this is a forked child, which loses nothing but a transaction if it goes on with a ``sibling``."""
         self._answered = False
         self._token_wanted = False
         """Whether the server waits for a new access token, even if there is nothing else to send."""
@@ -82,7 +86,7 @@ class WireTransport:
         self._dropped = False
         """Whether the connection was garbage collected without being closed."""
         self.submit_single_key = self._submit_single_key
-        forks.OPEN.add(self)
+        forks.add(self)
 
     @classmethod
     async def open(cls, access: Access, namespace: str = "") -> WireTransport:
@@ -141,6 +145,7 @@ class WireTransport:
         return queued
 
     def _check_usable(self) -> None:
+        process.notice()
         if self.closed:
             raise forks.closed(forked=self.forked)
         if asyncio.get_running_loop() is not self._loop:  # nothing would wake a task of that other loop
@@ -175,10 +180,14 @@ class WireTransport:
         self._wanted.set()
 
     def end_lane(self, lane: int) -> None:
+        process.notice()
         if not self.closed:
             self._conversation.end_lane(lane)
 
     def cancel(self) -> None:
+        process.notice()
+        if self.forked:
+            return
         try:
             self._loop.call_soon_threadsafe(self._cancel_now)
         except RuntimeError:
@@ -198,6 +207,7 @@ class WireTransport:
         self._streams.discard(stream)
 
     async def close(self) -> None:
+        process.notice()
         if self.closed:
             return
         self._check_usable()
@@ -214,6 +224,7 @@ class WireTransport:
             await self._channel.drop()
 
     def after_fork(self) -> None:
+        self.is_replaceable = not (self.closed or self._streams or self._has_temporary)
         self.forked = self.closed = True
         for stream in self._streams:
             forks.keep(stream)
@@ -232,7 +243,7 @@ class WireTransport:
                 await stream.ended()
 
     def dropped(self) -> None:
-        if self.closed:
+        if self.closed or self._generation != process.current():
             return
         warn_unclosed(self.address, self)
         self._dropped = True

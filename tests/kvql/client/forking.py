@@ -77,11 +77,15 @@ def main(url: str, ca: str, forks: int) -> None:
     def child(number: int) -> None:
         if sys.platform == "linux":
             assert len(os.listdir("/proc/self/task")) == 1, "gRPC has started threads for the parent's connections"
-        try:
-            connection.execute("UPSERT parent 'from a child'")
-            raise AssertionError("the parent's connection was used")
-        except kvql.InterfaceError as e:
-            assert e.hint == "connect in each process"
+        for busy in [watching, connection] if number % 2 else [watching]:
+            try:
+                busy.execute("UPSERT parent 'from a child'")
+                raise AssertionError("the parent's connection was used")
+            except kvql.InterfaceError as e:
+                assert e.hint == "connect in each process"
+        if not number % 2:
+            assert connection.get("parent") == number
+            connection.close()
         watch.close()
         with connect() as own:
             own.execute("PUT ? 1", [f"child{number}"])

@@ -16,6 +16,7 @@ from collections.abc import Callable
 from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple, TypeAlias
 
+from kvql.hosts import process
 from kvql_server.engines import base
 from kvql_server.engines.disk.files import File
 from kvql_server.engines.disk.record import RECORD_EXTRA_BYTES, RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, previous_crc
@@ -335,6 +336,7 @@ class Log:
         self._thread.start()
 
     def _run(self) -> None:
+        generation = process.generation  # under gevent this is a greenlet, which a forked child inherits
         timeout = None if self.mode == "always" else INTERVAL_S
         while True:
             go_on = True
@@ -342,7 +344,7 @@ class Log:
                 go_on = self._wake.get(timeout=timeout)
                 while go_on and not self._wake.empty():
                     go_on = self._wake.get()
-            if not go_on:
+            if not go_on or generation != process.generation:
                 return
             if not self._queue and not self._waiters and not self._unsynced:
                 continue

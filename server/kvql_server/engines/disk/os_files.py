@@ -15,6 +15,7 @@ from contextlib import closing, suppress
 from typing import Any, Final, NamedTuple, TypeVar
 from weakref import WeakSet
 
+from kvql.hosts import process
 from kvql_server.engines import base
 from kvql_server.engines.disk.files import MeasuredFiles, Space, SparingFiles
 from kvql_server.engines.store_lock import Lock
@@ -246,8 +247,7 @@ def _after_fork() -> None:
         lock.after_fork()
 
 
-if hasattr(os, "register_at_fork"):  # Windows cannot fork
-    os.register_at_fork(after_in_child=_after_fork)
+process.in_child(_after_fork)
 
 
 class Holder(NamedTuple):

@@ -5,7 +5,6 @@ This module does not import numpy. Without it, no table has columns.
 
 from __future__ import annotations
 
-import os
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -14,6 +13,7 @@ from importlib import import_module
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
+from kvql.hosts import process
 from kvql_server.engines import garbage
 from kvql_server.engines.errors import NotLoaded
 from kvql_server.engines.hashtable.table import Table
@@ -63,8 +63,7 @@ def _after_fork() -> None:
     _Import.has_begun = _Import.has_ended
 
 
-if hasattr(os, "register_at_fork"):  # Windows has no fork
-    os.register_at_fork(after_in_child=_after_fork)
+process.in_child(_after_fork)
 
 
 def import_in_thread(*others: str) -> None:

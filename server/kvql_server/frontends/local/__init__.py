@@ -21,6 +21,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvql import errors
+from kvql.hosts import process
 from kvql_server.engines import base, opening
 from kvql_server.engines.management import ManagedEngine, Sharing
 from kvql_server.frontends.local.shared import Shared, settings
@@ -55,13 +56,13 @@ def _forget_after_fork() -> None:
     _open_lock, _syncs_late = threading.Lock(), False
 
 
-if hasattr(os, "register_at_fork"):  # this function does not exist on Windows, which has no fork
-    os.register_at_fork(after_in_child=_forget_after_fork)
+process.in_child(_forget_after_fork)
 
 
 @atexit.register
 def _flush_at_exit() -> None:
     """Write the last commits of stores that sync late and were not closed."""
+    process.notice()
     if not _syncs_late:
         return
     with _open_lock:  # a thread may be closing a store that the program has dropped
@@ -91,6 +92,7 @@ def open_folder(
     such as ``redis://localhost`` opens a foreign store. A folder that cannot be written is always ``read_only``.
     ``timeout`` is the number of seconds to wait for another program that is opening or closing the folder.
     ``limits`` apply to the sessions of the returned store; ``memory_bytes`` only if the folder is not open yet."""
+    process.notice()
     clock, (own, memory) = SystemClock(), settings(limits or {})
     given = own if limits else None
     if target == MEMORY:
@@ -143,7 +145,7 @@ def _watch_layers(shared: Shared, sharing: Sharing) -> None:
         with suppress(ImportError):  # Python is exiting
             from kvql_server.frontends.local import idle
 
-            idle.start(store)
+            process.start_thread(partial(idle.start, store))
 
     sharing.on_large_layers = start
     sharing.report_layers()

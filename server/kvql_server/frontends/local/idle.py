@@ -31,7 +31,7 @@ def _run(store: weakref.ref[Shared]) -> None:
 
 def _look(shared: Shared | None) -> bool:
     """Return whether the store is still open."""
-    if shared is None or not shared.users:
+    if shared is None or not shared.users or shared.is_inherited:  # a forked child inherits greenlets
         return False
     assert shared.sharing is not None
     with suppress(OSError, base.EngineError, errors.Error):  # the next statement reports these

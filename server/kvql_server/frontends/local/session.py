@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.commands import COMMANDS
+from kvql.hosts import process
 from kvql.imports import load_all
 from kvql.origin import Claims
 from kvql.repeating import IS_REPEAT, TAKES_TURN
@@ -529,6 +530,7 @@ class LocalSession:
                 yield with_plain_intervals(page)
             raise errors.InterfaceError("the query began before this process was forked", sqlstate="08003")
         finally:
+            process.notice()
             if not self._shared.is_inherited:
                 with self._shared.lock:
                     pages.close()

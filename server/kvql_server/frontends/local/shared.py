@@ -71,8 +71,10 @@ class StoreLock:
     def rest(self, seconds: float) -> None:
         """Let other threads use the store for this time."""
         self.release()
-        time.sleep(seconds)
-        self.take()
+        try:
+            time.sleep(seconds)
+        finally:  # ``gevent.Timeout`` is raised in a sleep
+            self.take()
 
     def __enter__(self) -> None:
         self.take()

@@ -8,8 +8,8 @@ A *firm* turn has no such limit, and also keeps the lock WRITE. The caller of ea
 from __future__ import annotations
 
 import os
+import threading
 from collections.abc import Callable
-from threading import get_ident
 from time import monotonic, monotonic_ns
 from typing import TYPE_CHECKING, Final
 
@@ -72,7 +72,7 @@ class WriteTurn:
         if self.is_overdue(work):
             return True
         now = monotonic_ns()
-        if holder and blocks_thread and words[LAST] == self._process ^ get_ident():
+        if holder and blocks_thread and words[LAST] == self._process ^ threading.get_ident():
             return True  # the holder cannot go on while its thread waits
         if holder and now < words[HELD_UNTIL] <= now + IDLE_NS and not self._has_ended(holder):
             return False
@@ -116,7 +116,7 @@ class WriteTurn:
         words = self._words
         if lane is not None and self._sharing is not None and not self._sharing.show_presence():
             self._program &= ~HAS_LOCK
-        writer = self._process ^ get_ident()
+        writer = self._process ^ threading.get_ident()
         follows_other = words[LAST] != writer and not words[HOLDER]
         words[LAST] = writer
         if words[NEXT] and not self._has_earlier(work):

@@ -8,7 +8,6 @@ of the text; ``(?-s)`` and ``(?m)`` change that.
 
 from __future__ import annotations
 
-import os
 import re
 import time
 from collections.abc import Callable, Iterator
@@ -18,6 +17,7 @@ from weakref import WeakSet
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.hosts import process
 from kvql_server.model import rules
 
 _MEMORY_MAX: Final = 1024 * 1024
@@ -119,8 +119,7 @@ def _after_fork() -> None:
         regex.renew()
 
 
-if hasattr(os, "register_at_fork"):  # Windows has no fork
-    os.register_at_fork(after_in_child=_after_fork)
+process.in_child(_after_fork)
 
 
 def check_compilable(pattern: str) -> None:
