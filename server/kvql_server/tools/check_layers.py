@@ -65,6 +65,8 @@ class LayersCheck:
             self._layer(layer, has_history=found.history is None)
         if stack is not None and not self.findings:
             self._totals(stack)
+        for layer in layers:
+            layer.close()  # a checked copy is renamed, which Windows refuses while one of its files is open
 
     def _stack(self, layers: list[Layer]) -> Stack | None:
         try:

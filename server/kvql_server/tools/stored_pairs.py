@@ -41,4 +41,9 @@ def broken_rows(files: Reader, folder: str, found: Manifest, *, only_expressions
         return chain.from_iterable(store.tables[storage].pages()) if storage in store.tables else ()
 
     sizes = {storage: table.live for storage, table in store.tables.items()}
-    return RowsCheck(pairs, sizes, time.time_ns() // 1000).broken(only_expressions=only_expressions)
+    try:
+        yield from RowsCheck(pairs, sizes, time.time_ns() // 1000).broken(only_expressions=only_expressions)
+    finally:
+        # a checked copy is renamed, which Windows refuses while one of its files is open
+        for layer in () if store.resident is None else store.resident.stack.layers:
+            layer.close()

@@ -78,6 +78,35 @@ def test_readers_on_nfs(nfs, state, tmp_path):
             assert reader.get("a") == 1
 
 
+@pytest.mark.long
+@pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
+def test_no_file_is_open_in_a_folder_that_is_renamed(tmp_path, monkeypatch):
+    """Windows refuses such a rename, but Wine does not."""
+    found = []
+
+    def rename(path, new_path):
+        if os.path.isdir(path):
+            files = [link.resolve() for link in Path("/proc/self/fd").iterdir()]
+            found.append([file.name for file in files if file.parent == Path(path)])
+        os.rename(path, new_path)
+
+    with kvql.connect(tmp_path / "new", autocommit=True) as con:
+        con.execute("CREATE TABLE t (id int PRIMARY KEY, n int UNIQUE CHECK (n > 0))")
+        con.execute("INSERT INTO t VALUES (1, 1)")
+        earlier = con.last_revision
+        con.execute("UPDATE t SET n = 2")
+        con.execute("VACUUM")
+        con.execute("SHOW HISTORY").fetchall()
+    rename(tmp_path / "new", tmp_path / "shop")
+    monkeypatch.setattr(posix, "rename", rename)
+    url = f"file://{tmp_path}/far"
+    tool("backup", tmp_path / "shop", tmp_path / "copy")
+    tool("backup", tmp_path / "shop", url)
+    tool("restore", url, tmp_path / "newest")
+    tool("restore", url, tmp_path / "earlier", "--as-of", earlier)
+    assert found == [[]] * 5
+
+
 def test_a_read_only_mount_of_nfs(nfs, tmp_path, monkeypatch):
     def refuse(path, writable):
         raise OSError(errno.EROFS, os.strerror(errno.EROFS))
