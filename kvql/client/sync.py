@@ -39,17 +39,20 @@ class Client(BaseClient):
 
     def __init__(self, transport: Transport, drive: Drive) -> None:
         super().__init__(transport, Lane(1, transport.namespace), Texts())
-        self._is_ended = False
-        self._use(transport, drive)
-
-    def _use(self, transport: Transport, drive: Drive) -> None:
-        self._transport = transport
         self._drive = drive
         self._loop = None if drive is step else cast("Loop", drive)
         self._direct = transport.direct
         self.shield = self._loop.shield if self._loop else Shield(transport.cancel)
         """Delays exceptions of signal handlers while the client works."""
         self._shield = self.shield
+        self._generation = process.current()
+        self._is_ended = False
+
+    def _replace(self, transport: Transport, loop: Loop) -> None:
+        """Go on with a new connection to the server."""
+        self._transport = transport
+        self._drive = self._loop = loop
+        self.shield = self._shield = loop.shield
         self._generation = process.current()
 
     @classmethod
@@ -98,7 +101,7 @@ class Client(BaseClient):
         if self._transport.closed:
             if not self._may_connect_again:
                 raise forks.closed(forked=self._transport.forked)
-            _connected(self._transport.sibling, self._use)
+            _connected(self._transport.sibling, self._replace)
 
     def sibling(self) -> Client:
         """Open a second connection to the same store, with the same user and namespace, for use in another thread."""

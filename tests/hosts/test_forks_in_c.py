@@ -39,7 +39,7 @@ def hold(*locks):
         for lock in locks:
             lock.acquire()
         taken.set()
-        time.sleep(3600)
+        threading.Event().wait()
     taken = threading.Event()
     threading.Thread(target=run, daemon=True).start()
     taken.wait()
