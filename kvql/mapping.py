@@ -240,10 +240,18 @@ class Store(MutableMapping[str, Any]):
         return _Transaction(self, read_only, retries)
 
     def _rows(self, statement: str, parameters: Sequence[Any] = (), *, writes: bool = True) -> list[Row]:
-        with self._connection(writes=writes) as connection:
-            cursor = connection.execute(statement, parameters)
-            cursor.row_factory = None  # the program may have set one on the connection that it has borrowed
-            return [] if cursor.columns is None else cursor.fetchall()
+        blocks = self._held.blocks
+        if writes or blocks or self._replica is not None or self._local is not threading.local:
+            with self._connection(writes=writes) as connection:
+                return _fetch(connection, statement, parameters)
+        # a lone read starts no task and commits nothing, so it needs little of ``_borrow``
+        block = Block()
+        with self._pool._lend(None, None) as connection:
+            blocks[block] = connection  # a finalizer that uses the store must not wait for this connection
+            try:
+                return _fetch(connection, statement, parameters)
+            finally:
+                del blocks[block]
 
     # ── one pair ──────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -545,6 +553,12 @@ class _Transaction(Attempts[Connection]):
             raise
         self._lent.close()
         return repeats
+
+
+def _fetch(connection: Connection, statement: str, parameters: Sequence[Any]) -> list[Row]:
+    cursor = connection.execute(statement, parameters)
+    cursor.row_factory = None  # the program may have set one on the connection that it has borrowed
+    return [] if cursor.columns is None else cursor.fetchall()
 
 
 def _checked(key: object) -> str:
