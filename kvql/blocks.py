@@ -22,6 +22,10 @@ _JOINED: Final = (
     "this task has joined the open transaction of another task, and its writes are lost if that one rolls back\n"
     "HINT: do not await inside store.transaction(), or use kvql.aio"
 )
+OUTLIVED: Final = (
+    "this block was not atomic: it was part of the transaction of another task, which has ended before it\n"
+    "HINT: await the task inside that transaction, or start it afterwards"
+)
 _ENTERED: Final[ContextVar[tuple[Block, ...]]] = ContextVar("kvql_blocks", default=())
 """The blocks that cover the running task, and some that have ended."""
 
@@ -72,16 +76,14 @@ class Held:
             others = [block for block, held in self.blocks.items() if held is connection and block not in own]
             is_foreign = not own or any(block.is_transaction for block in others)
             if is_foreign and connection.transaction_state != "none":
-                from kvql.client.doubts import emit
-
-                emit(errors.TransactionWarning(_JOINED))
+                warn(_JOINED)
         return connection
 
     def _to_join(self, pool: ConnectionPool) -> Connection | None:
         is_remote = pool._parsed.remote
         for block, connection in self.blocks.items():
-            if not block.is_in_loop and _is_in_loop():
-                return connection  # the block runs the loop, perhaps with an older context, as ``asyncio.Runner`` does
+            if not block.is_in_loop:
+                return connection  # the block runs this code with an older context, as ``asyncio.Runner`` does
             if block.read_only or connection.transaction_state == "none":
                 continue
             # a server cannot see that two connections belong to one thread
@@ -93,6 +95,7 @@ class Held:
 
     def forget(self, connection: Connection) -> None:
         for block in [block for block, held in self.blocks.items() if held is connection]:
+            block.is_open = False
             del self.blocks[block]
 
     def has_written(self, connection: Connection) -> bool:
@@ -106,6 +109,12 @@ class Held:
                 "could not obtain the lock for writing: another task of this thread holds it",
                 hint="do not await while a transaction has an explicit lock, or use kvql.aio",
             )
+
+
+def warn(message: str) -> None:
+    from kvql.client.doubts import emit
+
+    emit(errors.TransactionWarning(message))
 
 
 def _has_lock(connection: Connection) -> bool:

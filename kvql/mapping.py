@@ -22,7 +22,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvql import ast, errors
-from kvql.blocks import Block, Held, TransactionBlock
+from kvql.blocks import OUTLIVED, Block, Held, TransactionBlock, warn
 from kvql.client.opening import access_of
 from kvql.dbapi import Attempts, Connection, Row
 from kvql.hosts import greenlets
@@ -525,9 +525,11 @@ class _Transaction(Attempts[Connection]):
         # no reference to ``self``: if a signal keeps ``__exit__`` from running, freeing this object ends the loan
         self._lent = lent = ExitStack()
         self._held = store._held
+        self._blocks = blocks = list[Block]()
 
         def begin(statement: ast.Begin) -> tuple[Connection, ast.Name | None]:
             block = TransactionBlock(read_only=read_only)
+            blocks.append(block)
             return lent.enter_context(store._connection(block, writes=not read_only))._begin(statement)
 
         super().__init__(begin, retries=retries, read_only=read_only)
@@ -536,6 +538,12 @@ class _Transaction(Attempts[Connection]):
         if self._held.has_written(connection):
             self._held.refuse_to_wait(connection)  # after this error, the pool rolls back
         super()._commit(connection)
+
+    def _end_savepoint(self, connection: Connection, savepoint: ast.Name, well: bool) -> None:
+        if self._blocks[-1].is_open:
+            super()._end_savepoint(connection, savepoint, well)
+        else:  # the pool may have lent the connection again
+            warn(OUTLIVED)
 
     def __enter__(self) -> Connection:
         try:

@@ -6,6 +6,7 @@ import asyncio
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
+from contextvars import Context
 
 import pytest
 from kvql_server.frontends.local import write_turn
@@ -110,6 +111,30 @@ async def test_a_write_inside_the_savepoint_of_another_task_warns(store):
         async with other_task(store):
             with pytest.warns(TransactionWarning, match="another task"):
                 store["a"] = 1
+
+
+async def test_a_block_that_outlives_its_transaction_warns_and_leaves_the_next_one_alone(store):
+    async def late():
+        with store.transaction():
+            store["lost"] = 1
+            await asyncio.sleep(0)
+
+    with suppress(ZeroDivisionError), store.transaction():
+        task = asyncio.create_task(late())
+        await asyncio.sleep(0)
+        raise ZeroDivisionError
+    with store.transaction(), pytest.warns(TransactionWarning, match="not atomic"):
+        store["next"] = 1
+        await task
+    assert store == {"next": 1}
+
+
+def test_a_block_outside_a_loop_covers_other_contexts(store):
+    with suppress(ZeroDivisionError), store.transaction():
+        with pytest.warns(TransactionWarning, match="another task"):
+            Context().run(store.set, "a", 1)
+        raise ZeroDivisionError
+    assert not store
 
 
 def test_a_block_covers_the_loop_that_it_runs(store):
