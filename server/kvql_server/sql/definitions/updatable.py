@@ -29,7 +29,8 @@ class Passage(NamedTuple):
     """The query with an item for each column of the view. The source has the alias ``TARGET``."""
     columns: Mapping[str, str]
     """The columns of the view that are columns of the source, with their names there."""
-    doubts: tuple[str, ...]
+    dialect: Dialect
+    doubts: tuple[str, ...] = ()
 
 
 @lru_cache(maxsize=256)
@@ -66,15 +67,15 @@ def source_of(view: View) -> str:
     return view.reads[(view.names or view.reads).index(source.namespace.text)]
 
 
-def passage(name: str, record: Namespace, tables: Mapping[str, Namespace], dialect: Dialect) -> Passage:
-    """Return the passage through a view that has no ``obstacle``, for a statement with these rules. ``tables`` has the
-    records of those that it reads."""
+def passage(name: str, record: Namespace, tables: Mapping[str, Namespace]) -> Passage:
+    """Return the passage through a view that has no ``obstacle``. ``tables`` has the records of those that it reads."""
     assert record.view is not None
+    dialect = dialect_of_view(record.view)
     printer = Printer(name, record, dialect, spelling=QUALIFIED)
     text = printer.view(tables, has_names=True, alias=TARGET)
     source = source_of(record.view)
     if printer.doubts:
-        return Passage(source, ast.Select(()), {}, tuple(printer.doubts))
+        return Passage(source, ast.Select(()), {}, dialect, tuple(printer.doubts))
     select = parsed(text, dialect)
     declared = {field.name for field in tables[source].fields}
     columns = {}
@@ -82,7 +83,7 @@ def passage(name: str, record: Namespace, tables: Mapping[str, Namespace], diale
         match item.expression:
             case ast.Column((qualifier, column)) if qualifier == TARGET and exact(column) in declared:
                 columns[field.name] = exact(column)
-    return Passage(source, select, columns, ())
+    return Passage(source, select, columns, dialect)
 
 
 @lru_cache(maxsize=256)
@@ -102,5 +103,5 @@ def writable_columns(name: str, find: Callable[[str], Namespace | None]) -> set[
     if obstacle(record.view) or (below := writable_columns(source_of(record.view), find)) is None:
         return None
     tables = {one: found for one in record.view.reads if (found := find(one)) is not None}
-    columns = passage(name, record, tables, dialect_of_view(record.view)).columns
+    columns = passage(name, record, tables).columns
     return {own for own, column in columns.items() if column in below}

@@ -31,11 +31,20 @@ from kvql.values.sql_types import SQL_TYPES, SqlType, named, spelling
 from kvql_server.catalog.records import Field
 from kvql_server.request.context import Call
 from kvql_server.sql.costing import count_steps
-from kvql_server.sql.expressions import calls, conditions, own_order, quantifiers, result_types, traps, values
+from kvql_server.sql.expressions import (
+    calls,
+    conditions,
+    own_order,
+    quantifiers,
+    result_types,
+    traps,
+    values,
+    view_parts,
+)
 from kvql_server.sql.expressions.constants import Constants, Known
 from kvql_server.sql.expressions.decoding import nodes_of
 from kvql_server.sql.expressions.fields import MISSING, Decoder, FieldPath, present
-from kvql_server.sql.expressions.items import AS_WRITTEN, CALLS_MAX, DISTINCT, FILTER, Item, malformed
+from kvql_server.sql.expressions.items import AS_WRITTEN, CALLS_MAX, DISTINCT, FILTER, VIEW_RULES, Item, malformed
 from kvql_server.sql.expressions.library import functions, glue, operators
 from kvql_server.sql.expressions.library.environment import OWN, Rules, rules_of
 from kvql_server.sql.expressions.library.operand_types import (
@@ -294,7 +303,7 @@ class Builder(CodeWriter):
             self.step, self.steps = node.at, self.steps + 1
             self.is_negated, self.is_new_value = node.is_negated, node in self._new_values
             try:
-                item = self.applied(node, children)
+                item = self._of_view(node, children) if node.view_rules else self.applied(node, children)
             except Error as e:
                 raise blamed(e, node) from None
             if keys is not None and node.plain is keys:
@@ -310,6 +319,11 @@ class Builder(CodeWriter):
             raise malformed("* is not a value")
         self.settle(item)
         return item
+
+    def _of_view(self, node: Node, children: list[Item]) -> Item:
+        self.is_new_value = False
+        with view_parts.inside(self, node.view_rules):
+            return self.applied(node, children)
 
     def _may_be_text(self, items: Sequence[Item]) -> None:
         for item in items:
@@ -379,6 +393,8 @@ class Builder(CodeWriter):
             if op in _BESIDE_TEXT:
                 self._may_be_text(children[1:])
             return self._by_rules(step, node.name, children, partial(self._operator, node))
+        if step.flags & VIEW_RULES:
+            return view_parts.result(self, step, children)
         if node.value is not None:
             return own_order.applied(self, node.value, children[0])
         if any(child.label for child in children):

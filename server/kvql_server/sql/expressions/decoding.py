@@ -12,7 +12,7 @@ from typing import Final
 
 from kvql.codec import decode_values
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.sql.expressions.items import FILTER, HAS_ELSE, HAS_ESCAPE, HAS_OPERAND, OR_FIELD, malformed
+from kvql_server.sql.expressions.items import FILTER, HAS_ELSE, HAS_ESCAPE, HAS_OPERAND, OR_FIELD, VIEW_RULES, malformed
 from kvql_server.sql.expressions.trees import NAMED, NO_OPERANDS, Node, blamed
 
 _ONE: Final = frozenset({pb.OP_NOT, pb.OP_IS_NULL, pb.OP_IS_MISSING, pb.OP_NEGATE, pb.OP_PLUS, pb.OP_FIELD, pb.OP_SORT})
@@ -61,11 +61,23 @@ def nodes_of(expression: pb.Expression, base: int | None = None, *, with_values:
             node.value = constants[step.argument]
         elif op in WITH_NAMES:
             _read_names(node, names)
+            if op == pb.OP_CALL and step.flags & VIEW_RULES:
+                _mark_inside(node)
         stack[first:] = [node]
         nodes.append(node)
     if len(stack) != 1:
         raise malformed("it does not leave one value")
     return nodes
+
+
+def _mark_inside(border: Node) -> None:
+    """Give the nodes inside a border its rules. Those inside a further border have theirs already."""
+    waiting = list(border.children)
+    while waiting:
+        node = waiting.pop()
+        if not node.view_rules:
+            node.view_rules = border.step.flags & VIEW_RULES
+            waiting += node.children
 
 
 def tree_of(expression: pb.Expression, base: int | None = None) -> Node:

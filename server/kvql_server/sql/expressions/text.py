@@ -24,6 +24,7 @@ from kvql_server.sql.expressions.items import (
     NEGATED,
     NULLS_FIRST,
     NULLS_LAST,
+    VIEW_RULES,
     WITHIN_GROUP,
 )
 from kvql_server.sql.expressions.library.arrays import is_array, items_of
@@ -162,6 +163,8 @@ def _further(node: Node, parts: list[_Part], negated: str) -> _Part:
         return f"{_within(parts[0], _POSTFIX)}[{parts[1][0]}]", _POSTFIX
     if op == pb.OP_FIELD:
         return f"{_within(parts[0], _POSTFIX)}.{node.name}", _POSTFIX
+    if op == pb.OP_CALL and flags & VIEW_RULES and parts:
+        return parts[0]
     if op == pb.OP_CALL and not (sign := node.name).isidentifier() and len(parts) in (1, 2):
         if sign == "=>":
             return f"{parts[0][0][1:-1]} => {parts[-1][0]}", _ATOM

@@ -98,6 +98,8 @@ class Node:
     """The name of a column as it is written. It can also be the name before ``.*``, or the word in ``ARRAY[x]``."""
     known: Known[Any] | None = None
     """For a constant that has another value when the plan runs again: its variable."""
+    view_rules: int = 0
+    """In a write through a view: the flags of the nearest border around the node (see ``view_parts``)."""
 
     def peek(self) -> Any:
         """Return ``value`` for an estimate. The rows of the plan must not depend on it."""
@@ -217,8 +219,13 @@ class Nodes:
             own = step.argument
         elif own is None:
             own = node.at if node.kind & VOLATILE else node.name if step.op == pb.OP_FIELD else node.name.lower()
-        node.identity = self._identity((step.op, step.flags, step.arity, own, *[one.identity for one in children]))
+        flags = step.flags, node.view_rules
+        node.identity = self._identity((step.op, flags, step.arity, own, *[one.identity for one in children]))
         return _summed(node)
+
+    def in_view(self, node: Node, view_rules: int) -> Node:
+        """Return a name as a part of a view reads it. It does not stand for the same name outside."""
+        return replace(node, view_rules=view_rules, identity=self._identity(("view", view_rules, node.identity)))
 
     def of_both(self, first: Node, second: Node) -> int:
         """Return an identity for two expressions together, which no expression has."""

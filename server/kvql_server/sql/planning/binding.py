@@ -8,12 +8,13 @@ from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
 from kvql import errors
+from kvql.dialects import Dialect
 from kvql.errors import Error
 from kvql.functions import Volatility
 from kvql.names import RESERVED, exact
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.costing import count_steps
-from kvql_server.sql.expressions import whole_rows
+from kvql_server.sql.expressions import view_parts, whole_rows
 from kvql_server.sql.expressions.decoding import nodes_of, nodes_with
 from kvql_server.sql.expressions.items import EVERY, IN_PUBLIC, OR_FIELD, malformed
 from kvql_server.sql.expressions.library import functions
@@ -139,13 +140,15 @@ class Binder:
                         tree = names.row(parts[0], is_json=True)
                     if tree is None:
                         tree = bound.names[at] = _column(node, names, not groups or node in inside)
+                    if node.view_rules and tree.reference is not None:
+                        tree = self._nodes.in_view(tree, node.view_rules)
                 elif node.op == pb.OP_STAR_OF:
                     source = names.with_source(node.parts)[0]
                     names.star(source)  # it has the error for an unknown name
                     tree = names.row(source, is_star=True, is_json=node in rows) or node
                 else:
                     written, node.children = node.children, [trees[child] for child in node.children]
-                    if self._nodes.rows and self._builder.rules.dialect.has_records:
+                    if self._nodes.rows and self._dialect_of(node).has_records:
                         whole_rows.take_apart(self._nodes, node, written)
                     if node.parts and node.op == pb.OP_JSON_ARRAY:
                         self._array_or_item(node, names, aliases)
@@ -173,12 +176,25 @@ class Binder:
             node.step = pb.Step(op=pb.OP_INDEX, flags=OR_FIELD if field.is_array_field else 0)
             node.children = [field, *node.children]
 
-    def subquery(self, step: pb.Step, at: int, names: Names) -> Node:
-        subquery, imports, own = self._plan(step, at, names)
+    def _dialect_of(self, node: Node) -> Dialect:
+        rules = view_parts.rules_in(self._builder, node.view_rules) if node.view_rules else self._builder.rules
+        return rules.dialect
+
+    def _planned(self, node: Node, names: Names) -> Planned:
+        if not node.view_rules:
+            return self._plan(node.step, node.at, names)
+        with view_parts.inside(self._builder, node.view_rules):
+            planned = self._plan(node.step, node.at, names)
+        planned.subquery.variants = None  # they would be planned later, under the rules of the statement
+        return planned._replace(imports=[self._nodes.in_view(one, node.view_rules) for one in planned.imports])
+
+    def subquery(self, node: Node, names: Names) -> Node:
+        subquery, imports, own = self._planned(node, names)
         kind = SUBQUERY
         if subquery.outer.has_effects:
             kind |= (EFFECT | VOLATILE) if imports else EFFECT  # without outer values, it runs only once
-        return self._nodes.made(Node(step, imports, at, value=subquery, kind=kind), own)
+        made = Node(node.step, imports, node.at, value=subquery, kind=kind, view_rules=node.view_rules)
+        return self._nodes.made(made, own)
 
     def _node(self, node: Node, names: Names) -> Node:
         step, children = node.step, node.children
@@ -194,14 +210,15 @@ class Binder:
             if step.arity and not (known := self._builder.constants.given(step.arity, node.value)).is_fixed:
                 node.let_change(known)
         elif step.op in QUERIES:
-            return self.subquery(step, node.at, names)
+            return self.subquery(node, names)
         elif step.op == pb.OP_ANY and len(children) == 2 and children[1].op == pb.OP_ROWS:
             self._note_sought(step, *node.children)
         elif step.op == pb.OP_IN and self.parameter is not None:
             long_lists.shorten(node, self._typed_parameters)
-        elif step.op == pb.OP_IN and self._builder.rules.dialect.resolves_overloads:
+        elif step.op == pb.OP_IN and self._dialect_of(node).resolves_overloads:
             _mark_rowless_items(node)
-            long_lists.to_array(self._nodes, node)
+            if not node.view_rules:  # the new nodes would have the rules of the statement
+                long_lists.to_array(self._nodes, node)
         elif step.op == pb.OP_CALL:
             node.kind = _kind(node, takes_numbers=self._takes_numbers)
             self.volatile += bool(node.kind & VOLATILE)

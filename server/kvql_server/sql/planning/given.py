@@ -136,7 +136,7 @@ def _operands_in(planner: Planner, clause: Clause, names: Names, target: Pairs |
         is_state = len(parts) > 1 and parts[0].lower() in ("old", "new") and not names.member(parts[0])
         try:
             if step.op in QUERIES:
-                node = out[step.op, step.argument] = planner.binder.subquery(step, written.at, names)
+                node = out[step.op, step.argument] = planner.binder.subquery(written, names)
                 if is_after and target is not None and target.entries in node.slots:
                     message = "a subquery in RETURNING can read only the key of the changed pair"
                     raise errors.error(errors.NOT_SUPPORTED, message, hint="read the pairs with a SELECT afterwards")

@@ -50,6 +50,7 @@ def _guard(nodes: Nodes, way: _Way) -> Node:
     guard = nodes.constant(True)
     for parent, at in reversed(way):
         guard = _reaches(nodes, parent, at, guard)
+        guard.view_rules = parent.view_rules
     return guard
 
 

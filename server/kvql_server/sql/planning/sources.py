@@ -16,7 +16,7 @@ from kvql_server.sql.costing import starts
 from kvql_server.sql.expressions.decoding import lone
 from kvql_server.sql.expressions.items import malformed
 from kvql_server.sql.expressions.library import functions, implicit
-from kvql_server.sql.expressions.library.environment import Rules
+from kvql_server.sql.expressions.library.environment import rules_of_view
 from kvql_server.sql.expressions.library.functions import RowFunction
 from kvql_server.sql.expressions.library.operand_types import exactly, united
 from kvql_server.sql.expressions.scope import type_of_field
@@ -207,8 +207,7 @@ class From:
     def _view(self, view: View, name: str) -> Plan:
         """Plan a view under the rules of its definition."""
         rules, own = self._context.builder.rules, [one.name for one in view.record.fields]
-        of_session = rules._replace(dialect=view.dialect, day_first=False)  # its literals must keep their meaning
-        with self._context.under(of_session if view.dialect.has_time_zones else Rules(view.dialect)):
+        with self._context.under(rules_of_view(view.dialect, rules)):
             plan = self._queries.plan(view.query, self._queries.nest_in(self._nest), None)
             if not rules.dialect.has_json_scalars:
                 flow = Flow(plan.last)

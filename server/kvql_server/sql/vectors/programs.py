@@ -87,6 +87,8 @@ class Program:
         item, op, children = self._items[node], node.op, node.children
         if item.known is not None:
             return Fixed(item.known.peek())
+        if node.view_rules:
+            return Opaque()
         if node.reference is not None:
             return self._named(node.reference, item)
         below = partial(self.term, depth=depth + 1)

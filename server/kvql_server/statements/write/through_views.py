@@ -22,6 +22,7 @@ from kvql_server.sql.definitions import updatable
 from kvql_server.sql.definitions.updatable import TARGET
 from kvql_server.sql.describing.writes import command_of
 from kvql_server.sql.expressions import encoding
+from kvql_server.sql.expressions.library.environment import Rules, rules_of, rules_of_view
 from kvql_server.statements.read import select
 from kvql_server.statements.write import sequences
 from kvql_server.statements.write.view_columns import Translation
@@ -102,18 +103,19 @@ async def _rewritten(transaction: Transaction, call: Call, kind: str) -> tuple[p
     name = call.namespace(command_of(request).namespace)
     record = await _record(transaction, call, name)
     is_cascaded = False
+    rules: tuple[Rules, ...] = (rules_of(call.statement),)
     while record.view is not None:
         await call.work.turn()
         source, below = await _source(transaction, call, name, record, _VERBS[kind])
         tables = {one: await call.access.existing(transaction, call.principal, one) for one in record.view.reads}
-        passage = updatable.passage(name, record, tables, call.dialect)
+        passage = updatable.passage(name, record, tables)
         if passage.doubts:
-            raise _not_updatable(
-                call, name, _VERBS[kind], f"it was declared under other rules, and {passage.doubts[0]}"
-            )
+            raise _not_updatable(call, name, _VERBS[kind], passage.doubts[0])
+        rules = (*rules, rules_of_view(passage.dialect, rules[-1]))
         if kind != "delete_rows" and not passage.columns:
             raise _not_updatable(call, name, _VERBS[kind], "none of its columns is a column of its table")
-        translation = await Translation.of(transaction, call, name, record, passage, below)
+        translation = Translation(transaction, call, name, record, passage, below, rules)
+        await translation.compile()
         await translation.rewrite(request)
         await translation.rewrite(checks)
         if kind != "insert":

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from copy import copy
-from typing import Any
+from typing import Any, Final
 
 from kvql import ast, compiler, errors
 from kvql.codec import decode_values, encode_values
-from kvql.dialects import copy_rules
+from kvql.dialects import Dialect, copy_rules
 from kvql.full_names import own_name
 from kvql.names import exact, part, short
 from kvql.node import changed
@@ -27,9 +27,11 @@ from kvql_server.sql.definitions.printing import Printer
 from kvql_server.sql.definitions.spelling import QUALIFIED
 from kvql_server.sql.definitions.updatable import TARGET, Passage, parsed
 from kvql_server.sql.describing.writes import command_of
-from kvql_server.sql.expressions import encoding
-from kvql_server.sql.expressions.decoding import lone, nodes_of, nodes_with
-from kvql_server.sql.expressions.trees import QUERIES, STARS, Node, Reference
+from kvql_server.sql.expressions import Scope, encoding, view_parts
+from kvql_server.sql.expressions.decoding import lone, nodes_of, nodes_with, tree_of
+from kvql_server.sql.expressions.library.environment import Rules
+from kvql_server.sql.expressions.portable import has_one_meaning
+from kvql_server.sql.expressions.trees import QUERIES, STARS, Node, Reference, terms_of
 from kvql_server.sql.planning.binding import Bound
 from kvql_server.sql.planning.given import STRANGERS
 from kvql_server.sql.planning.names import Member, Names, unknown
@@ -42,12 +44,24 @@ from kvql_server.statements.read.described import columns_of
 from kvql_server.statements.read.planned import planned
 from kvql_server.transaction import Transaction
 
+_TERMS_MAX: Final = 16
+"""The number of terms of a condition that may be repeated outside its border. Each copies all constants."""
+
 
 class Translation:
-    """The way through one view, for the requests of one statement. It changes them in place."""
+    """The way through one view, for the requests of one statement. It changes them in place.
+
+    ``rules`` has those of the statement, and then those of each view on the way. The last are those of this view."""
 
     def __init__(
-        self, transaction: Transaction, call: Call, name: str, view: Namespace, passage: Passage, below: Namespace
+        self,
+        transaction: Transaction,
+        call: Call,
+        name: str,
+        view: Namespace,
+        passage: Passage,
+        below: Namespace,
+        rules: Sequence[Rules],
     ) -> None:
         self._transaction = transaction
         self._call = call
@@ -55,29 +69,30 @@ class Translation:
         self._view = view
         self._passage = passage
         self._below = {field.name.lower() for field in below.fields}
+        self._scope = Scope(TARGET, below.fields)
+        self._rules = rules
         self._query = pb.Request()
         self._expressions: dict[str, pb.Expression] = {}
         self._defaults: dict[str, pb.Expression] = {}
 
-    @classmethod
-    async def of(
-        cls, transaction: Transaction, call: Call, name: str, view: Namespace, passage: Passage, below: Namespace
-    ) -> Translation:
-        made = cls(transaction, call, name, view, passage, below)
-        printer = Printer(name, view, call.dialect, spelling=QUALIFIED)
-        texts = {field.name: printer.expression(field) for field in view.fields if field.default}
-        texts |= {one.name: f"nextval({literal(QUALIFIED.name(one.sequence))})" for one in view.fields if one.sequence}
-        items = [parsed(f"SELECT {text}", call.dialect).items[0] for text in texts.values()]
-        made._query = await made._compiled(changed(passage.select, items=(*passage.select.items, *items), order_by=()))
-        compiled = [one.expression for one in command_of(made._query).projections]
-        made._expressions = {field.name: one for field, one in zip(view.fields, compiled, strict=False)}
-        made._defaults = dict(zip(texts, compiled[len(view.fields) :], strict=True))
-        return made
+    async def compile(self) -> None:
+        """Compile the query and the defaults of the view. Call this first."""
+        fields = self._view.fields
+        self._query = await self._compiled(changed(self._passage.select, order_by=()), self._passage.dialect)
+        projections = command_of(self._query).projections
+        self._expressions = {field.name: one.expression for field, one in zip(fields, projections, strict=False)}
+        dialect = self._call.dialect
+        printer = Printer(self._name, self._view, dialect, spelling=QUALIFIED)
+        texts = {field.name: printer.expression(field) for field in fields if field.default}
+        texts |= {one.name: f"nextval({literal(QUALIFIED.name(one.sequence))})" for one in fields if one.sequence}
+        if texts:
+            query = await self._compiled(parsed(f"SELECT {', '.join(texts.values())}", dialect), dialect)
+            self._defaults = dict(zip(texts, [one.expression for one in command_of(query).projections], strict=True))
 
-    async def _compiled(self, select: ast.Select) -> pb.Request:
+    async def _compiled(self, select: ast.Select, dialect: Dialect) -> pb.Request:
         call = self._call
         parameters = compiler.Parameters(())
-        parameters.dialect = call.dialect
+        parameters.dialect = dialect
         # each name gets its schema, so that the search path of the session does not count
         request: pb.Request = compiler.compile_statement(with_public(select), parameters)
         copy_rules(call.request, request)
@@ -107,7 +122,27 @@ class Translation:
     def condition(self, request: pb.Request) -> pb.Expression | None:
         """Return the WHERE of the view, for use in a request."""
         query = command_of(self._query)
-        return self._adopted(query.where, request) if query.HasField("where") else None
+        if not query.HasField("where"):
+            return None
+        where = self._adopted(query.where, request)
+        writer, own = self._rules[0], self._rules[-1]
+        root = tree_of(where, 0)
+        if has_one_meaning(root, self._scope, writer, own):
+            return where
+        # the terms outside the border can still choose keys and indexes
+        terms = terms_of(root)[:_TERMS_MAX]
+        portable = [encoding.part_of(where, one) for one in terms if has_one_meaning(one, self._scope, writer, own)]
+        whole = view_parts.bordered(where, own)
+        return encoding.applied(pb.OP_AND, [*portable, whole]) if portable else whole
+
+    def _value(self, column: str, request: pb.Request, qualifier: str) -> pb.Expression:
+        """Return an expression with the value that a query gets for a column of the view."""
+        expression = self._adopted(self._expressions[column], request, qualifier)
+        if (source := self._passage.columns.get(column)) is None:
+            differs = len(set(self._rules)) > 1
+        else:  # the dialects read all stored values alike, except JSON's null
+            differs = len({one.dialect for one in self._rules}) > 1 and self._scope.find([part(source)]).type.is_json
+        return view_parts.bordered(expression, self._rules[-1]) if differs else expression
 
     def restrict(self, request: pb.Request) -> None:
         """Limit a rewritten UPDATE or DELETE to the rows of the view."""
@@ -241,16 +276,19 @@ class Translation:
         names, bound = await self._bound(request, [*expressions, *bare])
         for expression in expressions:
             _refuse_whole_rows(expression, names)
+        targets = [one.target for one in (*request.update_rows.assignments, *request.insert.on_conflict.assignments)]
         found = {id(one.expression): one.names for one in bound}
         for expression, qualifier in [*[(one, TARGET) for one in (*expressions, *inner)], *[(one, "") for one in bare]]:
             if not (own := found.get(id(expression))):
                 continue
             parts = [list(node.parts) for node in nodes_of(expression, with_values=False)]
-            operands = {
-                at: new
-                for at, node in own.items()
-                if (new := self._replacement(request, names, parts[at], node, qualifier)) is not None
-            }
+            operands = {}
+            for at, node in own.items():
+                # the first name of a target and the names of an index stand for the columns themselves
+                is_value = bool(qualifier) and not (at == 0 and any(expression is one for one in targets))
+                new = self._replacement(request, names, parts[at], node, qualifier, is_value=is_value)
+                if new is not None:
+                    operands[at] = new
             if operands:
                 expression.CopyFrom(encoding.with_operands(expression, operands))
         returning = command_of(request).returning
@@ -279,7 +317,7 @@ class Translation:
         return names, planner.binder.bound
 
     def _replacement(
-        self, request: pb.Request, names: Names, parts: Sequence[str], node: Node, qualifier: str
+        self, request: pb.Request, names: Names, parts: Sequence[str], node: Node, qualifier: str, *, is_value: bool
     ) -> pb.Expression | None:
         """Return what replaces a name, which the planner has bound to ``node``, or None if it stays."""
         view, *others = names.members
@@ -294,7 +332,10 @@ class Translation:
             return None  # a subquery has passed the column on under another name
         if len(before) == 1 and before[0].lower() in STRANGERS and before[0] != view.name:
             qualifier = before[0]
-        expression = self._adopted(self._expressions[self._column(written)], request, qualifier)
+        if is_value and not (path and self._column(written) in self._passage.columns):
+            expression = self._value(self._column(written), request, qualifier)
+        else:
+            expression = self._adopted(self._expressions[self._column(written)], request, qualifier)
         if path and (column := lone(expression, (pb.OP_COLUMN,))) is not None:
             return encoding.column([*column.parts, *map(part, path)])
         for field in path:
@@ -311,9 +352,9 @@ class Translation:
             return
         state = qualifier if qualifier.lower() in STRANGERS and qualifier != view.name else TARGET
         excluded = {self._column(one) for one in projection.excluded}
-        for column, expression in self._expressions.items():
+        for column in self._expressions:
             if column not in excluded:
-                yield pb.Projection(expression=self._adopted(expression, request, state), name=column)
+                yield pb.Projection(expression=self._value(column, request, state), name=column)
         if not qualifier and self._call.dialect.returns_all_sources:
             yield from [pb.Projection(expression=encoding.star(part(one.name))) for one in others]
 

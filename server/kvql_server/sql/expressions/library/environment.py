@@ -32,6 +32,13 @@ def stored_rules(dialect: Dialect, zone: str) -> Rules:
     return Rules(dialect, zone if dialect.has_time_zones else "")
 
 
+def rules_of_view(dialect: Dialect, reader: Rules) -> Rules:
+    """Return the rules for the query of a view with this dialect, inside a query or view with the rules ``reader``."""
+    if not dialect.has_time_zones:
+        return Rules(dialect)
+    return reader._replace(dialect=dialect, day_first=False)  # its literals must keep their meaning
+
+
 def rules_of(request: pb.Request) -> Rules:
     dialect = dialect_of(request)
     if dialect is KVQL:

@@ -1,0 +1,60 @@
+"""Let the parts of a view keep their rules inside a write that has other ones.
+
+A write through a view contains the condition and the columns of that view. Such a part stands inside a *border*: a call
+of ``coalesce`` with one argument, whose flags name the rules. ``decoding`` copies these flags to ``Node.view_rules`` of
+all nodes inside. The builder and the binder heed them for each node, so a part works in every clause. No index is
+chosen for a comparison inside a border, and no kernel computes it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+from kvql.dialects import KVQL, POSTGRES
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server.sql.expressions import encoding
+from kvql_server.sql.expressions.items import BY_KVQL, BY_POSTGRES, BY_SESSION, VIEW_RULES, Item, malformed
+from kvql_server.sql.expressions.library import json_scalars
+from kvql_server.sql.expressions.library.environment import OWN, Rules, rules_of, rules_of_view
+
+if TYPE_CHECKING:
+    from kvql_server.sql.expressions.builder import Builder
+
+
+def bordered(expression: pb.Expression, rules: Rules) -> pb.Expression:
+    """Return an expression that is computed under ``rules``, which are a result of ``rules_of_view``."""
+    made = encoding.applied(pb.OP_CALL, [expression], "coalesce")
+    made.steps[-1].flags = {OWN: BY_KVQL, Rules(POSTGRES): BY_POSTGRES}.get(rules, BY_SESSION)
+    return made
+
+
+def rules_in(builder: Builder, flags: int) -> Rules:
+    """Return the rules inside a border with these flags."""
+    if flags == BY_SESSION and builder.call is not None:
+        return rules_of_view(POSTGRES, rules_of(builder.call.statement))
+    return Rules(KVQL if flags == BY_KVQL else POSTGRES)
+
+
+@contextmanager
+def inside(builder: Builder, flags: int) -> Iterator[None]:
+    outer = builder.rules
+    builder.rules = rules_in(builder, flags)
+    try:
+        yield
+    finally:
+        builder.rules = outer
+
+
+def result(builder: Builder, border: pb.Step, operands: list[Item]) -> Item:
+    """Translate a border. Like a column of a view in a query, its result has only a value and a type."""
+    if len(operands) != 1 or operands[0].is_star:
+        raise malformed("a part of a view is one value")
+    [item] = operands
+    code = item.code
+    has_null = item.type.is_json and rules_in(builder, border.flags & VIEW_RULES).dialect.has_json_scalars
+    if has_null and not builder.rules.dialect.has_json_scalars:
+        code = f"{builder.bind(json_scalars.without_null)}({code})"
+    builder.needs_rows = True
+    return Item(code, item.depth + 1, item.type)
