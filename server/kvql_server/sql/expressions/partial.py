@@ -29,8 +29,9 @@ from kvql_server.sql.expressions.items import AS_WRITTEN, NEGATED
 from kvql_server.sql.expressions.library import implicit, types
 from kvql_server.sql.expressions.library.arrays import texts_in
 from kvql_server.sql.expressions.library.casts import TRUTHS
-from kvql_server.sql.expressions.library.environment import OWN, Rules
+from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.ordering import group_key
+from kvql_server.sql.expressions.portable import has_one_meaning
 from kvql_server.sql.expressions.restrictions import MIRRORED, Condition, Restriction
 from kvql_server.sql.expressions.scope import Scope
 from kvql_server.sql.expressions.trees import Node, reduced
@@ -206,15 +207,21 @@ def terms(where: pb.Expression | Condition, scope: Scope, found: Sequence[Restri
     return frozenset([*implied, *[reduced(one, partial(_term, condition, scope)) for one in condition.terms]])
 
 
-def holds(condition: str, scope: Scope, known: frozenset[Term], rules: Rules = OWN) -> bool:
-    """Return whether a query with the terms ``known`` needs only pairs that belong to the partial index."""
+@lru_cache(maxsize=1024)
+def keeps_meaning(condition: str, fields: tuple[Field, ...], dialect: Dialect, rules: Rules) -> bool:
+    """Return whether the condition of an index with this dialect means the same in a query with these rules."""
+    if fields:
+        return has_one_meaning(tree_of(decoded(condition)), Scope("", fields, has_clocks=False), Rules(dialect), rules)
+    # unlike the index, the query may read a text as the type that it has seen in the documents
+    texts = decoded(condition).constants.texts if rules.dialect.types_documents else ()
+    return not any(text.lower() in TRUTHS or any(map(str.isdigit, text)) for text in texts)
+
+
+def holds(condition: str, scope: Scope, known: frozenset[Term]) -> bool:
+    """Return whether a query with the terms ``known`` needs only pairs that belong to the partial index, provided that
+    its condition ``keeps_meaning``."""
     if not only_compares(decoded(condition)):
         return False
-    texts = (
-        decoded(condition).constants.texts if rules.zone or (rules.dialect.types_documents and not scope.fields) else ()
-    )
-    if any(text.lower() in TRUTHS or any(map(str.isdigit, text)) for text in texts):
-        return False  # the query may read this text in its zone, or as the type that it has seen, unlike the index
     if reads_array_text(condition) and not tree_of(decoded(condition)).step.flags & AS_WRITTEN:
         return False  # release 0.2 has declared it, and MongoDB still has the entries of its meaning then
     names = {name.casefold() for name in decoded(condition).names}

@@ -21,7 +21,6 @@ from kvql_server.sql.expressions.library import twins
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.member_terms import is_sorted, letter
 from kvql_server.sql.expressions.restrictions import Condition, Restriction, Written, restricted
-from kvql_server.sql.expressions.scope import type_of_field
 from kvql_server.transaction import Transaction
 
 FOUND_MAX: Final = 8192
@@ -320,13 +319,11 @@ def _usable(record: Namespace, where: Condition, found: Sequence[Restriction]) -
         return record.indexes
     scope = Scope("", record.fields)
     known = partial.terms(where, scope, found)
-    jsons = {field.name.casefold() for field in record.fields if type_of_field(field).is_json}
 
     def is_complete(index: Index) -> bool:
-        is_foreign = dialect_of(index).has_json_scalars != where.rules.dialect.has_json_scalars
-        if is_foreign and any(name.casefold() in jsons for name in partial.decoded(index.condition).names):
-            return False  # the two dialects differ on JSON's null
-        return partial.holds(index.condition, scope, known, where.rules)
+        if not partial.holds(index.condition, scope, known):
+            return False
+        return partial.keeps_meaning(index.condition, record.fields, dialect_of(index), where.rules)
 
     # under NULLS NOT DISTINCT, NULL has another term than a search would have
     valued = {one.path for one in found if one.operator == pb.OP_EQ}
