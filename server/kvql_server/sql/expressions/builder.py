@@ -38,6 +38,7 @@ from kvql_server.sql.expressions import (
     quantifiers,
     result_types,
     traps,
+    typed_arrays,
     values,
     view_parts,
 )
@@ -406,7 +407,11 @@ class Builder(CodeWriter):
     def _by_rules(self, step: pb.Step, name: str, children: list[Item], plain: Callable[[list[Item]], Item]) -> Item:
         """Translate an operator. The types that KVQL has only from PostgreSQL always follow its rules."""
         is_foreign = self.rules.dialect.resolves_overloads or (step.op == pb.OP_CAST and _names_objects(name))
-        if (not is_foreign and not any(map(_is_foreign, children))) or any(child.is_star for child in children):
+        if any(child.is_star for child in children):
+            return plain(children)
+        if not is_foreign and not any(map(_is_foreign, children)):
+            if any(child.type.element or child.type.item_of for child in children):
+                return typed_arrays.translated(self, step, name, children, plain)
             return plain(children)
         from kvql_server.sql.expressions.postgres.operators import translated
 

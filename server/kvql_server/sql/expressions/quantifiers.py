@@ -13,10 +13,12 @@ from kvql_server.sql.expressions import comparands, conditions, doubts, own_orde
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.items import EVERY, Item, deepest, malformed
 from kvql_server.sql.expressions.library import arrays, readings, types
+from kvql_server.sql.expressions.library.array_items import of_item
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, TRUTH_TYPE, of_type
 from kvql_server.sql.expressions.library.ordering import group_key
 from kvql_server.sql.expressions.library.readings import OF_FIELD
 from kvql_server.sql.expressions.subquery_results import array_items
+from kvql_server.sql.expressions.typed_arrays import must_read
 from kvql_server.sql.expressions.weights import COMPARISONS
 
 if TYPE_CHECKING:
@@ -79,6 +81,11 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         read, builder.is_special = types.of(element, builder.rules).from_item, True
         items = f"{builder.bind(lambda found: found and [*map(read, found)])}({items})"
         return _loop(builder, comparison, values[0], items, Item("", type=of_type(element)), every)
+    if (element := among.type.element) and must_read(element, values) and op in _ORDERED:
+        builder.needs_rows = True
+        read = partial(of_item, element)
+        items = f"{builder.bind(lambda found: found and [*map(read, found)])}({items})"
+        return _loop(builder, comparison, values[0], items, Item(""), every)
     return _loop(builder, comparison, values[0], items, Item("", type=FIELD_TYPE), every)
 
 

@@ -22,7 +22,7 @@ from kvql_server.catalog.records import Index, formula_in
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.items import EVERY, INSENSITIVE, NEGATED, Item
-from kvql_server.sql.expressions.library import arrays, casts, implicit, readings, twins
+from kvql_server.sql.expressions.library import array_items, arrays, casts, implicit, readings, twins
 from kvql_server.sql.expressions.library.environment import OWN, Rules
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, OperandType, exactly, of_type
 from kvql_server.sql.expressions.library.operators import compare
@@ -211,6 +211,8 @@ class _Reader:
             op, children = MIRRORED[op], children[::-1]
         if (field := self._field(children[0])) is None or field.type.times:  # an index has a file's times as texts
             return None
+        if field.type.array_of or field.type.item_of:
+            return None  # only the builder converts the constants beside such an expression
         if op == pb.OP_IS_NULL:  # in documents, the pairs without a value would make the field seem misspelt
             return Written(op, field, ()) if (found := children[0].field) and found.declared else None
         if field.type.sql == _JSONB and (formula_in(field.path) or self._rules.dialect.has_json_scalars):
@@ -445,6 +447,8 @@ def restricted(written: Written, constants: Sequence[Any]) -> list[Restriction]:
     if field.as_text:
         return _of_texts(written, values) if op in (pb.OP_EQ, pb.OP_IN) else []
     if op in _COMPARISONS:
+        if (element := field.type.element) is not None and not written.rules.dialect.resolves_overloads:
+            values = [array_items.as_array(element, value) for value in values]
         values = readings.read_all(values, field.type)
     if (sortable := own_order.sortable(field.type)) is not None:
         assert field.type.declared is not None

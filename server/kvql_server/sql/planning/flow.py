@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -211,6 +212,9 @@ class Flow:
         if is_typed and is_value and len(function.columns) > 1:
             rows = _of_records(rows, [*function.columns])
         added = [self.context.slot(one) for one in rows.types]
+        if not is_typed and call.name == "unnest":
+            for slot, array in zip(added, types, strict=False):
+                slot.type = replace(slot.type, item_of=array.element)
         self.context.results[call.identity] = added[0]
         return Producer(rows.call, arguments, added, call)
 

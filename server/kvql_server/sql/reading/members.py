@@ -22,7 +22,7 @@ from kvql_server.engines.index_entries import entries_of
 from kvql_server.sql.expressions import Item, member_terms
 from kvql_server.sql.expressions.fields import MISSING
 from kvql_server.sql.expressions.index_terms import UNTIL, part
-from kvql_server.sql.expressions.library import arrays, casts
+from kvql_server.sql.expressions.library import array_items, arrays, casts
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.member_terms import SCALARS, has_members
 from kvql_server.sql.expressions.restrictions import Condition, Members, Ranges, Written, restricted
@@ -77,7 +77,7 @@ def with_members(record: Namespace, where: Condition, items: Mapping[Node, Item]
             computed[own] = known
             places[own] = len(constants)
             constants.append(known.peek())
-            read = _itself if call.name in _OF_NAME else partial(_readings, array and casts.caster(array.key))
+            read = _itself if call.name in _OF_NAME else partial(_readings, array, items[subject].type.element)
             for index, place in found:
                 members.append(Members(index, partial(_searches, _OPERATORS[call.name], read, place, places[own])))
     for written in where.written:
@@ -107,6 +107,8 @@ def _array_type(item: Item) -> SqlType | None:
 def _are_compared_as_stored(call: Node, subject: Item, constant: Item, result: Item) -> bool:
     """Return whether an operator leaves the items of its subject as they are."""
     own, given = _array_type(subject), _array_type(constant)
+    if subject.type.array_of is not None and not has_members(subject.type.array_of.array):
+        return False
     if Type.JSON not in subject.types or (own is not None and not has_members(own)):
         return False
     if given is None or given.element is None or call.name not in _OF_ARRAYS:
@@ -159,16 +161,18 @@ def _itself(value: Any) -> list[Any]:
     return [value]
 
 
-def _readings(cast: Callable[[Any], Any] | None, value: Any) -> list[Any]:
-    """Return the values that a constant may stand for. ``cast`` converts it to the type of an array."""
+def _readings(array: SqlType | None, element: SqlType | None, value: Any) -> list[Any]:
+    """Return the values that a constant may stand for, beside an operand of the type ``array`` or with such items."""
     readings = [value]
     if type(value) is str:
         readings += filter(None, (arrays.array_in(value), arrays.texts_in(value)))
         with suppress(Error):
             readings.append(casts.json_value(value))
-    if cast is not None and value is not None:
+    if array is not None and value is not None:
         with suppress(Error):
-            readings.append(cast(value))
+            readings.append(casts.caster(array.key)(value))
+    if element is not None and (typed := array_items.as_array(element, value)) not in readings:
+        readings.append(typed)
     return readings
 
 

@@ -69,6 +69,15 @@ class OperandType:
     """For a column of a file whose texts are times: the fields of its ``date_texts.TimeForm``."""
     fields: tuple[SqlType, ...] = ()
     """For the whole row of a source: the types of its columns, if equal rows can have different texts."""
+    array_of: SqlType | None = None
+    """Under KVQL's rules, for JSON that was computed from a declared array: the type of its items."""
+    item_of: SqlType | None = None
+    """The same for one such item."""
+
+    @property
+    def element(self) -> SqlType | None:
+        """The type of the items, if this is a declared array or was computed from one."""
+        return self.array_of if self.declared is None else self.declared.element
 
     @property
     def has_labels(self) -> bool:
