@@ -3,17 +3,29 @@
 This looks at the objects themselves, so an operator needs no code to begin again. It must hold its state in attributes,
 in lists, sets and dictionaries, or in objects of the packages ``operators`` and ``reading``. Their
 attributes are set again, so a record that never changes must be a named tuple, not a frozen dataclass.
+
+A plan that holds an object of any other class is not kept, unless that class is listed here. Its state could survive
+into the next run.
 """
 
 from __future__ import annotations
 
+import builtins
 import gc
+import re
 from collections.abc import Hashable, Iterable, Mapping
+from datetime import date, time, timedelta, tzinfo
+from decimal import Decimal
 from enum import Enum, auto
 from functools import partial
-from types import FunctionType, MethodType
+from operator import attrgetter, itemgetter, methodcaller
+from types import BuiltinFunctionType, FunctionType, MethodDescriptorType, MethodType, NoneType
 from typing import Any, Final
 
+from google.protobuf.message import Message
+
+from kvql.dialects import Dialect
+from kvql.values import Json
 from kvql_server.engines.index_entries import Search
 from kvql_server.request.context import Lane, Work
 from kvql_server.request.memory import Memory
@@ -22,6 +34,7 @@ from kvql_server.sql.expressions.access_path import Path
 from kvql_server.sql.expressions.constants import Constants
 from kvql_server.sql.expressions.fields import Decoder, FieldPath
 from kvql_server.sql.expressions.library.operators import Skipped
+from kvql_server.sql.expressions.library.spellings import Dates
 from kvql_server.sql.expressions.restrictions import Condition
 from kvql_server.sql.expressions.trees import SUBQUERY, Node, walk
 from kvql_server.sql.operators.listings import Listing
@@ -32,9 +45,28 @@ from kvql_server.system.accounts import Held
 from kvql_server.transaction import Transaction
 
 _PACKAGES: Final = ("kvql_server.sql.operators.", "kvql_server.sql.reading.")
-_WITH_STATE: Final = (Memory, Builder, Constants, Skipped, FieldPath, Decoder)
+_WITH_STATE: Final = (Memory, Builder, Constants, Skipped, FieldPath, Decoder, Dates)
 _OF_REQUEST: Final = (Work, Transaction, Held, Listing, Lane)
 _OF_CONSTANTS: Final = (Lookup, Search, Path, Condition, Pushed)
+_VALUES: Final = (
+    NoneType, int, float, Decimal, str, bytes, date, time, timedelta, tzinfo, frozenset, range, Enum, type, Json,
+    BuiltinFunctionType, MethodDescriptorType, attrgetter, itemgetter, methodcaller, re.Pattern, Message, Dialect,
+)  # fmt: skip
+_UNCHANGED: Final = frozenset({
+    # only the planning changes these
+    "itertools.count", "catalog.records.Field", "catalog.records.Index", "catalog.records.Namespace",
+    "system.settings.Settings", "sql.describing.seen.Members", "sql.planning.variants.Variants",
+    "sql.expressions.fields._Missing", "sql.expressions.items.Item", "sql.expressions.scope.Scope",
+    "sql.expressions.trees.Nodes", "sql.expressions.trees.Slot", "sql.expressions.library.functions.Function",
+    "sql.expressions.library.operand_types.OperandType", "sql.expressions.library.twins.Computed",
+    # these only remember results that are the same in each run
+    "functools._lru_cache_wrapper", "sql.expressions.library.types.base.DataType", "sql.expressions.library.like.Like",
+    "sql.expressions.library.match.Regex", "sql.expressions.library.twins.Twins",
+    "sql.expressions.library.twins.TimeBounds",
+    # ``KeptPlan`` sets these for each run
+    "request.context.Call", "sql.expressions.constants.Known",
+})  # fmt: skip
+"""Further classes that need no saving, with their subclasses. They have names here because some are imported late."""
 
 
 class _Kind(Enum):
@@ -45,6 +77,7 @@ class _Kind(Enum):
     NODE = auto()
     OF_REQUEST = auto()
     OF_CONSTANTS = auto()
+    UNKNOWN = auto()
 
 
 class _Kinds(dict[type, _Kind | None]):
@@ -60,9 +93,16 @@ class _Kinds(dict[type, _Kind | None]):
             (Node, _Kind.NODE),
             (_WITH_STATE, _Kind.OBJECT),
         ]
-        usual = _Kind.OBJECT if own.__module__.startswith(_PACKAGES) else None
-        self[own] = next((kind for classes, kind in kinds if issubclass(own, classes)), usual)
+        self[own] = next((kind for classes, kind in kinds if issubclass(own, classes)), _other_kind(own))
         return self[own]
+
+
+def _other_kind(own: type) -> _Kind | None:
+    if own.__module__.startswith(_PACKAGES):
+        return _Kind.OBJECT
+    names = [f"{one.__module__}.{one.__name__}".removeprefix("kvql_server.") for one in own.__mro__]
+    is_listed = own is object or issubclass(own, _VALUES) or not _UNCHANGED.isdisjoint(names)
+    return None if is_listed else _Kind.UNKNOWN
 
 
 _KINDS: Final = _Kinds()
@@ -71,7 +111,8 @@ _KINDS: Final = _Kinds()
 class State:
     """The state of all objects that ``roots`` lead to. ``lent`` has the objects that belong to the request.
 
-    Raises ``Unusual`` if the plan holds such an object in a place where it cannot be replaced."""
+    Raises ``Unusual`` if the plan holds such an object in a place where it cannot be replaced, or an object of an
+    unknown class."""
 
     def __init__(self, roots: Iterable[object], lent: Mapping[Hashable, object]) -> None:
         self.of_constants: list[tuple[object, str, Any]] = []
@@ -83,7 +124,7 @@ class State:
         self._empty: list[Any] = []
         self._lists: list[tuple[Any, Any]] = []
         self._tables: list[tuple[Any, Any]] = []
-        self._seen: set[tuple[int, bool]] = set()
+        self._seen: set[tuple[int, bool]] = {(id(vars(builtins)), False)}  # the variables of generated code have them
         self._waiting: list[object] = []
         for root in roots:
             self._visit(root, None, "", is_own=True)
@@ -128,7 +169,7 @@ class State:
     def _visit(self, value: Any, owner: object, name: str, *, is_own: bool) -> None:
         """Look at a value in an attribute. Without ``is_own``, its containers may be shared with other statements."""
         kind = _KINDS[type(value)]
-        need(kind is not _Kind.OF_REQUEST)
+        need(kind is not _Kind.OF_REQUEST and kind is not _Kind.UNKNOWN)
         if kind is _Kind.OF_CONSTANTS:
             self.of_constants.append((owner, name, value))
         if kind in (None, _Kind.OF_CONSTANTS) or (id(value), is_own) in self._seen:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import sys
+from collections import deque
 from contextlib import suppress
 from types import BuiltinFunctionType, ModuleType
 
@@ -106,6 +107,21 @@ def reached(start):
             if id(one) not in seen and not is_global:
                 seen.add(id(one))
                 work.append(one)
+
+
+@pytest.mark.parametrize("held", [lambda one: one, lambda one: {"a": [one]}, lambda one: lambda: one])
+def test_a_plan_with_state_of_an_unknown_class_is_not_kept(con, plannings, monkeypatch, held):
+    init = tables.Table.__init__
+
+    def with_state(self, *arguments):
+        init(self, *arguments)
+        self.pending = held(deque())
+
+    monkeypatch.setattr(tables.Table, "__init__", with_state)
+    for number in range(1, 6):
+        plannings.clear()
+        assert ask(con, QUERIES[2], number) == [(number,)]
+        assert plannings
 
 
 @pytest.mark.parametrize("text", QUERIES)
