@@ -8,11 +8,12 @@ from typing import Any, Final
 
 from kvql import ast, errors
 from kvql.full_names import DATABASE, PUBLIC, TEMPORARY, InPublic
-from kvql.node import changed
+from kvql.node import changed, replaced
 from kvql.parser import build
 from kvql.parser.build import Builder, expressions, literals, queries, sessions
 from kvql.span import Span
 
+_LAST_NUMBER: Final = r"(?<!\S)[-+]?[0-9.]+\s*$"
 _INTERVAL_FIELDS: Final = ("year", "month", "day", "hour", "minute", "second")
 
 
@@ -115,16 +116,28 @@ def interval_in(string: str, unit: str, digits: str = "", *, span: Span) -> ast.
 
 
 def labelled(expression: ast.Expression, label: ast.Name, *, span: Span) -> ast.Item:
-    """Refuse ``x::interval hour``. In PostgreSQL, the last word belongs to the type, and changes the value."""
+    """Make an item with a name without AS. In ``x::interval hour``, that word also cuts the value, as in PostgreSQL."""
     is_bare = label.span is not None and label.span.end - label.span.start == len(label.text)
     whole = expression.span
     if is_bare and label.text in _INTERVAL_FIELDS and whole is not None and whole.start == span.start:
         last = queries.last_type(expression, whole.end)
         if last == ast.TypeName("interval") and last.span and last.span.end - last.span.start == len(last.name):
-            message = f"the type interval {label.text} is not supported"
-            hint = f"write date_trunc('{label.text}', …) to drop the smaller fields, or AS {label.text} for a name"
-            raise errors.error(errors.NOT_SUPPORTED, message, hint=hint, span=label.span)
+            expression = replaced(
+                expression, ast.Cast, lambda cast: _cut(cast, label.text) if cast.type is last else cast
+            )
     return queries.labelled(expression, label, span=span)
+
+
+def _cut(cast: ast.Cast, field: str) -> ast.Expression:
+    """Return a cast to an interval whose smallest field is ``field``. A last number without a unit has that one."""
+    operand = cast.operand
+    if isinstance(operand, ast.Literal) and type(operand.value) is str:
+        unit = field if re.search(_LAST_NUMBER, operand.value) else ""
+        # the constant always differs from its text, so that no similar statement puts its own text in that place
+        cast = changed(cast, operand=ast.Literal(f"{operand.value} {unit}"))
+    if field == "second":  # it keeps its fraction
+        return cast
+    return ast.Call("date_trunc", (ast.Literal(field), cast), span=cast.span)
 
 
 def zoned_timestamp(zone: bool, string: str, *, span: Span) -> ast.Cast:

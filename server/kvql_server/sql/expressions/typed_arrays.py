@@ -11,7 +11,6 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql.values.sql_types import SqlType

@@ -6,10 +6,27 @@ import pytest
 KEY = "CREATE TABLE keyed (k {} PRIMARY KEY); CREATE TABLE keying (k {} REFERENCES keyed)"
 
 
-@pytest.mark.parametrize("text", ["'1'::interval hour", "1, INTERVAL '1' DAY + '1'::INTERVAL DAY"])
-def test_the_field_of_an_interval_is_no_alias(con, text):
-    with pytest.raises(psycopg.errors.FeatureNotSupported, match="the type interval"):
-        con.execute(f"SELECT {text}")
+@pytest.mark.parametrize(
+    ("text", "seconds"),
+    [
+        ("'{} hours'::interval hour", 3600),
+        ("'{}:30'::interval hour", 3600),
+        ("'{}'::interval hour", 3600),
+        ("'{}.5'::interval minute", 60),
+        ("'{}'::interval second", 1),
+        ("INTERVAL '0' DAY + '{}'::INTERVAL DAY", 86_400),
+    ],
+)
+def test_the_field_of_an_interval_cuts_it(con, text, seconds):
+    for count in range(1, 6):  # similar statements share a plan
+        [(value,)] = con.execute(f"SELECT {text.format(count)}")
+        assert value.total_seconds() == count * seconds
+
+
+def test_quoted_json_takes_a_path_but_a_text_takes_no_search(con):
+    assert con.execute("""SELECT '{"a": 1}' @@ '$.a == 1', '{"a": 1}' @@ '$.a == 2'""").fetchall() == [(True, False)]
+    with pytest.raises(psycopg.errors.FeatureNotSupported):
+        con.execute("SELECT 'a fat cat' @@ 'cat'")
 
 
 @pytest.mark.parametrize(

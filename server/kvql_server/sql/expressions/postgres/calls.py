@@ -84,7 +84,9 @@ def _is_cast(builder: Builder, function: Function | None, operand: Item) -> bool
 
 def _searches_text(subject: Item, query: Item) -> bool:
     """Return whether ``@@`` is the operator of full-text search, and not that of a JSON path."""
-    return sql_of(subject).category == "S" or (is_quoted(subject) and sql_of(query).name != "jsonpath")
+    if is_quoted(subject):
+        return sql_of(query).name != "jsonpath" and arrays.json_in(subject.value) is None
+    return sql_of(subject).category == "S"
 
 
 def _takes_double(parameter: Parameter) -> bool:
