@@ -94,6 +94,9 @@ class Context:
         self.hides_pairs = False
         """Whether the user may not read all pairs of a source. Columns have their values too, so neither the work of
         the statement nor its plan may depend on what else a column has."""
+        self.hides_counts = False
+        """Whether an index finds the pairs of such a source. Its other entries decide how many rows are read ahead, and
+        when it is given up. So EXPLAIN ANALYZE measures only the last stage."""
         self.seeks_error = False
         """Whether an operator reads its input again to find the first row that fails."""
         self.spent: Any = None
@@ -314,6 +317,8 @@ class Operator(ABC):
             total += own
             stage.time_s = None if stage.time_s is None else total
             out.append(stage)
+        for stage in out[:-1] if self.context.hides_counts else ():
+            stage.rows = stage.time_s = None
         return out
 
     def spill(self) -> Spill:

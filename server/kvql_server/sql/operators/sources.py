@@ -141,7 +141,10 @@ class Scan(Operator):
     def read_by(self, lookup: Lookup | None, pushed: Pushed | None) -> None:
         """Change the way to read while the plan runs."""
         self.lookup, self.pushed = lookup, pushed
+        planned = self.detail
         self.prepare()
+        if self.context.hides_counts:
+            self.detail = planned
 
     def prepare(self) -> None:
         """Choose between pairs and columns. Call this in the engine's thread, when the plan is complete."""
@@ -155,6 +158,7 @@ class Scan(Operator):
         self.context.is_small &= not (self.is_read and is_large)
         if not self.context.explains:
             return
+        self.context.hides_counts |= self.context.hides_pairs and bool(self.lookup or self.chosen_by or self.branches)
         if self.lookup is not None and self.chosen_by is None:
             self.detail = self.lookup.described(table.namespace)
         elif self.branches:  # they were made later, so they are prepared already

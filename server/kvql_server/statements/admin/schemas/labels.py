@@ -124,7 +124,7 @@ class Renaming(NamedTuple):
         record = await changes.get(table)
         for name in (table, *record.readers):
             if (view := (await changes.get(name)).query) is not None and self._is_in_query(view.query):
-                views.check_none([name], self._title)
+                await views.check_none(changes, [name], self._title)
         return self.in_record(table, record)
 
     def in_record(self, table: str, record: Namespace) -> Namespace:

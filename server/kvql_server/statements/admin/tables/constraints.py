@@ -366,5 +366,5 @@ async def drop_index(schema: Schema, table: str, index: Index, *, cascade: bool)
     for child, key in await referencing(schema, table) if index.unique else ():
         if record.unique_index(key.parent_columns) == index:
             dropped = f"{'constraint' if index.constraint else 'index'} {index.name}"
-            schema.cascade(dropped, f"constraint {key.name} on table {child}", allowed=cascade)
+            schema.cascade(dropped, await schema.title(child, f"constraint {key.name} on"), allowed=cascade)
             await drop(schema, child, key.name)

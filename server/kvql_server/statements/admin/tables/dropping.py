@@ -80,7 +80,7 @@ async def namespaces(schema: Schema, names: Sequence[str], *, cascade: bool, pur
         await views.drop_all(schema, record.readers, f"table {name}", cascade=cascade, purge=purge)
         for child, key in await constraints.referencing(schema, name):
             if child != name:
-                dependent = f"constraint {key.name} on table {child}"
+                dependent = await schema.title(child, f"constraint {key.name} on")
                 schema.cascade(f"table {name}", dependent, allowed=cascade or child in left)
                 await gone.remove_all()
                 await constraints.drop(schema, child, key.name)

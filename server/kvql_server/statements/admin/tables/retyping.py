@@ -94,7 +94,7 @@ async def _computed(
     target = named(new.type)
     using = _using(old, target, action)
     readers = await views.reading(schema, table, old.name)
-    views.check_none(readers, f"alter type of column {old.name}", errors.NOT_SUPPORTED)
+    await views.check_none(schema, readers, f"alter type of column {old.name}", errors.NOT_SUPPORTED)
     if columns.generated_from(table, record, old.name):
         raise errors.error(errors.NOT_SUPPORTED, "cannot alter type of a column used by a generated column")
     if old.generated:

@@ -113,6 +113,18 @@ class Schema:
     async def subject(self) -> Subject:
         return await self.call.access.subject(self.transaction, self.call.principal)
 
+    async def may_see(self, name: str) -> bool:
+        return rights_on(await self.subject(), await self.get(name)).right >= READ
+
+    async def title(self, name: str, part: str = "") -> str:
+        """Return how a message calls a table or view that depends on another. ``part`` stands before it, as in
+        ``constraint c on``. The user learns neither name without the right to read it."""
+        record = await self.get(name)
+        noun = record.noun if record.query else "table"
+        if not await self.may_see(name):
+            return f"a {noun} of another user"
+        return f"{part} {noun} {name}".lstrip()
+
     async def visible(self, right: int = READ) -> list[tuple[str, Namespace]]:
         subject = await self.subject()
         return [one for one in await self.every() if rights_on(subject, one[1]).right >= right]

@@ -191,7 +191,8 @@ async def drop(schema: Schema, name: str, *, cascade: bool, with_table: str = ""
         if field.identity:
             message = f"cannot drop sequence {name} because column {field.name} of table {table} requires it"
             raise errors.error(errors.STILL_NEEDED, message, hint="write ALTER TABLE … ALTER COLUMN … DROP IDENTITY")
-        schema.cascade(f"sequence {name}", f"default value for column {field.name} of table {table}", allowed=cascade)
+        dependent = await schema.title(table, f"default value for column {field.name} of")
+        schema.cascade(f"sequence {name}", dependent, allowed=cascade)
         await schema.change_field(table, field.name, sequence="")
     schema.transaction.delete(SYSTEM_NAMESPACE, SEQUENCES + name)
     if not with_table:

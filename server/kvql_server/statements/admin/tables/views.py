@@ -193,8 +193,8 @@ async def replace_reader(schema: Schema, view: View | None, name: str, new: str 
 async def drop_all(schema: Schema, names: Iterable[str], what: str, *, cascade: bool, purge: bool = False) -> None:
     """Drop the views that depend on ``what``. Raise 2BP01 without ``cascade``."""
     for name in names:
-        if (record := await schema.catalog.namespace(schema.transaction, name)) is not None:
-            schema.cascade(what, f"{record.noun} {name}", allowed=cascade)
+        if await schema.catalog.namespace(schema.transaction, name) is not None:
+            schema.cascade(what, await schema.title(name), allowed=cascade)
             await drop(schema, name, cascade=cascade, purge=purge)
 
 
@@ -203,7 +203,10 @@ async def drop(schema: Schema, name: str, *, cascade: bool, purge: bool) -> None
     await drop_all(schema, record.readers, f"{record.noun} {name}", cascade=cascade, purge=purge)
     await replace_reader(schema, record.query, name)
     if record.materialized:
-        schema.notices += await dropped.put_away(schema.transaction, schema.call, name, {}, purge=purge)
+        is_seen = await schema.may_see(name)
+        notices = await dropped.put_away(schema.transaction, schema.call, name, {}, purge=purge)
+        if is_seen:
+            schema.notices += notices
     else:
         schema.transaction.delete(SYSTEM_NAMESPACE, NAMESPACE + name)
 
@@ -246,7 +249,7 @@ async def check_row_types(schema: Schema, table: str) -> None:
         except Error as e:
             if not e.sqlstate.startswith(("42", errors.NO_SUCH_NAMESPACE)):
                 raise
-            check_none([name], "rename it")
+            await check_none(schema, [name], "rename it")
 
 
 async def remove_field(schema: Schema, table: str, *columns: str) -> None:
@@ -282,10 +285,20 @@ async def meanings(schema: Schema, table: str) -> Meanings:
         try:
             found[name] = await meanings_of(schema.transaction, definition_call(schema, name))
         except Error as e:
+            if e.sqlstate.startswith(("0A", "22")):
+                raise await _not_running(schema, name, e) from None
             if not e.sqlstate.startswith("42"):
                 raise
             found[name] = None
     return found
+
+
+async def _not_running(schema: Schema, name: str, cause: Error) -> Error:
+    """Return the error for a change of a table, one of whose views cannot be planned."""
+    message = f"the query of {await schema.title(name)} fails"
+    if await schema.may_see(name):
+        message += f": {cause.message}"
+    return errors.error(cause.sqlstate, message, hint="drop the view first")
 
 
 def definition_call(schema: Schema, name: str) -> Call:
@@ -302,7 +315,8 @@ async def check_fit(schema: Schema, name: str) -> None:
     await fields_of(schema, call.request, (), call.principal)
 
 
-def check_none(readers: Sequence[str], action: str, sqlstate: str = errors.STILL_NEEDED) -> None:
+async def check_none(schema: Schema, readers: Sequence[str], action: str, sqlstate: str = errors.STILL_NEEDED) -> None:
     if readers:
         hint = "drop the view first, and create it again afterwards"
-        raise errors.error(sqlstate, f"cannot {action} because view {readers[0]} depends on it", hint=hint)
+        view = f"view {readers[0]}" if await schema.may_see(readers[0]) else await schema.title(readers[0])
+        raise errors.error(sqlstate, f"cannot {action} because {view} depends on it", hint=hint)
