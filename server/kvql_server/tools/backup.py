@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import dataclass
 
 import msgspec
@@ -24,7 +25,7 @@ from kvql_server.tools.check_history import without_files
 from kvql_server.tools.copying import copy_checkpoint, copy_file
 from kvql_server.tools.examine import examine
 from kvql_server.tools.source import LostHistory, Source, good_end, open_all, read_history
-from kvql_server.tools.stored_pairs import broken_rows
+from kvql_server.tools.stored_pairs import Loaded
 from kvql_server.tools.targets import NoBackup, Target
 
 
@@ -62,7 +63,8 @@ def copy_store(
         if done.effect is not None:
             raise NoBackup(f"the copy is damaged ({done.findings[0]}); run kvql-server verify", damaged=True)
         assert done.manifest is not None
-        violations = sum(1 for _ in broken_rows(target.reader, target.folder, done.manifest, only_expressions=True))
+        with closing(Loaded(target.reader, target.folder, done.manifest)) as loaded:
+            violations = sum(1 for _ in loaded.broken_rows(only_expressions=True))
         target.finish()
     except OSError as e:
         raise NoBackup(f"the backup to {target.name} failed and was removed: {e.strerror or e}") from None

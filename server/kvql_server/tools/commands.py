@@ -16,6 +16,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Final
 
@@ -172,15 +173,18 @@ def _report(reader: Reader, done: Examination) -> None:
 
 
 def _report_rows(reader: Reader, done: Examination) -> None:
-    from kvql_server.tools.stored_pairs import broken_rows
+    from kvql_server.tools.stored_pairs import Loaded
 
     if done.effect not in (None, Effect.CUT) or done.manifest is None:
         return
-    counts: Counter[str] = Counter()
-    for row in broken_rows(reader, done.folder, done.manifest):
-        counts[row.table] += 1
-        if counts[row.table] <= _ROW_LINES:
-            click.echo(f"CONSTRAINT {row}")
+    with closing(Loaded(reader, done.folder, done.manifest)) as loaded:
+        for finding in loaded.doubtful_views():
+            click.echo(f"VIEW {finding}")
+        counts: Counter[str] = Counter()
+        for row in loaded.broken_rows():
+            counts[row.table] += 1
+            if counts[row.table] <= _ROW_LINES:
+                click.echo(f"CONSTRAINT {row}")
     for table, count in counts.items():
         if count > _ROW_LINES:
             click.echo(f"CONSTRAINT {table}: {count - _ROW_LINES:,} more")

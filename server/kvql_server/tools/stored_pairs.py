@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from itertools import chain
 from typing import NamedTuple
 
-from kvql_server.engines.base import Entry
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
 from kvql_server.engines.disk.files import Reader
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.hashtable import recovery
@@ -31,19 +31,30 @@ def contents(files: Reader, folder: str, found: Manifest) -> Contents:
         return Contents(content_hash(tables), store.pairs)
 
 
-def broken_rows(files: Reader, folder: str, found: Manifest, *, only_expressions: bool = False) -> Iterator[BrokenRow]:
-    """Yield the rows of a sound store that break a constraint."""
-    store = Store(budget=0)
-    with without_collector():
-        recovery.load(files, folder, found, store)
+class Loaded:
+    """The pairs of a sound store, for the checks of their meaning."""
 
-    def pairs(storage: str) -> Iterable[tuple[str, Entry]]:
-        return chain.from_iterable(store.tables[storage].pages()) if storage in store.tables else ()
+    def __init__(self, files: Reader, folder: str, found: Manifest) -> None:
+        self._store = Store(budget=0)
+        with without_collector():
+            recovery.load(files, folder, found, self._store)
 
-    sizes = {storage: table.live for storage, table in store.tables.items()}
-    try:
-        yield from RowsCheck(pairs, sizes, time.time_ns() // 1000).broken(only_expressions=only_expressions)
-    finally:
-        # a checked copy is renamed, which Windows refuses while one of its files is open
-        for layer in () if store.resident is None else store.resident.stack.layers:
+    def _pairs(self, storage: str) -> Iterable[tuple[str, Entry]]:
+        tables = self._store.tables
+        return chain.from_iterable(tables[storage].pages()) if storage in tables else ()
+
+    def broken_rows(self, *, only_expressions: bool = False) -> Iterator[BrokenRow]:
+        """Yield the rows that break a constraint."""
+        sizes = {storage: table.live for storage, table in self._store.tables.items()}
+        return RowsCheck(self._pairs, sizes, time.time_ns() // 1000).broken(only_expressions=only_expressions)
+
+    def doubtful_views(self) -> Iterator[str]:
+        from kvql_server.tools import check_views
+
+        return check_views.findings(self._pairs(SYSTEM_NAMESPACE))
+
+    def close(self) -> None:
+        """Close the files. A checked copy is renamed, which Windows refuses while one of them is open."""
+        resident = self._store.resident
+        for layer in () if resident is None else resident.stack.layers:
             layer.close()
