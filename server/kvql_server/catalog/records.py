@@ -276,6 +276,13 @@ class Sequence(msgspec.Struct, frozen=True, omit_defaults=True):
         return int(counter) - self.increment if isinstance(counter, str) else counter
 
 
+def _has_spellings(field: Field) -> bool:
+    from kvql.values.sql_types import named
+
+    sql = named(field.type)
+    return (sql.element or sql).name in ("interval", "bpchar")
+
+
 class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
     """The record of a namespace. ``options`` are the options that CREATE NAMESPACE … WITH has set. If there are
     ``fields``, each value of the namespace is a JSON object with these fields."""
@@ -416,9 +423,9 @@ class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
 
     @property
     def enforced_by_keys(self) -> Constraint | None:
-        """The primary key, if equal values of it give equal keys. Equal intervals can have different texts."""
+        """The primary key, if equal values of it give equal keys. Some types have several texts for one value."""
         key = self.primary_key if self.keyed else None
-        if key is None or any(one.type.startswith("interval") and one.name in key.columns for one in self.fields):
+        if key is None or any(one.name in key.columns and _has_spellings(one) for one in self.fields):
             return None
         return key
 

@@ -77,6 +77,9 @@ def definition(index: Index, fields: tuple[Field, ...], conversion: Conversion |
     formulas = {at: formula for at, formula in enumerate(map(formula_in, index.paths)) if formula}
     functions = {at: computed(formula, fields, dialect) for at, formula in formulas.items()}
     conversions = [(at, _conversion(converted[path])) for at, path in enumerate(index.paths) if path in converted]
+    normal = {(field.name,): convert for field in fields if (convert := types.of(named(field.type)).normal)}
+    spellings = [(at, normal[path]) for at, path in enumerate(index.paths) if path in normal]
+    conversions += spellings
     conversions += [(at, sortable[path]) for at, path in enumerate(index.paths) if path in sortable]
     jsons = {(field.name,) for field in fields if named(field.type).name in ("json", "jsonb")}
     conversions += [(at, json_scalars.from_item) for at, path in enumerate(index.paths) if path in jsons]
@@ -96,6 +99,7 @@ def definition(index: Index, fields: tuple[Field, ...], conversion: Conversion |
     steps = [] if conversion is None else _steps_for(index, fields, conversion)
     rules = [] if dialect is KVQL else [dialect.name]
     rules += ["nulls not distinct"] if index.nulls_equal else []
+    rules += ["one spelling"] if spellings else []
     form = _hash(json.dumps([version, index.paths, index.condition, used, *rules, *steps]))
     show = partial(_shown, index.paths, functions)
     made = Definition(index, index.unique, term, index.name, show, index.id, form, conversion if steps else None)
@@ -104,7 +108,7 @@ def definition(index: Index, fields: tuple[Field, ...], conversion: Conversion |
         made = made._replace(members=members, many_terms=partial(_many_terms, members, conversions))
     if not (positions := member_terms.listed(index, fields)):
         return made
-    term = _term_function(paths, list(functions.items()), partial(member_terms.term, part, positions))
+    term = _term_function(paths, [*spellings, *functions.items()], partial(member_terms.term, part, positions))
     if member_terms.is_sorted(index, fields):
         term = _with_members(made.term, term)
     elif index.condition:

@@ -28,6 +28,7 @@ from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, Operan
 from kvql_server.sql.expressions.library.operators import compare
 from kvql_server.sql.expressions.library.readings import Quoted
 from kvql_server.sql.expressions.library.types import class_of
+from kvql_server.sql.expressions.library.types import of as record_of
 from kvql_server.sql.expressions.plain_columns import family_of, is_cast_to_text, uncast
 from kvql_server.sql.expressions.runtime import compiled_like
 from kvql_server.sql.expressions.trees import Node, terms_of, walk
@@ -450,6 +451,9 @@ def restricted(written: Written, constants: Sequence[Any]) -> list[Restriction]:
         if (element := field.type.element) is not None and not written.rules.dialect.resolves_overloads:
             values = [array_items.as_array(element, value) for value in values]
         values = readings.read_all(values, field.type)
+    is_raw = casts.is_read_raw(field.type.declared, written.rules) and not formula_in(field.path)
+    if is_raw and op != pb.OP_LIKE:
+        op, values = _without_padding(op, values, field.type)
     if (sortable := own_order.sortable(field.type)) is not None:
         assert field.type.declared is not None
         if class_of(field.type.declared).has_sortable_terms and not formula_in(field.path):
@@ -479,7 +483,7 @@ def restricted(written: Written, constants: Sequence[Any]) -> list[Restriction]:
             return []
         op, values = pb.OP_STARTS_WITH, [compiled_like(values[0], escape, False).prefix]
         if field.type.declared is not None and field.type.declared.name == "bpchar":
-            values = [values[0].rstrip(" ")]  # the spaces may be padding, which is not stored
+            values = [values[0].rstrip(" ")]  # the spaces may be padding, which an index lacks
     if op == pb.OP_EQ:
         doubted = tuple(twins.doubted(values)) if has_twins else ()
         return [Restriction(field.path, op, tuple(readings.meanings(values)), written, False, doubted)]
@@ -493,6 +497,20 @@ def restricted(written: Written, constants: Sequence[Any]) -> list[Restriction]:
     if op in _RANGES or (op == pb.OP_STARTS_WITH and values[0] and type(values[0]) is str):
         return [Restriction(field.path, op, tuple(values), written)]
     return []
+
+
+def _without_padding(op: int, values: list[Any], column: OperandType) -> tuple[int, list[Any]]:
+    """Widen a comparison in which the padding of a ``char`` counts, because an index has the texts without it."""
+    assert column.declared is not None
+    normal = record_of(column.declared).normal
+    assert normal is not None
+    first, *rest = values
+    if op in (pb.OP_EQ, pb.OP_IN):  # in MongoDB, an index of an earlier release still has the padding
+        return op, [*values, *[new for value in values if (new := normal(value)) != value]]
+    if op in (pb.OP_LT, pb.OP_LE) or type(first) is not str:
+        return op, values
+    start = re.split(r"[\0-\x1f]", first, maxsplit=1)[0]  # these characters are sorted before the padding
+    return _INCLUSIVE.get(op, op), [normal(start), *rest]
 
 
 def _of_json(written: Written, constants: Sequence[Any]) -> list[Restriction]:

@@ -188,6 +188,10 @@ def declared(builder: Builder, item: Item, field: Field) -> Item:
             return replace(item, code=f"{read}({item.code})", raw="", type=MEMBER_TYPE.with_sql(own.declared))
         raw = f"{read}({item.raw or item.code})"
         return replace(item, code=f"present({raw})", raw=raw, type=own)
+    if (normal := casts.normal_when_read(own.declared, builder.rules)) is not None:
+        read = builder.bind(normal)
+        steps = None if item.location is None else item.location[1]
+        return Item(f"{read}({item.code})", item.depth + 1, own, raw=item.raw and f"{read}({item.raw})", declared=steps)
     if target in (Type.NULL, Type.TEXT, Type.INTEGER, Type.BOOLEAN, Type.JSON):
         return replace(item, type=own)
     convert = builder.bind(casts.reader(target) if target is Type.FLOAT else casts.caster(field.type, ()))

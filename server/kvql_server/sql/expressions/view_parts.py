@@ -16,7 +16,7 @@ from kvql.dialects import KVQL, POSTGRES
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions.items import BY_KVQL, BY_POSTGRES, BY_SESSION, VIEW_RULES, Item, malformed
-from kvql_server.sql.expressions.library import json_scalars
+from kvql_server.sql.expressions.library import casts, json_scalars
 from kvql_server.sql.expressions.library.environment import OWN, Rules, rules_of, rules_of_view
 
 if TYPE_CHECKING:
@@ -53,7 +53,11 @@ def result(builder: Builder, border: pb.Step, operands: list[Item]) -> Item:
         raise malformed("a part of a view is one value")
     [item] = operands
     code = item.code
-    has_null = item.type.is_json and rules_in(builder, border.flags & VIEW_RULES).dialect.has_json_scalars
+    inner = rules_in(builder, border.flags & VIEW_RULES)
+    normal = casts.normal_when_read(item.type.declared, builder.rules)
+    if normal is not None and casts.is_read_raw(item.type.declared, inner):
+        code = f"{builder.bind(normal)}({code})"
+    has_null = item.type.is_json and inner.dialect.has_json_scalars
     if has_null and not builder.rules.dialect.has_json_scalars:
         code = f"{builder.bind(json_scalars.without_null)}({code})"
     builder.needs_rows = True

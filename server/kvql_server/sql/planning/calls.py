@@ -30,6 +30,7 @@ from kvql_server.sql.expressions.items import (
     malformed,
 )
 from kvql_server.sql.expressions.library import casts, functions, implicit, sql_arrays
+from kvql_server.sql.expressions.library.casts import normal_when_read
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, of_type
 from kvql_server.sql.expressions.library.ordering import group_key
 from kvql_server.sql.expressions.library.types import of as record_of
@@ -230,6 +231,8 @@ def _push_down(source: Operator, keys: Sequence[Node], aggregate: Aggregate) -> 
 
     def field(node: Node, *kinds: type) -> str | None:
         found = scan.field_of(node)
+        if found and normal_when_read(found.type.declared, scan.context.builder.rules):
+            return None
         return found.path[0] if found and is_copied(found.path, found.type.stored, *kinds) else None
 
     summed: list[str | None] = []

@@ -15,8 +15,9 @@ from kvql.values.sql_types import SqlType, named
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.calls import for_request, in_order
 from kvql_server.sql.expressions.items import DISTINCT, FILTER
-from kvql_server.sql.expressions.library import functions, implicit, json_scalars, types
+from kvql_server.sql.expressions.library import casts, functions, implicit, json_scalars, types
 from kvql_server.sql.expressions.library.arrays import object_of, piece_of
+from kvql_server.sql.expressions.library.environment import OWN
 from kvql_server.sql.expressions.library.functions import RowFunction, Rows
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, of_type
 from kvql_server.sql.expressions.trees import ROWS, SUBQUERY, VOLATILE, Node, Slot, blamed, rebuilt, walk
@@ -166,6 +167,13 @@ class Flow:
         if not (slot.type.is_json and self.context.dialect.has_json_scalars):
             return slot
         return self.slots([self.context.nodes.converted(slot, json_scalars.without_null, "without_null")])[0]
+
+    def normal(self, slot: Slot) -> Slot:
+        """Return the values of a slot that KVQL's rules have read, in the spelling that the present rules expect."""
+        convert = casts.normal_when_read(slot.type.declared, self.context.builder.rules)
+        if convert is None or not casts.is_read_raw(slot.type.declared, OWN):
+            return slot
+        return self.slots([self.context.nodes.converted(slot, convert, "normal")])[0]
 
     def as_item(self, slot: Slot) -> Slot:
         """Return a slot that has the values of this one as an array stores them."""

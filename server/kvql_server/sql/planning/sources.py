@@ -212,6 +212,9 @@ class From:
             if not rules.dialect.has_json_scalars:
                 flow = Flow(plan.last)
                 plan = plan._replace(slots=[*map(flow.without_json_null, plan.slots)], last=flow.last)
+        if view.dialect is not rules.dialect:
+            flow = Flow(plan.last)
+            plan = plan._replace(slots=[*map(flow.normal, plan.slots)], last=flow.last)
         if len(plan.slots) != len(own):
             message = f"view {name} no longer fits the columns of its tables"
             raise errors.error(errors.INVALID_REFERENCE, message, hint="drop the view, and create it again")

@@ -9,6 +9,7 @@ from operator import eq
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Index
 from kvql_server.sql.expressions.index_terms import sortable_terms
+from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.member_terms import is_sorted
 from kvql_server.sql.expressions.plain_columns import compare_as_stored
 from kvql_server.sql.expressions.restrictions import MIRRORED
@@ -96,6 +97,8 @@ def _equalities(join: HashJoin, scan: Scan) -> Iterator[tuple[_Path, Slot]]:
     for origin in tracing.origins_of(join.inputs[1], [one.right for one in join.on]):
         for one, node in zip(join.on, origin.nodes, strict=True):
             field = node and scan.field_of(node)
+            if field and casts.is_read_raw(field.type.declared, scan.where.rules):
+                continue
             if field and (access.is_stored_as_read(field) or compare_as_stored(field.type, one.left.type)):
                 yield field.path, one.left
 

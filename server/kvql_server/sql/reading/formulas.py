@@ -11,7 +11,7 @@ from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import Index, Namespace, formula_in
 from kvql_server.sql.expressions import Item, Scope, member_terms
 from kvql_server.sql.expressions.decoding import nodes_of
-from kvql_server.sql.expressions.library import functions
+from kvql_server.sql.expressions.library import casts, functions
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.functions import Scalar
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE
@@ -46,6 +46,8 @@ def of_indexes(
     for index, path in [(one, own) for one in indexes for own in one.paths if formula_in(own)]:
         stored = _steps(nodes_of(decoded(formula_in(path)))[-1], scope)
         if rules.dialect is not dialect_of(index) and not all(map(_ignores_rules, stored)):
+            continue
+        if rules.dialect is not dialect_of(index) and any(_reads_padding(one, scope) for one in stored):
             continue
         for node, item in items.items():
             if node.op != stored[0].op:
@@ -107,6 +109,10 @@ def _members(record: Namespace, items: Mapping[Node, Item]) -> dict[Node, tuple[
 
 def is_subscript(node: Node) -> bool:
     return (node.op == pb.OP_INDEX and not node.step.flags) or (node.op == pb.OP_CALL and node.name == "->")
+
+
+def _reads_padding(node: Node, scope: Scope) -> bool:
+    return node.op == pb.OP_COLUMN and casts.is_read_raw(scope.find(node.parts).type.declared, Rules())
 
 
 def _ignores_rules(node: Node) -> bool:

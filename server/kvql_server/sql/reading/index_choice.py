@@ -17,7 +17,7 @@ from kvql_server.engines.errors import Unusual
 from kvql_server.engines.index_entries import NULL, PART, Search, entries_of
 from kvql_server.sql.expressions import Scope, index_terms, partial
 from kvql_server.sql.expressions.fields import shown
-from kvql_server.sql.expressions.library import twins
+from kvql_server.sql.expressions.library import casts, twins
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.member_terms import is_sorted, letter
 from kvql_server.sql.expressions.restrictions import Condition, Restriction, Written, restricted
@@ -164,7 +164,10 @@ def finds_few(transaction: Transaction, namespace: str, lookup: Lookup, most: in
 
 def for_values(index: Index, values: Iterable[Any]) -> Lookup:
     """Return the part of an index whose first field equals one of these values."""
-    parts = sorted({index_terms.part(value) for value in values if value is not None})
+    sought = [value for value in values if value is not None]
+    # the index of a ``char`` lacks the padding. In other indexes, this only finds needless pairs
+    sought += [value.rstrip(" ") for value in sought if type(value) is str and value.endswith(" ")]
+    parts = sorted(set(map(index_terms.part, sought)))
     ranges = [entries_of(part) if len(index.paths) == 1 else (part + PART, part + index_terms.UNTIL) for part in parts]
     return Lookup(index, Search(index, tuple(ranges), FOUND_MAX), None, 1)
 
@@ -254,6 +257,8 @@ def _for_plain(
     for one in used:  # for each constant: the type that is always plain, and whether ``twins.is_plain`` is enough
         kind = declared.get(one.field.path)
         own = one.field.type
+        if casts.is_read_raw(own.declared, one.rules):
+            return general
         if any(one.casts) or (kind is None and (one.casts or own.is_member or Type.TEXT not in own.stored)):
             return general
         tests += [(at, kind or (None if one in first else int), kind is None) for at in one.places]
@@ -293,11 +298,18 @@ def for_order(record: Namespace, where: Condition, chosen: Lookup | None, orderi
     if any((one.name,) in ordering.fields and partial.has_other_order(one) for one in record.fields):
         return None
     found, fields, fitting = where.restrictions(), ordering.fields, list[Lookup]()
+    raw = {
+        (one.name,)
+        for one in record.fields
+        if (one.name,) in fields and casts.is_read_raw(named(one.type), where.rules)
+    }
     for index in [index for index in _ordinary(record, where, found) if fields[0] in index.paths]:
         first = index.paths.index(fields[0])
         own, equal = index.paths[first:], _equal(index, found)[:first]
         shared = len([*takewhile(bool, map(eq, own, fields))])
         is_exact = shared == len(fields) and not ordering.has_more and (shared == len(own) or ordering.takes_any)
+        if (cut := next((at for at, path in enumerate(own[:shared], 1) if path in raw), None)) is not None:
+            shared, is_exact = cut, False  # equal terms can differ in their padding, so all of them are sorted
         if chosen and (chosen.equal > first or not (is_exact or chosen.declared.paths[0] == index.paths[0])):
             continue
         if len(equal) == first and all(len(parts) == 1 for parts in equal):

@@ -13,6 +13,7 @@ from kvql.values import Type, literal
 from kvql_server.engines.peers import Grouping, Test
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.fields import shown
+from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.readings import OF_FIELD, Types
 from kvql_server.sql.expressions.restrictions import Condition, is_misleading, values_of
 
@@ -66,6 +67,7 @@ def of_condition(where: Condition) -> Pushed | None:
             or not is_plain
             or len(constants) > _CONSTANTS_MAX
             or (_OPERATORS[one.operator] != ("in",) and own_order.sortable(one.field.type))
+            or casts.normal_when_read(one.field.type.declared, where.rules)
             or not is_copied(one.field.path, one.field.type.stored, *kinds)
             or (
                 one.field.type.stored == OF_FIELD and is_misleading(one.operator, constants)

@@ -19,7 +19,7 @@ from kvql_server.request.context import Work
 from kvql_server.sql.expressions import Builder, Item, branches, comparands, doubts, values
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.items import HAS_ELSE, HAS_OPERAND, NEGATED, OR_FIELD
-from kvql_server.sql.expressions.library import arrays, functions, json_scalars, readings, twins
+from kvql_server.sql.expressions.library import arrays, casts, functions, json_scalars, readings, twins
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, exactly
 from kvql_server.sql.expressions.library.signatures import ARRAY
@@ -198,9 +198,8 @@ class Program:
             return values.declared(builder, given[0], declared)
 
         operand = field, Item("", type=FIELD_TYPE)
-        return self._call(
-            declared.type, ("declared", declared.type), [operand], converted, choice.of_cast(declared.type)
-        )
+        kernel = None if casts.normal_when_read(found.type.declared, self._rules) else choice.of_cast(declared.type)
+        return self._call(declared.type, ("declared", declared.type), [operand], converted, kernel)
 
     def _time_to_live(self, reference: Reference) -> Term:
         def left(builder: Builder, given: list[Item]) -> Item:

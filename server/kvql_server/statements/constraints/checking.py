@@ -268,8 +268,10 @@ class _Checker:
             differ = _differ_in_text if cascades and key.on_update == CASCADE and parent.passes_on_scales else ne
             if None in before or not differ(before, after):
                 continue
+            if key.on_update != CASCADE and parent.is_respelt(child, key, before, after):
+                continue
             may_be_renamed = new is None and self._checks.replaced is None
-            if may_be_renamed and not await parent.lacking(transaction, columns, [before], turn):
+            if may_be_renamed and not await parent.lacking_for(transaction, child, key, [before], turn):
                 continue  # the row has only got another key
             action = (key.on_delete if new is None else key.on_update) if cascades else NO_ACTION
             if action in (NO_ACTION, SET_DEFAULT):
@@ -364,7 +366,7 @@ class _Checker:
         wanted = [values for values in dict.fromkeys(found) if values not in seen]
         if len(seen) < _SEEN_MAX:
             seen.update(wanted)
-        for values in await self._orphans(key, wanted):
+        for values in await self._orphans(table, key, wanted):
             is_shown = self._shows(table, list(rows)[found.index(values)])
             if not self._defers(table, key, values, (violations.no_parent, is_shown)):
                 raise violations.no_parent(table.name, key, values if is_shown else None)
@@ -380,11 +382,11 @@ class _Checker:
                     raise violations.no_parent(table.name, key, wanted)
                 later.add(offered)
 
-    async def _orphans(self, key: Constraint, wanted: list[Values]) -> list[Values]:
+    async def _orphans(self, table: Table, key: Constraint, wanted: list[Values]) -> list[Values]:
         self._transaction.writing.widen_guards()
         whole = [values for values in wanted if None not in values]
         if whole and (parent := await self.table(key.parent)) is not None:
-            whole = await parent.lacking(self._transaction, key.parent_columns, whole, self._turn)
+            whole = await parent.lacking_for(self._transaction, table, key, whole, self._turn)
         return [one for one in wanted if 0 < one.count(None) < len(one)] + whole if key.match_full else whole
 
     async def again(
@@ -396,7 +398,7 @@ class _Checker:
             await self._unique(table, table.record.index_of(constraint), pages_of(pairs, self._turn))
             return
         async for page in pages_of(failed, self._turn):
-            for values in await self._orphans(constraint, page):
+            for values in await self._orphans(table, constraint, page):
                 reads = self._transaction.guards.mark()
                 is_used = await table.referring(self._transaction, constraint, values, self._turn)
                 if is_used and self._transaction.reads_committed:  # others may delete these children before COMMIT

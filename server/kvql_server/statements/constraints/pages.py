@@ -47,6 +47,6 @@ async def new_rows_pass(transaction: Transaction, name: str, values: Sequence[An
                 return False
             transaction.open(parent.name, parent.storage, None, parent.record.conversion)
             wanted = [one for one in dict.fromkeys(zip(*columns, strict=True)) if None not in one]
-            if await parent.lacking(transaction, key.parent_columns, wanted, turn):
+            if await parent.lacking_for(transaction, table, key, wanted, turn):
                 return False
     return True

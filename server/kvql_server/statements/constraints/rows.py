@@ -14,6 +14,7 @@ from kvql_server.catalog.records import NAMESPACE, Constraint, Index, Namespace,
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.index_entries import is_null
 from kvql_server.sql.expressions.index_terms import definition
+from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.library.ordering import json_python, narrow_decoder
 from kvql_server.sql.reading.row_keys import keys_of
 from kvql_server.transaction import Transaction
@@ -38,6 +39,8 @@ class Table:
         self._exact_key = exact = record.enforced_by_keys
         self.uniques = [one for one in record.indexes if one.unique and not (exact and exact.name == one.name)]
         """The unique indexes that the keys of the pairs do not enforce."""
+        self._normal = {one.name for one in record.fields if types.of(named(one.type)).normal}
+        """The columns whose indexes take several texts for one value."""
         indexed = {path[0] for index in record.indexes for path in index.paths if path}
         self._decode = narrow_decoder(indexed)
         decimals = {one.name for one in record.fields if named(one.type).stored is Type.DECIMAL and not one.arguments}
@@ -67,27 +70,74 @@ class Table:
     async def referring(self, transaction: Transaction, key: Constraint, values: Values, turn: Turn) -> list[str]:
         """Return the keys of the rows that have these values in a foreign key of this table."""
         known = self.definitions[self.record.index_of(key).name]
-        return await transaction.indexes.holders(
-            self.storage, known, known.term("", row_of(key.columns, values)) or "", turn
-        )
+        term = known.term("", row_of(key.columns, values)) or ""
+        keys = await transaction.indexes.holders(self.storage, known, term, turn)
+        if (
+            not keys
+            or self._normal.isdisjoint(key.columns)
+            or (parent := await table_of(transaction, key.parent)) is None
+        ):
+            return keys
+        exact = self._exact(key.columns, parent, key.parent_columns)
+        return await self._spelt_as(transaction, keys, row_of(key.columns, values), exact)
+
+    def _exact(self, columns: Sequence[str], other: Table, others: Sequence[str]) -> list[str]:
+        """Return the columns of a foreign key whose texts must be compared, because only this side ignores spellings.
+        Otherwise a child could find a parent that does not find it."""
+        pairs = zip(columns, others, strict=True)
+        return [own for own, partner in pairs if own in self._normal and partner not in other._normal]
+
+    def is_respelt(self, child: Table, key: Constraint, before: Values, after: Values) -> bool:
+        """Return whether two states of a row in this table are the same parent for a foreign key, in other texts."""
+        if self._normal.isdisjoint(key.parent_columns) or self._exact(key.parent_columns, child, key.columns):
+            return False
+        term_of = child.definitions[child.record.index_of(key).name].term
+        return term_of("", row_of(key.columns, before)) == term_of("", row_of(key.columns, after))
+
+    async def _spelt_as(self, transaction: Transaction, keys: list[str], row: Json, exact: Sequence[str]) -> list[str]:
+        """Return those keys whose rows have the same texts as ``row`` in the columns ``exact``."""
+        if not exact:
+            return keys
+        with transaction.names.unrestricted():
+            entries = await transaction.get_many(self.name, keys)
+        rows = self.rows([row, *[entry and entry.value for entry in entries]])
+        wanted, *found = values_of([one or {} for one in rows], exact)
+        return [key for key, values in zip(keys, found, strict=True) if values == wanted]
+
+    async def lacking_for(
+        self, transaction: Transaction, child: Table, key: Constraint, wanted: Sequence[Values], turn: Turn
+    ) -> list[Values]:
+        """Return those values of a child's foreign key that have no parent in this table."""
+        exact = self._exact(key.parent_columns, child, key.columns)
+        return await self.lacking(transaction, key.parent_columns, wanted, turn, exact)
 
     async def lacking(
-        self, transaction: Transaction, columns: Sequence[str], wanted: Sequence[Values], turn: Turn
+        self,
+        transaction: Transaction,
+        columns: Sequence[str],
+        wanted: Sequence[Values],
+        turn: Turn,
+        exact: Sequence[str] = (),
     ) -> list[Values]:
         """Return those of some values that no row has in these unique columns."""
-        if wanted and self._exact_key is not None and set(columns) == set(self._exact_key.columns):
-            places = map(columns.index, self._exact_key.columns)
+        if wanted and self.key is not None and set(columns) == set(self.key.columns):
+            places = map(columns.index, self.key.columns)
             keys = keys_of([_decoded([one[at] for one in wanted]) for at in places])
             exist = await transaction.reading.exist(self.storage, keys)
-            return [values for values, exists in zip(wanted, exist, strict=True) if not exists]
+            wanted = [values for values, exists in zip(wanted, exist, strict=True) if not exists]
+            if self._exact_key is not None:  # otherwise the index may find them in another spelling
+                return wanted
         if (index := self.record.unique_index(columns)) is None:
             return list(wanted)
-        return [one for one in wanted if not await self._has(transaction, index, row_of(columns, one), turn)]
+        return [one for one in wanted if not await self._has(transaction, index, row_of(columns, one), turn, exact)]
 
-    async def _has(self, transaction: Transaction, index: Index, values: Json, turn: Turn) -> bool:
+    async def _has(
+        self, transaction: Transaction, index: Index, values: Json, turn: Turn, exact: Sequence[str]
+    ) -> bool:
         """Return whether a row has these unique values. Its other columns may change before the commit."""
         with transaction.looking():
             keys = await self.holders(transaction, index, "", values, turn)
+        keys = await self._spelt_as(transaction, keys, values, exact)
         if not keys and not transaction.reads_committed:
             await self.holders(transaction, index, "", values, turn)  # this guards the absence
         elif keys and transaction.writes.write(self.storage, keys[0]) is None:

@@ -76,7 +76,8 @@ class Identities:
         self, key: str, entry: Entry, columns: Sequence[str], moment: Moment, writes: Mapping[str, Written]
     ) -> bool:
         """Return whether the same row had its values in these unique columns at a moment."""
-        commits, primary = self._commits, self._table.record.enforced_by_keys
+        commits = self._commits
+        primary = self._table.key
         is_key = primary is not None and {*columns} == {*primary.columns}
         if 0 < entry.revision <= moment.revision or (is_key and entry.created_at < moment.time):
             return True

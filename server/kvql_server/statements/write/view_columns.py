@@ -29,6 +29,7 @@ from kvql_server.sql.definitions.updatable import TARGET, Passage, parsed
 from kvql_server.sql.describing.writes import command_of
 from kvql_server.sql.expressions import Scope, encoding, view_parts
 from kvql_server.sql.expressions.decoding import lone, nodes_of, nodes_with, tree_of
+from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.portable import has_one_meaning
 from kvql_server.sql.expressions.trees import QUERIES, STARS, Node, Reference, terms_of
@@ -140,8 +141,12 @@ class Translation:
         expression = self._adopted(self._expressions[column], request, qualifier)
         if (source := self._passage.columns.get(column)) is None:
             differs = len(set(self._rules)) > 1
-        else:  # the dialects read all stored values alike, except JSON's null
-            differs = len({one.dialect for one in self._rules}) > 1 and self._scope.find([part(source)]).type.is_json
+        else:  # the dialects read all stored values alike, except JSON's null and the padding of a ``char``
+            own = self._scope.find([part(source)]).type
+            is_trimmed = casts.is_read_raw(own.declared, self._rules[-2]) and not casts.is_read_raw(
+                own.declared, self._rules[-1]
+            )
+            differs = is_trimmed or (own.is_json and len({one.dialect for one in self._rules}) > 1)
         return view_parts.bordered(expression, self._rules[-1]) if differs else expression
 
     def restrict(self, request: pb.Request) -> None:

@@ -13,7 +13,18 @@ from kvql_server.sql.expressions.library.types.booleans import TRUTHS
 from kvql_server.sql.expressions.library.types.jsons import json_value
 from kvql_server.sql.expressions.library.types.times import Dated, Moment
 
-__all__ = ["TRUTHS", "between", "caster", "expression_caster", "is_spelt", "json_value", "needs_zone", "reader"]
+__all__ = [
+    "TRUTHS",
+    "between",
+    "caster",
+    "expression_caster",
+    "is_read_raw",
+    "is_spelt",
+    "json_value",
+    "needs_zone",
+    "normal_when_read",
+    "reader",
+]
 
 
 @lru_cache(maxsize=512)
@@ -45,6 +56,16 @@ def needs_zone(source: SqlType, wanted: SqlType, rules: Rules) -> bool:
 def reader(target: Type) -> Conversion:
     """Return the function that gives a part of a JSON value the type that JSON could not keep."""
     return types.of(OF_STORED[target]).from_item
+
+
+def normal_when_read(sql: SqlType | None, rules: Rules) -> Conversion | None:
+    """Return the function that gives the stored texts of a column one spelling, if these rules need it."""
+    return None if sql is None else types.of(sql, rules).normal_when_read
+
+
+def is_read_raw(sql: SqlType | None, rules: Rules) -> bool:
+    """Return whether these rules tell texts of a column apart that are equal in its indexes."""
+    return sql is not None and types.of(sql).normal is not None and normal_when_read(sql, rules) is None
 
 
 def is_spelt(sql: SqlType) -> bool:

@@ -141,6 +141,21 @@ class Array(DataType):
         return convert(value)
 
     @property
+    def normal(self) -> Conversion | None:
+        return None if self.element.normal is None else self._normal
+
+    @property
+    def normal_when_read(self) -> Conversion | None:
+        return None if self.element.normal_when_read is None else self._normal
+
+    def _normal(self, value: Any) -> Any:
+        convert = self.element.normal
+        assert convert is not None
+        if type(value) is list:  # an index has decoded it
+            return list(map(self._normal, value))
+        return self.map(convert, value) if arrays.is_array(value) else convert(value)
+
+    @property
     def equal_item(self) -> Conversion | None:
         convert = self.element.equal_item
         if convert is None:

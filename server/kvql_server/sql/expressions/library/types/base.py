@@ -111,6 +111,19 @@ class DataType:
             return cast
         return lambda value: None if value is None else cast(adapt(value))
 
+    # ── spellings ─────────────────────────────────────────────────────────────────────────────────────────────────
+
+    @property
+    def normal(self) -> Conversion | None:
+        """If a column can have one value in several texts: the function that gives them one. Indexes contain its
+        results. It takes anything, and never fails. List such a type in ``Namespace.enforced_by_keys``, too."""
+        return None
+
+    @property
+    def normal_when_read(self) -> Conversion | None:
+        """``normal``, if expressions under these rules read a column in that form."""
+        return self.normal
+
     # ── order ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
     @property

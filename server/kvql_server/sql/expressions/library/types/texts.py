@@ -87,6 +87,7 @@ class Varchar(Text):
 @define("bpchar", oid=1042, array_oid=1014, spellings="character,char,nchar,native character")
 class Padded(Varchar):
     """Under PostgreSQL's rules, spaces at the end have no meaning. They are not stored, and clients get them back.
+    KVQL's own rules store and read them as they are given, so a column can have both forms.
 
     A computed value whose type has no length must carry its own spaces, as that of ``coalesce(c, 'x')`` does. They are
     removed where it is compared or used as a text."""
@@ -104,6 +105,14 @@ class Padded(Varchar):
     @property
     def narrows(self) -> bool:
         return self.rules.dialect.has_exact_types
+
+    @property
+    def normal(self) -> Conversion:
+        return _trimmed
+
+    @property
+    def normal_when_read(self) -> Conversion | None:
+        return _trimmed if self.narrows else None
 
     @property
     def carries_padding(self) -> bool:
