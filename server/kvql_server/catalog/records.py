@@ -280,7 +280,7 @@ def _has_spellings(field: Field) -> bool:
     from kvql.values.sql_types import named
 
     sql = named(field.type)
-    return (sql.element or sql).name in ("interval", "bpchar")
+    return (sql.element or sql).name in ("interval", "bpchar", "inet", "cidr")
 
 
 class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):

@@ -15,7 +15,8 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, sql_types, type_of
 from kvql.values.json_text import is_read_as_json
 from kvql_server.catalog.records import Field
-from kvql_server.sql.expressions.fields import kvql
+from kvql_server.sql.expressions.fields import kvql, plain
+from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.library.assigning import assigned, assigned_all, of_member
 from kvql_server.sql.expressions.library.environment import OWN, Rules
 from kvql_server.sql.expressions.library.ordering import json_python
@@ -64,17 +65,25 @@ def conform(
                 continue
             if name in kept or (takes_scalars and not is_read_as_json(given[name])):
                 given[name] = of_member(field, members[name])
-        return build(fields, given, now, Rules(zone=zone), kept)
+        return build(fields, given, now, Rules(zone=zone), kept, keeps_spellings=True)
     except Error as e:
         e.item, e.part = 0, pb.PART_VALUE
         raise
 
 
 def build(
-    fields: Sequence[Field], given: Mapping[str, Any], now: int, rules: Rules = OWN, kept: Container[str] = ()
+    fields: Sequence[Field],
+    given: Mapping[str, Any],
+    now: int,
+    rules: Rules = OWN,
+    kept: Container[str] = (),
+    *,
+    keeps_spellings: bool = False,
 ) -> Json:
     """Build the JSON object to store from ``given``, which has a value for each field name. If a value is wrong, the
-    error contains its position in ``given``, counted from 1."""
+    error contains its position in ``given``, counted from 1.
+
+    ``keeps_spellings`` is for whole values. They can come from an earlier release, and their key from its spelling."""
     _check_names(fields, given)
     out: dict[str, Any] = {}
     for field in fields:
@@ -84,6 +93,8 @@ def build(
         try:
             if name in given:
                 out[name] = assigned(field, given[name], rules)
+                if keeps_spellings and out[name] is not given[name]:
+                    out[name] = _as_spelt(field, given[name], out[name])
             elif field.not_null or ((field.default or field.sequence) and name not in kept):
                 out[name] = default_of(field, now, rules.zone)
         except Error as e:
@@ -91,6 +102,12 @@ def build(
             e.part = pb.PART_VALUE
             raise
     return Json.dump(out)
+
+
+def _as_spelt(field: Field, given: Any, member: Any) -> Any:
+    """Return ``given`` as a member if it is another stored spelling of ``member``."""
+    normal = types.of(sql_types.named(field.type)).normal
+    return plain(given) if normal is not None and normal(plain(given)) == member else member
 
 
 def _check_names(fields: Sequence[Field], given: Iterable[str]) -> None:

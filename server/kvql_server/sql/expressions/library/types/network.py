@@ -9,6 +9,7 @@ from typing import Any, Final
 from kvql_server.sql.expressions.library.types.base import Conversion, DataType, Ordered, Spelt, define
 
 _MAC: Final = re.compile(r"HH([:-])HH(?:\1HH){4}|H{6}[:-]?H{6}|H{4}([.-])H{4}\2H{4}".replace("H", "[0-9a-f]"))
+_MAPPED: Final = r"::ffff:([0-9a-f]{1,4}):([0-9a-f]{1,4})([/%].*)?"
 
 
 @define("inet", oid=869, array_oid=1041)
@@ -20,11 +21,15 @@ class Inet(Ordered):
 
     def spell(self, text: str) -> str:
         address = interface(text)
-        return str(address.ip if address.network.prefixlen == address.max_prefixlen else address)
+        return _text_of(address.ip if address.network.prefixlen == address.max_prefixlen else address)
+
+    @property
+    def normal(self) -> Conversion:
+        return _dotted  # earlier releases stored the spelling of their Python
 
     @property
     def cast_to_text(self) -> Conversion:
-        return lambda value: str(interface(value))  # it always has the length of the mask
+        return lambda value: _text_of(interface(value))  # it always has the length of the mask
 
     def sort_key(self, value: str) -> str:
         """Sort by family, network, length of the mask, and whole address (``network_cmp`` in PostgreSQL)."""
@@ -68,7 +73,7 @@ class Cidr(Inet):
         return True
 
     def format(self, value: str) -> str:
-        return str(interface(value))
+        return _text_of(interface(value))
 
     def format_all(self, values: Sequence[str]) -> None:
         return None
@@ -86,6 +91,18 @@ class MacAddress(Spelt):
 
     def unpack(self, data: bytes) -> str:
         return self.spell(data.hex())
+
+
+def _dotted(value: Any) -> Any:
+    """Write an IPv4 address inside IPv6 as PostgreSQL does: ``::ffff:10.1.2.3``, not ``::ffff:a01:203``."""
+    if type(value) is not str or not value.startswith("::ffff:") or not (found := re.fullmatch(_MAPPED, value)):
+        return value
+    octets = bytes.fromhex(found[1].zfill(4) + found[2].zfill(4))
+    return f"::ffff:{'.'.join(map(str, octets))}{found[3] or ''}"
+
+
+def _text_of(address: object) -> str:
+    return str(_dotted(str(address)))
 
 
 def interface(text: str) -> Any:
