@@ -30,3 +30,16 @@ def con(both):
 @pytest.fixture
 def other(con, both):
     return both[1]
+
+
+@pytest.fixture(scope="module")
+def python(port):
+    with port.connect() as connection:
+        yield connection
+
+
+@pytest.fixture
+def ports(con, python):
+    """Return a connection with each set of rules. That of PostgreSQL is not in UTC. There is no table ``t``."""
+    con.execute("DROP TABLE t; SET TIME ZONE 'Europe/Berlin'")
+    return {"kvql": python, "postgres": con}
