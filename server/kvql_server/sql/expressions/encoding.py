@@ -39,13 +39,13 @@ def exists(query: int) -> pb.Expression:
     return pb.Expression(steps=[pb.Step(op=pb.OP_EXISTS, argument=query)])
 
 
-def applied(op: Any, operands: Sequence[pb.Expression], name: str = "") -> pb.Expression:
+def applied(op: Any, operands: Sequence[pb.Expression], name: str = "", flags: int = 0) -> pb.Expression:
     """Return an operator with these operands. ``name`` is that of a function, or the type of a cast."""
     made = pb.Expression()
     constants: list[Any] = []
     for operand in operands:
         _append(made, constants, operand)
-    made.steps.add(op=op, arity=len(operands), argument=len(made.names) if name else 0)
+    made.steps.add(op=op, arity=len(operands), argument=len(made.names) if name else 0, flags=flags)
     if name:
         made.names.append(name)
     encode_values(constants, made.constants)

@@ -25,9 +25,8 @@ if TYPE_CHECKING:
 
 def bordered(expression: pb.Expression, rules: Rules) -> pb.Expression:
     """Return an expression that is computed under ``rules``, which are a result of ``rules_of_view``."""
-    made = encoding.applied(pb.OP_CALL, [expression], "coalesce")
-    made.steps[-1].flags = {OWN: BY_KVQL, Rules(POSTGRES): BY_POSTGRES}.get(rules, BY_SESSION)
-    return made
+    flags = {OWN: BY_KVQL, Rules(POSTGRES): BY_POSTGRES}.get(rules, BY_SESSION)
+    return encoding.applied(pb.OP_CALL, [expression], "coalesce", flags)
 
 
 def rules_in(builder: Builder, flags: int) -> Rules:
