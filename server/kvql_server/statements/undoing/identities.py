@@ -77,7 +77,8 @@ class Identities:
     ) -> bool:
         """Return whether the same row had its values in these unique columns at a moment."""
         commits = self._commits
-        primary = self._table.key
+        record = self._table.record
+        primary = record.primary_key if record.keyed else None
         is_key = primary is not None and {*columns} == {*primary.columns}
         if 0 < entry.revision <= moment.revision or (is_key and entry.created_at < moment.time):
             return True
