@@ -3,6 +3,7 @@ store folders in ``tools.commands``."""
 
 from __future__ import annotations
 
+import gc
 import logging
 import os
 import sys
@@ -13,6 +14,7 @@ from typing import Any, Final
 import click
 
 from kvql import __version__, grpc_threads, imports
+from kvql_server.engines import garbage
 from kvql_server.frontends.gateway.command import gateway
 from kvql_server.system import audit, config, event_loop, hangup
 from kvql_server.system.exits import StartError, fail
@@ -98,11 +100,13 @@ def start(file: str | None, print_port: bool, **flags: Any) -> None:
     reloader.follow(lambda: audit.start_logging(settings.log_format, settings.log_level))
     hangup.also(reloader.reload)
     os.environ.setdefault("GRPC_EXPERIMENTS", grpc_threads.experiments())
-    from kvql_server.engines import opening
-    from kvql_server.serving import running
+    with garbage.without_collector():  # imports make many objects, and hardly any garbage
+        from kvql_server.engines import opening
+        from kvql_server.serving import running
 
-    imports.fit_address_space()
-    imports.load_all()  # an import by the first statement of its kind would block all requests
+        imports.fit_address_space()
+        imports.load_all()  # an import by the first statement of its kind would block all requests
+        gc.freeze()
 
     sys.setswitchinterval(SWITCH_S)
     # otherwise numpy starts a busy thread for each core, for nothing
