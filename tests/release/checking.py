@@ -22,6 +22,7 @@ INTERNAL = (
 )  # fmt: skip
 """The parts of ``tests/kvql`` that test no public names."""
 EXAMPLES = tuple(f"tests/docs/test_documents.py::test_{kind}" for kind in ("syntax", "statements", "program"))
+ONLY_CHANGED = "--only-changed"
 ABOUT_THE_RELEASE = "tests/kvql/test_released.py::test_the_changelog_and_the_upgrade_notes_begin_with_this_version"
 
 
@@ -46,6 +47,20 @@ def git(*arguments):
 def api_tests(commit):
     paths = git("ls-tree", "--name-only", commit, "tests/kvql/").decode().split()
     return [path for path in paths if Path(path).stem not in INTERNAL]
+
+
+def affected(files, changed):
+    """Return the tests among ``files`` that have changed, or that have a changed helper or sample in their folder."""
+    tests = [name for name in files if Path(name).match("test_*.py")]
+    helpers = [name for name in files if name in changed and name not in tests]
+    folders = {folder for name in helpers for folder in Path(name).parents}
+    return [name for name in tests if name in changed or Path(name).parent in folders]
+
+
+def changed_api_tests(commit):
+    files = git("ls-tree", "-r", "--name-only", commit, *api_tests(commit)).decode().splitlines()
+    changed = git("diff", "--name-only", "--no-renames", commit, "--", "tests/kvql").decode().splitlines()
+    return affected(files, changed)
 
 
 def assemble(commit, folder):
@@ -73,10 +88,10 @@ def run(commit, folder, arguments):
     command += [
         "tests/release/transcripts.py",
         *EXAMPLES,
-        *api_tests(commit),
+        *(changed_api_tests(commit) if ONLY_CHANGED in arguments else api_tests(commit)),
         "--deselect",
         ABOUT_THE_RELEASE,
-        *arguments,
+        *(argument for argument in arguments if argument != ONLY_CHANGED),
     ]
     done = subprocess.run(command, cwd=folder, capture_output=True, text=True)
     if done.returncode not in (0, 1):

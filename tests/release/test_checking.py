@@ -61,6 +61,12 @@ def test_each_accepted_difference_has_its_reason():
     assert complaints([], accepted(), upgrading, is_whole=False) == []
 
 
+def test_only_unchanged_tests_with_unchanged_helpers_are_left_out():
+    files = ["a/test_same.py", "a/test_edited.py", "b/test_same.py", "b/samples/x.csv"]
+    assert checking.affected(files, ["a/test_edited.py", "a/new.py"]) == ["a/test_edited.py"]
+    assert checking.affected(files, ["b/samples/x.csv"]) == ["b/test_same.py"]
+
+
 PLANTED = """
 import kvql
 
