@@ -84,8 +84,9 @@ class Timing:
         report = yield
         if call.when == "teardown":
             cpu_s, began_s = item.stash[_BEGAN]
+            spent_s = max(_cpu_so_far() - cpu_s, 0)  # a process that outlives its parent takes its time with it
             # pytest-xdist sends the attributes of a report to the process that prints
-            report.times = [round(_cpu_so_far() - cpu_s, 3), round(time.monotonic() - began_s, 3)]
+            report.times = [round(spent_s, 3), round(time.monotonic() - began_s, 3)]
         return report
 
     def pytest_runtest_logreport(self, report):

@@ -75,6 +75,7 @@ SOAKS: Final[dict[str, Soak]] = {
     "fuzz": Soak("tests.soak.fuzz", "statements and wire messages from the grammar, mutated", 0.5),
     "incidents": Soak("tests.soak.incidents", "bad commits between good ones, undone and compared with a twin", 0.5),
     "properties": Soak("tests.soak.properties", "the property tests of `make test`, with other examples"),
+    "repetitions": Soak("tests.soak.repetitions", "the tests that CI runs with fewer seeds, rounds or rows"),
     "machine": Soak("tests.soak.machine", "the whole server against dictionaries, by hypothesis"),
 }
 

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from tests.isolation.linear import ABSENT, UNKNOWN, Operation, apply, explain
+from tests.repetitions import enough
 
 
 def ops(*operations: tuple[Any, ...]) -> list[Operation]:
@@ -127,7 +128,7 @@ def test_the_search_agrees_with_the_definition() -> None:
 
 
 @pytest.mark.quick(10)
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", range(enough(7, soak=20)))
 def test_a_long_history_of_a_real_register_with_crashes(seed: int) -> None:
     """In a simulated register each operation takes effect at a moment inside it, so the history is correct. Then one
     read is changed."""

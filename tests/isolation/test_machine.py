@@ -25,6 +25,7 @@ from tests.isolation.append_clients import fetched
 from tests.isolation.model import Failed, Model, Pair, Transaction
 from tests.isolation.stores import Store
 from tests.openers import BOTH
+from tests.repetitions import enough
 from tests.server.engines.fake_disk import Disk, PowerLoss
 
 SPACES = st.sampled_from(["a", "b"])
@@ -371,5 +372,5 @@ class WholeServer(RuleBasedStateMachine):
 
 TestWholeServer = pytest.mark.long(WholeServer.TestCase)
 TestWholeServer.settings = settings(
-    max_examples=100, stateful_step_count=30, deadline=None, suppress_health_check=list(HealthCheck)
+    max_examples=enough(40, soak=100), stateful_step_count=30, deadline=None, suppress_health_check=list(HealthCheck)
 )

@@ -13,10 +13,11 @@ import pytest
 import kvql
 from tests import needs
 from tests.postgres import cluster
+from tests.repetitions import enough
 
 TABLES, COLUMNS = "abc", ("id", "part", "u", "up", "up_part", "n")
 ACTIONS = ("NO ACTION", "RESTRICT", "CASCADE", "CASCADE", "SET NULL", "SET DEFAULT")
-SEEDS = range(20)
+SEEDS = range(enough(8, soak=20))
 VALUES = {
     "integer": ("1", "2", "3", "4", "-5", "0"),
     "text": ("'a'", "'a:b'", "''", "'%'", "' é'", "'a%3Ab'"),

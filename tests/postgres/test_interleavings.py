@@ -20,10 +20,11 @@ from tests import needs
 from tests.postgres import cluster
 from tests.postgres.moves import CONTENTS, TABLES, Move, Moves
 from tests.postgres.players import WAITS, Players, outcome
+from tests.repetitions import enough
 from tests.server.frontends.postgres import port
 
 pytestmark = pytest.mark.long
-SEEDS = [*range(80), 150]
+SEEDS = [*range(enough(40, soak=80)), 150]
 """The last one inserts a child without its parent."""
 STEPS = 18
 

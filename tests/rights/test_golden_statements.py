@@ -17,6 +17,7 @@ from kvql.compiler import compile_statement
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from tests.fuzz.statements import golden
+from tests.repetitions import enough
 from tests.rights.people import add_user, answer
 from tests.server.timed import Session, TimedStore
 
@@ -75,7 +76,7 @@ def requests(rng: random.Random, count: int) -> list[pb.Request]:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", range(enough(3, soak=8)))
 def test_hidden_pairs_change_no_answer(seed: int) -> None:
     full, visible = session(OWN), session(("aside", "others"))
     for request in requests(random.Random(seed), 200):

@@ -24,6 +24,7 @@ from kvql.compiler import compile_statement
 from kvql.errors import Error
 from kvql.parser import parse
 from kvql.v1 import kvql_pb2 as pb
+from tests.repetitions import enough
 from tests.rights.people import add_user, answer
 from tests.server.timed import Session, TimedStore
 
@@ -276,14 +277,16 @@ def compare(grants: tuple[str, ...], steps: list[tuple[str, Any]], back: int) ->
 
 
 test_hidden_pairs_change_no_answer = pytest.mark.long(
-    settings(max_examples=200, deadline=None, suppress_health_check=list(HealthCheck))(given(**CASES)(compare))
+    settings(max_examples=enough(80, soak=200), deadline=None, suppress_health_check=list(HealthCheck))(
+        given(**CASES)(compare)
+    )
 )
 
 
 @pytest.mark.long
 @given(right=st.sampled_from(("READ", "WRITE")), steps=STEPS, back=st.integers(0, 12))
 @example(right="READ", steps=[("ann", "SELECT * FROM HISTORY OF shop WHERE key IN ('a1', 'b')")], back=0)
-@settings(max_examples=200, deadline=None, suppress_health_check=list(HealthCheck))
+@settings(max_examples=enough(80, soak=200), deadline=None, suppress_health_check=list(HealthCheck))
 def test_the_other_pairs_are_read_and_written_as_usual(right: str, steps: list[tuple[str, Any]], back: int) -> None:
     """Compare with a user who has the same right on the whole namespace, in which there are only the visible pairs.
 
@@ -366,7 +369,7 @@ def compare_events(grants: tuple[str, ...], steps: list[tuple[str, Any]], back: 
 
 
 test_hidden_pairs_cause_no_events = pytest.mark.long(
-    settings(max_examples=150, deadline=None, suppress_health_check=list(HealthCheck))(
+    settings(max_examples=enough(60, soak=150), deadline=None, suppress_health_check=list(HealthCheck))(
         given(**CASES, text=WATCHES)(compare_events)
     )
 )

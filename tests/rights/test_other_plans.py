@@ -7,6 +7,8 @@ import sys
 
 import pytest
 
+from tests.repetitions import enough
+
 pytestmark = [
     pytest.mark.long,
     pytest.mark.timeout(400),
@@ -15,10 +17,10 @@ pytestmark = [
 ]
 
 
-def assert_passes(tests: str, plugin: str) -> None:
+def assert_passes(tests: str, plugin: str, *options: str) -> None:
     """Run a module of tests with a plugin of pytest in ``tests/server``."""
     plugins = ["-p", f"tests.server.{plugin}", "-p", "no:cacheprovider"]
-    command = [sys.executable, "-m", "pytest", "-q", "-n0", *plugins, f"tests/rights/test_{tests}.py"]
+    command = [sys.executable, "-m", "pytest", "-q", "-n0", *plugins, *options, f"tests/rights/test_{tests}.py"]
     done = subprocess.run(command, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout
 
@@ -28,4 +30,5 @@ def test_the_same_pairs_are_hidden(plugin: str) -> None:
 
 
 def test_privileges_are_the_same(plugin: str) -> None:
-    assert_passes("privileges", plugin)
+    # a plan can only matter to a user who may read some keys
+    assert_passes("privileges", plugin, *enough(["-k", "prefix"], soak=[]))

@@ -24,6 +24,7 @@ from kvql.compiler import compile_statement
 from kvql.parser import parse
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
+from tests.repetitions import enough
 from tests.rights.examples import COMMAND_OF, EVERYBODY, EXAMPLES, GIVEN, RANKS, STATES, Given, expected
 from tests.rights.people import add_user
 from tests.rights.ways import MODES, WAYS, Client, first, outcome
@@ -139,7 +140,8 @@ def ways(statement: str, given: Given, state: str) -> Sequence[str]:
     known = COMMANDS[COMMAND_OF[statement]]
     possible = {**dict.fromkeys(MODES, bool(known.explain)), "select": known.query, "watch": statement == "Watch"}
     found = [way for way in WAYS if possible.get(way, True)]
-    return found[([*STATES].index(state) + [*GIVEN.values()].index(given)) % 3 :: 3]
+    step = min(enough(6, soak=3), len(found))
+    return found[([*STATES].index(state) + [*GIVEN.values()].index(given)) % step :: step]
 
 
 async def wrong_answers(world: World, given: Given, state: str, answers: Answers) -> list[str]:

@@ -20,6 +20,7 @@ from kvql_server.executor import step
 from kvql_server.transaction import Transaction
 
 from kvql.errors import Error
+from tests.repetitions import enough
 from tests.rights.examples import HASH, RANKS
 from tests.rights.people import add_user
 from tests.server.timed import TimedStore
@@ -262,5 +263,7 @@ def follow(steps: list[tuple[str, tuple[str, ...]]]) -> None:
 
 
 test_rights_follow_the_model = pytest.mark.long(
-    settings(max_examples=60, deadline=None, suppress_health_check=list(HealthCheck))(given(steps=SEQUENCES)(follow))
+    settings(max_examples=enough(25, soak=60), deadline=None, suppress_health_check=list(HealthCheck))(
+        given(steps=SEQUENCES)(follow)
+    )
 )

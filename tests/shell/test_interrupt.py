@@ -21,9 +21,10 @@ from kvql_shell.scripts.script import Outcome, Runner, Text, summary
 from kvql.client import connect
 from kvql.client.sync import Client
 from tests.kvql.client.test_interrupt import Moment
+from tests.repetitions import enough
 from tests.servers import PASSWORD, Server, wait_until
 
-MOMENTS = 60
+MOMENTS = enough(20, soak=60)
 TEXT = "UPSERT a 1; UPSERT b 2; COUNT LIKE '%a%'; UPSERT c 3;"
 
 

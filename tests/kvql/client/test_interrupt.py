@@ -21,9 +21,10 @@ from kvql import ast
 from kvql.client import connect
 from kvql.client.shield import Shield
 from kvql.client.sync import Client
+from tests.repetitions import enough
 from tests.servers import PASSWORD, Server
 
-MOMENTS = 40
+MOMENTS = enough(12, soak=40)
 """The number of lines to try for each kind of statement, spread from the first to the last."""
 _PATHS = ("/kvql/", "/kvql_server/", "/kvql_shell/", "/asyncio/", "/grpc/aio/")
 

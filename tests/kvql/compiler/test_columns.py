@@ -15,6 +15,7 @@ from kvql.compiler.bulk import BYTES_MAX, PAIRS_MAX, Run
 from kvql.errors import Error
 from kvql.parser import Columns, Parsed, read_columns, read_statements
 from kvql.v1 import kvql_pb2 as pb
+from tests.repetitions import enough
 
 
 class Recorded:
@@ -115,7 +116,7 @@ def script(rng: random.Random) -> str:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", range(enough(7, soak=20)))
 def test_the_same_messages_and_the_same_outcomes(seed: int) -> None:
     compare(script(random.Random(seed)))
 

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from tests.kvql.files.importer import Importer
+from tests.repetitions import enough
 
 PIECES = ["a", "Köln", "😀", " ", ",", ";", "|", "\t", '"', '""', "\n", "\r\n", "\r", "\\", "%s", "{", "7", "\u2028"]
 ENDS = ["\n", "\r\n", "\r"]
@@ -69,7 +70,7 @@ def csv_of(rng: random.Random, pairs: dict[str, dict[str, Any]]) -> tuple[str, s
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", range(enough(2, soak=5)))
 def test_tables(load: Importer, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     rng = random.Random(seed)
     for _ in range(FILES):
@@ -94,7 +95,7 @@ def value(rng: random.Random, depth: int) -> Any:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", range(enough(2, soak=5)))
 def test_json(load: Importer, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     rng = random.Random(seed)
     for _ in range(FILES):

@@ -11,6 +11,7 @@ from kvql.parser import expected, is_complete, parse, tokens
 from kvql.parser.tables import END, KEYWORDS
 from kvql.parser.trace import trace
 from tests.kvql.parser import corpus, derived
+from tests.repetitions import enough
 
 EXAMPLES = {
     "key": "k1", "value": "1", "pattern": "'a%'", "namespace": "shop", "user": "ann", "session": "7",
@@ -54,7 +55,7 @@ def test_examples_of_offers() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(enough(1, soak=3)))
 def test_colours_cover_everything(seed: int) -> None:
     for text in [*derived.statements(seed, 150), *derived.broken(seed, 250)]:
         at = 0

@@ -22,6 +22,7 @@ from kvql.values import bare_value, bare_values
 from tests.kvql.parser import corpus, derived
 from tests.kvql.parser.test_scripts import pieces
 from tests.memory import memory_below
+from tests.repetitions import enough
 
 KEYS = (
     "a", "k-1", "U+0041", "user:1", "a/b", "http://h/?q=1", "-1", "007", "e", "x", "timestamp", "set", "ttl", "as", "é",
@@ -103,7 +104,7 @@ def quick(stream: Iterable[str]) -> tuple[list[Read], int]:
 
 
 @pytest.mark.quick(6)
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", range(enough(20, soak=60)))
 def test_columns_and_statements_read_the_same(seed: int) -> None:
     rng = random.Random(seed)
     taken = 0
@@ -156,7 +157,7 @@ def words(rng: random.Random) -> str:
 
 
 @pytest.mark.quick(6)
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", range(enough(14, soak=40)))
 def test_plain_words_are_read_like_statements(seed: int) -> None:
     rng = random.Random(seed)
     for _ in range(25):

@@ -15,6 +15,7 @@ from kvql.parser import parse
 from kvql.parser.tables import NAMES
 from kvql.parser.trace import trace
 from tests.kvql.parser import corpus, derived
+from tests.repetitions import enough
 from tools.make_grammar import compiled
 
 COUNT = 1_500
@@ -87,14 +88,14 @@ def test_corpus(text: str) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(enough(2, soak=4)))
 def test_derived(seed: int) -> None:
     for text in derived.statements(seed, COUNT // 4):
         same(text)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(enough(2, soak=4)))
 def test_broken(seed: int) -> None:
     for text in derived.broken(seed, COUNT // 4):
         same(text)

@@ -13,6 +13,7 @@ from kvql.parser import loop, parse, shapes
 from kvql.parser.loop import Refused
 from tests.fuzz.statements import grammar
 from tests.kvql.parser import corpus, derived
+from tests.repetitions import enough
 
 # words whose meaning depends on their neighbours
 PIECES = (
@@ -80,7 +81,7 @@ def test_small_statements_against_each_other() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(enough(1, soak=3)))
 def test_derived_statements(seed: int) -> None:
     texts = list(derived.statements(seed, 400))
     agree(texts, texts + list(derived.broken(seed, 400)))

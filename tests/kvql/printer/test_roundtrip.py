@@ -15,8 +15,9 @@ from kvql.errors import Error
 from kvql.parser import parse
 from kvql.printer import unparse
 from tests.fuzz.statements import grammar, mutate
+from tests.repetitions import enough
 
-ANY = settings(max_examples=400, deadline=None, suppress_health_check=list(HealthCheck))
+ANY = settings(max_examples=enough(150, soak=400), deadline=None, suppress_health_check=list(HealthCheck))
 seeds = st.integers(0, 2**32)
 
 

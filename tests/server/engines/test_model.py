@@ -24,6 +24,7 @@ from tests.folders import Opener, add_layer
 from tests.hash_tables import abandon, step
 from tests.machine import DAY_S, SECOND, YEAR_S, Machine
 from tests.openers import BOTH
+from tests.repetitions import enough
 from tests.server.engines.layers import tiny_layers
 from tests.server.engines.oracle import Oracle
 
@@ -227,7 +228,7 @@ def compare(snapshot: Any, seen: State) -> None:
 
 TestStoreAgainstModel = pytest.mark.long(StoreAgainstModel.TestCase)
 TestStoreAgainstModel.settings = settings(
-    max_examples=80, stateful_step_count=30, deadline=None, suppress_health_check=list(HealthCheck)
+    max_examples=enough(30, soak=80), stateful_step_count=30, deadline=None, suppress_health_check=list(HealthCheck)
 )
 
 

@@ -13,6 +13,7 @@ import pytest
 
 import kvql
 import kvql.aio
+from tests.repetitions import enough
 from tests.servers import ADMIN, PASSWORDS, WAIT_S, Server, wait_until
 
 PAIRS = 100_000
@@ -70,7 +71,7 @@ def test_a_server_killed_in_the_middle_has_all_or_nothing(tmp_path: Path, name: 
         with server.connect("t") as connection:
             fill(connection, PAIRS)
         seen = set()
-        for delay_s in (0.05, 0.2, 0.3, 0.4, None):
+        for delay_s in enough((0.2, None), soak=(0.05, 0.2, 0.3, 0.4, None)):
             answered = threading.Event()
             connections: list[kvql.Connection] = []
 
@@ -130,7 +131,7 @@ def test_a_reader_never_sees_half_of_a_statement(running: Server) -> None:
         thread = threading.Thread(target=read)
         thread.start()
         rounds = 0
-        while rounds < 15 or (len(seen) < 2 and not failures):
+        while rounds < enough(4, soak=15) or (len(seen) < 2 and not failures):
             assert writer.execute("UPDATE t SET value = value + 1").rowcount == 20_000
             rounds += 1
         stop.set()

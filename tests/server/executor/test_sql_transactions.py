@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 import kvql
+from tests.repetitions import enough
 
 Open = Callable[[], kvql.Connection]
 
@@ -85,7 +86,7 @@ def _operation(random_: random.Random) -> str:
 
 
 @pytest.mark.quick(1)
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", range(enough(10, soak=30)))
 def test_a_transaction_sees_the_state_after_its_commit(store: Open, seed: int) -> None:
     random_ = random.Random(seed)
     connection = store()

@@ -14,6 +14,7 @@ from kvql.compiler import compile_statement
 from kvql.errors import Error
 from kvql.parser import parse
 from kvql.v1 import kvql_pb2 as pb
+from tests.repetitions import enough
 from tests.server.nested_sources import STATEMENTS, filled
 
 MORE: Final = (
@@ -54,7 +55,7 @@ def damage(request: pb.Request, chance: random.Random) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(enough(2, soak=4)))
 def test_damaged_requests(seed: int) -> None:
     chance, store, codes = random.Random(seed), filled(), Counter[str]()
     requests = [compile_statement(parse(text)[0]) for text in (*STATEMENTS, *MORE * 4)]

@@ -23,6 +23,7 @@ from kvql_server.tools.stored_pairs import contents
 from tests.folders import Opener, as_server, with_checkpoints
 from tests.hash_tables import RECORDS, abandon, commit, ends, expected, log_of, saved_file, state_of
 from tests.openers import ALL, both_formats, seeds
+from tests.repetitions import enough
 from tests.server.engines.fake_disk import PowerLoss
 from tests.server.tools.test_verify import FOLDER, mutated, small_store
 
@@ -278,7 +279,7 @@ def test_leftovers_are_set_aside_and_nothing_else(store: Path, tmp_path: Path) -
     assert all((store / name).read_text() == "half" for name in ("notes.txt", "users.json", "x.broken"))
 
 
-@seeds(10, quick=0, openers=ALL)
+@seeds(enough(3, soak=10), quick=0, openers=ALL)
 def test_a_repaired_store_has_the_state_of_one_revision(open_folder: Opener, seed: int) -> None:
     """A repair must not reuse revisions either, and must keep a copy of every byte that it drops."""
     rng = random.Random(seed)

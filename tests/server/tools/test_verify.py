@@ -22,6 +22,7 @@ from kvql_server.tools.findings import Effect
 from tests.folders import Opener, add_layer, with_checkpoints
 from tests.hash_tables import RECORDS, abandon, commit, ends, log_of, saved_file, state_of, step
 from tests.openers import ALL, both_formats, seeds
+from tests.repetitions import enough
 from tests.server.engines.fake_disk import Disk
 from tests.server.engines.hashtable.test_crash import lives
 
@@ -105,7 +106,7 @@ def test_after_a_crash_a_store_is_sound_or_torn(open_folder: Opener, seed: int) 
         assert done.revision in states and done.revision >= confirmed
 
 
-@seeds(12, quick=2)
+@seeds(enough(4, soak=12), quick=2)
 @pytest.mark.parametrize("mode", ["always", "interval", "checkpoint"])
 def test_skipped_revisions_are_not_damage(open_folder: Opener, mode: Any, seed: int) -> None:
     rng = random.Random(seed)
@@ -171,7 +172,7 @@ def mutated(disk: Disk, rng: random.Random) -> tuple[Disk, str]:
 
 
 @pytest.mark.long
-@seeds(10, quick=1, openers=ALL)
+@seeds(enough(3, soak=10), quick=1, openers=ALL)
 def test_verify_predicts_what_a_start_does(open_folder: Opener, seed: int) -> None:
     rng = random.Random(seed)
     whole, _ = small_store(open_folder)

@@ -17,6 +17,7 @@ from kvql_server.transaction.spilled import spill
 from kvql_server.transaction.write_set import WriteSet
 
 import kvql
+from tests.repetitions import enough
 from tests.servers import Server
 from tests.spilling import SERVER_PREFIX, spill_early
 
@@ -112,7 +113,7 @@ def play(stored, seed, rounds):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(enough(2, soak=4)))
 def test_random_transactions_in_a_program(tmp_path, monkeypatch, seed):
     commits = spill_early(monkeypatch, 5000)
     monkeypatch.setattr("kvql_server.transaction.guards.READS_MAX", 100)

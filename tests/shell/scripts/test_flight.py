@@ -25,6 +25,7 @@ from kvql.files.text import decoded
 from kvql.scripts import in_flight
 from tests.kvql.compiler.test_columns import script as generated
 from tests.kvql.parser.test_columns import script as wild
+from tests.repetitions import enough
 from tests.servers import PASSWORD, WAIT_S, Server, wait_until
 from tests.shell.conftest import environment
 
@@ -77,13 +78,13 @@ def compare(data: bytes, seed: int, monkeypatch: pytest.MonkeyPatch) -> list[Any
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(15))
+@pytest.mark.parametrize("seed", range(enough(5, soak=15)))
 def test_scripts_that_mostly_go_well(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     compare(generated(random.Random(seed)).encode(), seed, monkeypatch)
 
 
 @pytest.mark.quick(5)
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", range(enough(14, soak=40)))
 def test_scripts_of_all_that_can_go_wrong(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rng = random.Random(seed)
     data = "".join(f"UPSERT u{i} {i};\n" for i in range(rng.randrange(60))).encode()
@@ -91,7 +92,7 @@ def test_scripts_of_all_that_can_go_wrong(seed: int, monkeypatch: pytest.MonkeyP
 
 
 @pytest.mark.quick(2)
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", range(enough(4, soak=10)))
 def test_invalid_utf_8(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rng = random.Random(seed)
     lines = [f"PUT k{i} 'ä{i}';".encode() for i in range(3000)]

@@ -16,6 +16,7 @@ from kvql_server.engines.hashtable.snapshots import Snapshot
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.executor import step
 
+from tests.repetitions import enough
 from tests.soak import columns
 
 META = Meta(0, "", "")
@@ -108,7 +109,7 @@ class Random:
                 pass
 
 
-@pytest.mark.parametrize("seeds", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 10))])
+@pytest.mark.parametrize("seeds", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, enough(4, soak=10)))])
 def test_rows_are_the_pairs_of_a_snapshot(seeds: int) -> None:
     compared = 0
     with columns.forced({frame: {"CHANGES": 5, "STEP": 9, "CHUNK_ROWS": 8}}):

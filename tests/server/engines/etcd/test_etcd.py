@@ -32,6 +32,7 @@ from kvql_server.system.exits import StartError
 from kvql_server.system.settings import Settings
 
 from tests.hash_tables import commit, step
+from tests.repetitions import enough
 from tests.server.engines.fake_etcd import FakeEtcd, Faults
 from tests.servers import WAIT_S, wait_until
 
@@ -314,7 +315,7 @@ async def test_the_lease_is_renewed_even_if_the_size_of_etcd_is_unknown(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", range(enough(4, soak=10)))
 async def test_each_write_is_carried_out_once(seed: int) -> None:
     """Write to a list in etcd while requests and answers are lost, and old requests arrive again."""
     etcd = FakeEtcd(seed, Faults(requests=0.2, answers=0.2, again=0.5))

@@ -31,6 +31,7 @@ from kvql.stepping import step
 from kvql.values import Json
 from tests.folders import with_checkpoints
 from tests.hash_tables import abandon, commit, state_of
+from tests.repetitions import enough
 from tests.server.engines.etcd.test_etcd import files, forget_leader, opened
 from tests.server.engines.fake_etcd import FakeEtcd, Faults
 from tests.server.tools.test_etcd_tools import URL, etcd, hash_of, run
@@ -138,7 +139,7 @@ def test_large_commits_are_compressed_in_the_log(etcd: FakeEtcd) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", range(enough(3, soak=8)))
 def test_a_file_in_etcd_has_the_bytes_that_were_written(seed: int) -> None:
     """Write, change, truncate and read at random, in extents with and without compression."""
     etcd, choose, expected = FakeEtcd(seed, Faults(answers=0.1, again=0.1)), random.Random(seed), bytearray()
@@ -218,7 +219,7 @@ def damage(etcd: FakeEtcd, name: str, choose: random.Random) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", ["checkpoint-", "log-"])
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", range(enough(2, soak=5)))
 def test_a_changed_bit_is_reported(etcd: FakeEtcd, name: str, seed: int) -> None:
     engine = opened(etcd)
     commit(engine, *documents(100))

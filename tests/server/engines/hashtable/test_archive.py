@@ -22,6 +22,7 @@ from kvql_server.tools.repair import carry_out, plan
 from tests.folders import Opener, add_layer, as_program
 from tests.hash_tables import commit, step
 from tests.openers import both_ways
+from tests.repetitions import enough
 from tests.server.engines.hashtable.layers.small_disk import SmallDisk
 from tests.server.engines.history_conformance import changes_of, commits_of, difference, history_of, state_at
 from tests.server.engines.layers import tiny_layers
@@ -117,7 +118,7 @@ def test_a_large_truncate_is_read_in_pages(
 
 
 @both_ways
-@pytest.mark.parametrize("seed", [0, *[pytest.param(seed, marks=pytest.mark.long) for seed in (1, 2)]])
+@pytest.mark.parametrize("seed", [0, *[pytest.param(seed, marks=pytest.mark.long) for seed in enough((), soak=(1, 2))]])
 def test_hours_of_changes_are_kept_exactly_and_then_erased(
     open_folder: Opener, seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

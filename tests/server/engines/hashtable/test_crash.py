@@ -20,6 +20,7 @@ from kvql_server.system.clock import ManualClock
 from tests.folders import Opener, add_layer, merge, save
 from tests.hash_tables import abandon, commit, ends, on_a_layer, state_of, step
 from tests.openers import ALL, both_ways, only_checkpoints, seeds
+from tests.repetitions import enough
 from tests.server.engines.fake_disk import Disk, PowerLoss
 
 State = dict[str, int]
@@ -127,7 +128,7 @@ def test_power_loss(open_folder: Opener, seed: int) -> None:
     assert len(list(lives(open_folder, seed, 6))) == 6
 
 
-@seeds(40, quick=3, openers=ALL)
+@seeds(enough(15, soak=40), quick=3, openers=ALL)
 def test_any_call_may_fail(open_folder: Opener, seed: int) -> None:
     """Let one call fail with EIO, ENOSPC or a short write.
 
@@ -236,7 +237,7 @@ def test_an_opening_without_commits_reuses_no_revision(open_folder: Opener) -> N
         disk = disk.killed()
 
 
-@seeds(20, quick=4)
+@seeds(enough(8, soak=20), quick=4)
 def test_pairs_read_after_a_kill_survive_a_power_loss(open_folder: Opener, seed: int) -> None:
     """The process dies between write and sync. The next one must sync what it reads before it serves it."""
     disk = Disk()

@@ -18,6 +18,7 @@ from kvql_server.engines.hashtable.store import Store
 from kvql_server.system.clock import ManualClock
 
 from tests.folders import with_checkpoints
+from tests.repetitions import enough
 from tests.server.engines.fake_etcd import FakeEtcd, Faults
 
 STEPS = 60
@@ -66,7 +67,7 @@ class Writer:
 
 @pytest.mark.long
 @pytest.mark.checkpoints  # only a standby of etcd follows
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", range(enough(2, soak=6)))
 @pytest.mark.parametrize("kind", ["folder", "etcd"])
 async def test_a_follower_has_every_pair(kind: str, seed: int, tmp_path: Path) -> None:
     etcd = FakeEtcd(seed, Faults(again=0.05))

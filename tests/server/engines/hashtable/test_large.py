@@ -30,6 +30,7 @@ from kvql_server.system.clock import ManualClock
 
 from tests.folders import Opener, as_server
 from tests.openers import seeds
+from tests.repetitions import enough
 from tests.server.engines.fake_disk import Disk
 from tests.server.engines.oracle import Oracle
 from tests.servers import WAIT_S
@@ -243,12 +244,12 @@ def disagree(open_folder: Opener, seed: int, *, unique: bool = False) -> None:
 
 
 @pytest.mark.long
-@seeds(12, quick=1)
+@seeds(enough(4, soak=12), quick=1)
 def test_others_never_see_a_part_of_it(open_folder: Opener, seed: int) -> None:
     disagree(open_folder, seed)
 
 
-@seeds(6, quick=0)
+@seeds(enough(2, soak=6), quick=0)
 def test_a_unique_index_meanwhile(open_folder: Opener, seed: int) -> None:
     disagree(open_folder, seed, unique=True)
 

@@ -7,13 +7,12 @@ import re
 import subprocess
 import sys
 
+from tests.repetitions import IN_SOAK, VARIABLE
 from tools import shards
-
-ALL = "KVQL_TEST_ALL_ON_MONGODB"
 
 
 def sample(cases, step):
-    return [*cases] if ALL in os.environ else [*cases][::step]
+    return [*cases] if IN_SOAK else [*cases][::step]
 
 
 def comparable(transcript: str) -> str:
@@ -32,6 +31,6 @@ def soak(seconds: float, seed: int) -> str:
         *(f"tests/server/engines/mongodb/test_{name}.py" for name in ("conformance", "rights", "large")),
     ]
     command = [sys.executable, "-m", "pytest", "-q", "-o", "faulthandler_timeout=0", "-k", "mongodb", *folders]
-    done = subprocess.run(command, env={**os.environ, ALL: "1"}, capture_output=True, text=True, check=False)
+    done = subprocess.run(command, env={**os.environ, VARIABLE: "1"}, capture_output=True, text=True, check=False)
     assert not done.returncode, done.stdout
     return done.stdout.splitlines()[-1]

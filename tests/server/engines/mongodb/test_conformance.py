@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import secrets
 from functools import partial
 
@@ -10,11 +9,11 @@ import pytest
 from kvql_server.engines import mongodb as package
 from kvql_server.engines.mongodb import window
 
+from tests.repetitions import IN_SOAK
 from tests.server.engines.history_conformance import HistoryConformance
 from tests.server.engines.index_conformance import IndexConformance
 from tests.server.engines.mongodb.engines import InTurns
 from tests.server.engines.mongodb.fake import Connection, FakeMongo, Faults
-from tests.server.engines.mongodb.suites import ALL
 
 DIFFERENT = {
     "history is limited by time only, and deleted for all namespaces together; see test_upkeep": (
@@ -63,9 +62,10 @@ class TestMongoDB(Cases):
     async def make(self, clock, tmp_path):
         return InTurns(partial(package.connected, self.url), clock)
 
-    if ALL not in os.environ:  # these need 10 s each, or more on a busy machine
+    if not IN_SOAK:  # these need 10 s each, or more on a busy machine
         test_two_truncations_in_one_commit = test_a_slow_watcher_never_gets_half_a_commit = None
         test_keys_that_stayed_absent_are_unchanged = None
+        many = 5000
 
         # the fake runs all seeds
         @pytest.mark.parametrize("seed", range(2))

@@ -18,6 +18,7 @@ from kvql.client import connect
 from kvql.compiler import compile_statement
 from kvql.errors import Error
 from kvql.parser import parse
+from tests.repetitions import enough
 from tests.server.engines.mongodb.fake import Connection, FakeMongo, Faults
 from tests.server.frontends.http.client import Http, basic
 from tests.servers import PASSWORD, Server
@@ -155,7 +156,7 @@ def server(mongodb, tmp_path_factory):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(enough(2, soak=4)))
 def test_a_script_in_mongodb(server, seed):
     with connect(f"{server.url}/main", password=PASSWORD, ca=str(server.ca)) as client:
         check_a_script(client, seed)

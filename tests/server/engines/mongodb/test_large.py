@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from pathlib import Path
 
 import pytest
 
-from tests.server.engines.mongodb.suites import ALL
+from tests.repetitions import IN_SOAK
 from tests.servers import TwoServers
 
 CAP_BYTES = 240 << 20
@@ -19,7 +18,7 @@ pytestmark = [pytest.mark.long, pytest.mark.skipif(sys.platform != "linux", reas
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.skipif(ALL not in os.environ, reason="it takes minutes; run: make soak ONLY=on-mongodb")
+@pytest.mark.skipif(not IN_SOAK, reason="it takes minutes; run: make soak ONLY=on-mongodb")
 def test_a_large_store_in_mongodb(mongodb, tmp_path):
     both = TwoServers(tmp_path, arguments=("--engine", mongodb.url("large"))).start()
     try:

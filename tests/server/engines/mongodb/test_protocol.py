@@ -14,6 +14,7 @@ from kvql_server.engines.base import Absent, Conflict, Put, RangeUnchanged, Tran
 from kvql_server.engines.mongodb import applying, database, engine, sequencer, upkeep, window
 from kvql_server.system.clock import SystemClock
 
+from tests.repetitions import enough
 from tests.server.engines.mongodb.engines import meeting, settle
 from tests.server.engines.mongodb.fake import LATE, Connection, FakeMongo, Faults
 
@@ -98,7 +99,7 @@ LOSSY = Faults(0.03, 0.03, 0.03, 0.001)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(enough(1, soak=3)))
 async def test_nothing_is_lost_or_doubled(three, seed):
     _, engines = await three(LOSSY, Faults(0.1, 0.1, 0.1, 0.001), seed)
     await work(engines, seed, 12)

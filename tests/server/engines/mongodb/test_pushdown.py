@@ -14,6 +14,7 @@ from kvql_server.system.clock import SystemClock
 
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
+from tests.repetitions import enough
 from tests.server.engines.mongodb.engines import meeting, settle
 from tests.server.engines.mongodb.test_upkeep import connect  # noqa: F401 - a fixture
 
@@ -84,7 +85,7 @@ def document(rng, odd):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("seed", "odd"), [(1, 0), (2, 0.02), (3, 0.2)])
+@pytest.mark.parametrize(("seed", "odd"), enough([(2, 0.02)], soak=[(1, 0), (2, 0.02), (3, 0.2)]))
 async def test_random_queries(sessions, seed, odd, monkeypatch):
     monkeypatch.setattr(reading, "PART_PAIRS", 70)
     monkeypatch.setattr(reading, "_FIRST_PAGE", 4)

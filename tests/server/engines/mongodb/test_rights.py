@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import secrets
 from itertools import product
 
@@ -13,11 +12,11 @@ from kvql_server.engines import mongodb as package
 from kvql_server.system.clock import SystemClock
 from kvql_server.transaction.records import change
 
+from tests.repetitions import IN_SOAK
 from tests.rights.examples import GIVEN, STATES
 from tests.rights.test_privileges import Pairs, World, wrong_answers
 from tests.rights.ways import Client
 from tests.server.engines.mongodb.engines import meeting
-from tests.server.engines.mongodb.suites import ALL
 from tests.server.here import serving
 
 pytestmark = pytest.mark.long
@@ -42,6 +41,6 @@ async def test_rights_on_mongodb(mongodb, monkeypatch):
         world = World(one, await Pairs.of(first), await Client.of(other, "root"), await Client.of(other, "ann"))
         await world.run("root", "CREATE ROLE staff; CREATE ROLE crew")
         world._empty, answers = await Pairs.of(first), {}
-        for given, state in product(GIVEN, STATES) if ALL in os.environ else [("write", "of another user")]:
+        for given, state in product(GIVEN, STATES) if IN_SOAK else [("write", "of another user")]:
             wrong = await wrong_answers(world, GIVEN[given], state, answers)
             assert not wrong, f"{given}, and the namespace is {state}\n" + "\n".join(wrong)

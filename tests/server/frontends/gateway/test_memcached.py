@@ -17,6 +17,7 @@ from kvql_server.model.content_types import BYTES, TEXT
 
 from kvql.transport.following import PairEvent
 from kvql.values import Json
+from tests.repetitions import enough
 from tests.server.frontends.gateway.test_answers import LIVE, put
 
 FOREVER = float("inf")
@@ -81,7 +82,7 @@ def connect(node: Node, store: Store) -> Connection:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", range(enough(4, soak=10)))
 async def test_no_order_of_fills_and_changes_leaves_an_old_value(seed: int) -> None:
     """A thousand runs with each seed: readers, changes, a slow node, and lost connections in any order."""
     choice = random.Random(seed)

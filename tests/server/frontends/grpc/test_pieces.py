@@ -13,6 +13,7 @@ from kvql.codec import encode_values
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from tests.fuzz import wire
+from tests.repetitions import enough
 from tests.server.support import Wire, get, put, refused
 from tests.servers import Server
 
@@ -53,7 +54,7 @@ def _small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.quick(1)
 @pytest.mark.usefixtures("_small_pieces")
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(enough(2, soak=4)))
 def test_pieces_give_the_same_message(seed: int) -> None:
     rng = random.Random(seed)
     damaged = 0

@@ -13,6 +13,7 @@ from kvql_shell.main import main
 from kvql.client import Client, connect
 from kvql.dialects import KVQL, POSTGRES, Dialect
 from kvql.errors import Error
+from tests.repetitions import enough
 from tests.server.sql.definitions import schemas
 from tests.server.sql.definitions.schemas import DIALECTS, answer, behaviour, run
 
@@ -66,7 +67,7 @@ def test_a_copied_view_gives_the_same_answer(source: Any, tmp_path: Path, capsys
 
 @pytest.mark.long
 @pytest.mark.parametrize("way", ["kvql", "postgres", "copy", "export"])
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(enough(1, soak=3)))
 def test_a_table_accepts_and_computes_the_same(tmp_path: Path, seed: int, way: str) -> None:
     with connect(tmp_path / "a", files=tmp_path) as client:
         schemas.create_table(client, "t", random.Random(seed))

@@ -9,6 +9,7 @@ from kvql_server.sql.expressions import conditions, doubts, values, writer
 from kvql_server.sql.functions import general
 
 from kvql.errors import Error
+from tests.repetitions import enough
 from tests.server.busy import BusyStore
 
 _LEAVES = {
@@ -66,7 +67,7 @@ def _answers(busy: BusyStore, statements: list[str]) -> list[object]:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(enough(2, soak=4)))
 def test_pieces_give_the_same_results(busy: BusyStore, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     random_ = random.Random(seed)
     statements = []

@@ -19,6 +19,7 @@ from kvql.errors import Error
 from kvql.parser import parse
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
+from tests.repetitions import enough
 from tests.server.engines.oracle import Oracle
 
 COLUMNS: Final = (
@@ -162,7 +163,7 @@ class Maker:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(enough(2, soak=4)))
 def test_random_commands(seed: int) -> None:
     executor, lane, maker = Executor(Oracle(), start_namespace="t"), Lane("t"), Maker(seed)
     codes: Counter[str] = Counter()

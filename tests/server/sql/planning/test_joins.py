@@ -11,6 +11,7 @@ from typing import Final
 import pytest
 from kvql_server.sql.operators import tables
 
+from tests.repetitions import enough
 from tests.rights.people import add_user
 from tests.server.timed import ENGINES, Session, TimedStore
 
@@ -108,7 +109,7 @@ def query(chance: random.Random) -> str:
 @pytest.mark.long
 @pytest.mark.parametrize("engine", ENGINES)
 @pytest.mark.parametrize("whole", [True, False], ids=["all keys", "some keys"])
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(enough(1, soak=3)))
 def test_the_same_rows_as_in_sqlite(tmp_path: Path, engine: str, whole: bool, seed: int) -> None:
     chance = random.Random(seed)
     twins = Twins(engine, tmp_path, chance, whole=whole)
@@ -117,7 +118,7 @@ def test_the_same_rows_as_in_sqlite(tmp_path: Path, engine: str, whole: bool, se
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(enough(1, soak=3)))
 def test_a_transaction_joins_its_own_writes(tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tables, "GUARDED_MAX", 5)
     chance = random.Random(seed)
@@ -133,7 +134,7 @@ def test_a_transaction_joins_its_own_writes(tmp_path: Path, seed: int, monkeypat
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(enough(1, soak=3)))
 def test_insert_select_writes_the_same_rows(tmp_path: Path, seed: int) -> None:
     chance = random.Random(seed)
     twins = Twins("memory", tmp_path, chance, whole=True)

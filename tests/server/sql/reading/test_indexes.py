@@ -22,6 +22,7 @@ from kvql import errors
 from kvql.values import Json
 from tests.folders import as_server
 from tests.golden import harness
+from tests.repetitions import enough
 from tests.server.busy import BusyStore
 from tests.server.with_indexes import forced
 from tests.servers import ADMIN, PASSWORD, WAIT_S, Server
@@ -116,7 +117,7 @@ def statement(chance: random.Random) -> str:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(enough(2, soak=4)))
 def test_random_statements_give_the_same_answers(connection: Any, seed: int) -> None:
     chance, inside, found = random.Random(seed), False, 0
     for _ in range(300):

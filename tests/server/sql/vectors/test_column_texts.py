@@ -16,6 +16,7 @@ from kvql_server.sql.vectors.kernels.searches import Texts, pattern_of, search
 import kvql
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
+from tests.repetitions import enough
 from tests.server.sql.vectors.test_columns import MANY, without_columns
 from tests.server.sql.vectors.test_columns import store as store
 from tests.server.timed import TimedStore
@@ -46,7 +47,7 @@ def test_texts_are_searched_after_more_changes(store: TimedStore) -> None:
 
 @pytest.mark.quick(2)
 @pytest.mark.parametrize("copied", [0, 2, 1000])
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(enough(2, soak=4)))
 def test_a_search_finds_what_a_regular_expression_finds(
     seed: int, copied: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -33,6 +33,7 @@ from kvql.parser import parse
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from tests.golden import harness
+from tests.repetitions import enough
 from tests.rights.people import add_user
 from tests.server.timed import TimedStore
 from tests.servers import WAIT_S
@@ -139,7 +140,7 @@ async def _answer(store: TimedStore, lane: Lane, text: str, scheduler: Scheduler
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(enough(2, soak=4)))
 def test_a_snapshot_stays_the_same_while_others_write(seed: int, tmp_path: Path) -> None:
     choices = random.Random(seed)
     store, statements = TimedStore("hashtable", tmp_path), columns.Statements(choices)

@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 import kvql
+from tests.repetitions import enough
 from tests.servers import WAIT_S, Server
 from tests.soak import columns
 from tests.spilling import spill_early
@@ -206,13 +207,13 @@ def migrate(connect: Callable[[], Any], seed: int) -> None:
 
 
 @pytest.mark.quick(1)
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(enough(2, soak=4)))
 def test_on_rows(tmp_path: Path, seed: int) -> None:
     migrate(partial(kvql.connect, tmp_path, autocommit=True), seed)
 
 
 @pytest.mark.quick(2)
-@pytest.mark.parametrize("seed", range(10, 16))
+@pytest.mark.parametrize("seed", enough([11, 12], soak=range(10, 16)))
 def test_on_columns(tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("kvql_server.statements.watching.watcher.EVENTS", 5)
     with columns.forced(columns.IN_LAYERS if seed % 3 else {}):
@@ -220,7 +221,7 @@ def test_on_columns(tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch) 
 
 
 @pytest.mark.quick(1)
-@pytest.mark.parametrize("seed", range(30, 36))
+@pytest.mark.parametrize("seed", range(30, enough(32, soak=36)))
 def test_with_bulk_commits(tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     revisions = spill_early(monkeypatch, 300)
     with columns.forced(columns.IN_LAYERS):
@@ -229,7 +230,7 @@ def test_with_bulk_commits(tmp_path: Path, seed: int, monkeypatch: pytest.Monkey
 
 
 @pytest.mark.quick(1)
-@pytest.mark.parametrize("seed", range(40, 46))
+@pytest.mark.parametrize("seed", range(40, enough(42, soak=46)))
 def test_revisions_are_those_of_a_store_that_writes_the_rows(tmp_path: Path, seed: int) -> None:
     found = []
     for place in (":memory:", tmp_path):
@@ -249,6 +250,6 @@ def test_revisions_are_those_of_a_store_that_writes_the_rows(tmp_path: Path, see
 
 @pytest.mark.long
 def test_on_a_server(server: Server) -> None:
-    for seed in range(20, 23):
+    for seed in range(20, enough(21, soak=23)):
         migrate(server.connect, seed)
         server.drop_namespaces()

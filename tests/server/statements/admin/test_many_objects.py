@@ -9,6 +9,7 @@ from kvql_server.engines.hashtable import history
 from kvql_server.statements.admin.tables import directory, many_columns, schema
 
 import kvql
+from tests.repetitions import enough
 
 
 def each(text: str, count: int, separator: str = ";") -> str:
@@ -135,7 +136,7 @@ def _after(statement: str) -> list[object]:
 
 
 @pytest.mark.quick(3)
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", range(enough(10, soak=30)))
 def test_a_series_of_actions_has_the_result_of_single_ones(monkeypatch, seed):
     rng = random.Random(seed)
     actions = [rng.choice(_ACTIONS).format(n) for n in rng.sample(range(13), 4)]

@@ -12,6 +12,7 @@ import pytest
 from kvql.errors import Error
 from kvql.result import Result
 from tests.folders import add_layer
+from tests.repetitions import enough
 from tests.server.statements.undoing.incidents import SETUP, Incident
 from tests.server.statements.undoing.twins import Store
 
@@ -94,13 +95,13 @@ def check_loud(seed: int, folder: Path, length: int = 30) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(18))
+@pytest.mark.parametrize("seed", range(enough(9, soak=18)))
 def test_the_undo_gives_the_result_of_the_twin(seed: int, tmp_path: Path) -> None:
     check_exact(seed, tmp_path)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", range(enough(4, soak=10)))
 def test_each_form_counts_the_rows_that_differ_from_the_twin(seed: int, tmp_path: Path) -> None:
     check_loud(seed, tmp_path)
 

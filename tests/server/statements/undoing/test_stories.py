@@ -14,6 +14,7 @@ import pytest
 
 import kvql
 from tests.folders import add_layer
+from tests.repetitions import enough
 from tests.server.statements.undoing.stories import Story
 from tests.server.statements.undoing.twins import Store
 
@@ -49,7 +50,7 @@ def state_of_twin(story: Story) -> dict[str, Any]:
 
 
 @pytest.mark.quick(6)
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", range(enough(21, soak=60)))
 def test_the_undo_is_exact_or_names_the_conflict(seed: int, tmp_path: Path) -> None:
     """A third of the stores is in memory, and a third is restarted often, while six days pass."""
     story, ages = Story(seed), seed % 3 == 2

@@ -16,6 +16,7 @@ from kvql.compiler import compile_statement
 from kvql.errors import Error
 from kvql.parser import parse
 from kvql.transport import repeats
+from tests.repetitions import enough
 from tests.servers import PASSWORD, PASSWORDS, WAIT_S, Server
 
 PAIRS = 300
@@ -186,7 +187,7 @@ def test_a_restore_does_not_push_out_the_history_that_it_needs(local: Client) ->
 
 
 @pytest.mark.quick(2)
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(enough(2, soak=4)))
 def test_batches_restore_all_pairs(client: Client, seed: int) -> None:
     """Pairs that were added, changed and deleted, in several pages."""
     rng = random.Random(seed)

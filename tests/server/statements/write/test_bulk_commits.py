@@ -15,6 +15,7 @@ from kvql_server.tools.examine import examine
 
 import kvql
 from kvql.values import Json
+from tests.repetitions import enough
 from tests.soak.columns import answer
 from tests.spilling import spill_early
 
@@ -98,7 +99,9 @@ def outcome(con, text):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [0, *[pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 6)]])
+@pytest.mark.parametrize(
+    "seed", [0, *[pytest.param(seed, marks=pytest.mark.long) for seed in range(1, enough(3, soak=6))]]
+)
 def test_random_statements_do_the_same_as_in_memory(tmp_path, commits, seed, monkeypatch):
     choices = random.Random(seed)
     with kvql.connect(tmp_path, autocommit=True) as stored, kvql.connect(":memory:", autocommit=True) as plain:

@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import from_micros
+from tests.repetitions import enough
 from tests.server.timed import ENGINES, TimedStore
 
 SECOND = 1_000_000
@@ -94,7 +95,7 @@ def test_a_whole_namespace(store: TimedStore) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(enough(1, soak=3)))
 def test_many_pages(store: TimedStore, seed: int) -> None:
     """The pairs fill several pages, which begin at other keys than before."""
     print(f"seed {seed}")

@@ -6,6 +6,7 @@ from contextlib import closing
 import pytest
 from kvql_server.tools.continuous import far_end, in_s3, objects
 
+from tests.repetitions import enough
 from tests.server.tools.continuous import seaweed
 from tests.server.tools.continuous.rig import KEY, rows, run
 from tests.soak import backups
@@ -87,4 +88,4 @@ def test_errors_name_the_cause_without_secrets(port, con, data, tmp_path, monkey
 
 
 def test_kills_at_random_steps(port, tmp_path):
-    backups.run(tmp_path, url_at(port, "kills"), seed=2, rounds=range(3))
+    backups.run(tmp_path, url_at(port, "kills"), seed=2, rounds=range(enough(1, soak=3)))

@@ -39,6 +39,7 @@ import kvql
 from tests.folders import Opener, add_layer, as_program, as_server, merge, save, with_checkpoints
 from tests.hash_tables import back_up, commit, step
 from tests.openers import BOTH, both_ways, case, seeds
+from tests.repetitions import enough
 from tests.server.engines import crash_states
 from tests.server.engines.fake_disk import MUTATING, Disk
 from tests.server.engines.layers import tiny_layers
@@ -151,7 +152,7 @@ def rest_due(engine: Any, clock: ManualClock) -> list[Delete]:
     return due
 
 
-@seeds(8, quick=0)
+@seeds(enough(4, soak=8), quick=0)
 def test_the_answers_are_those_of_a_store_in_memory(open_folder: Opener, seed: int) -> None:
     with_tiny_layers(lambda: compare_with_memory(open_folder, seed))
 

@@ -23,6 +23,7 @@ import kvql
 from tests.folders import add_layer, as_program, merge, save
 from tests.hash_tables import commit
 from tests.openers import both_ways, seeds
+from tests.repetitions import enough
 from tests.server.engines.fake_disk import Disk
 from tests.server.engines.hashtable.layers.small_disk import SmallDisk
 from tests.server.engines.hashtable.layers.test_layers import pairs
@@ -203,7 +204,7 @@ def age_and_compare(open_folder=as_program, seed=0, rounds=60):
 
 
 @pytest.mark.long
-@seeds(4, quick=0)
+@seeds(enough(2, soak=4), quick=0)
 def test_merges_keep_the_pairs_and_the_deadlines(open_folder, seed, monkeypatch):
     tiny_layers(monkeypatch)
     assert draft.GAP_KEYS < 20

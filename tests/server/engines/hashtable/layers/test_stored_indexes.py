@@ -25,6 +25,7 @@ from kvql_server.tools.examine import examine
 import kvql
 from tests.folders import add_layer
 from tests.hash_tables import step
+from tests.repetitions import enough
 from tests.server.engines.fake_disk import Disk
 from tests.server.engines.hashtable.layers.test_layers import KEYS, opened, with_tiny_layers
 from tests.stores.make import HERE
@@ -91,7 +92,7 @@ def compare_with_memory(seed: int = 0, steps: int = 300) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", range(enough(2, soak=6)))
 def test_the_answers_are_those_of_indexes_in_memory(seed: int) -> None:
     with_tiny_layers(lambda: compare_with_memory(seed))
 

@@ -22,7 +22,9 @@ that of Playwright."""
 
 @contextmanager
 def chromium() -> Iterator[Browser]:
-    path = shutil.which("chromium-browser") or needs.program("chromium", "apt install chromium")
+    # the headless shell has the same engine, but builds no browser window for each test
+    path = shutil.which("chromium-headless-shell") or shutil.which("chromium-browser")
+    path = path or needs.program("chromium", "apt install chromium")
     expect.set_options(timeout=WAIT_S * 750)
     with sync_playwright() as playwright:
         yield playwright.chromium.launch(
@@ -34,7 +36,9 @@ class Console:
     """A tab with the console. ``faults`` has its exceptions, violations of its policy, and requests to other hosts."""
 
     def __init__(self, browser: Browser, url: str, **options: Any) -> None:
-        self.context = browser.new_context(**{"viewport": {"width": 1440, "height": 860}, **options})
+        # without a graphics card, each frame of an animation costs much CPU time
+        defaults = {"viewport": {"width": 1440, "height": 860}, "reduced_motion": "reduce"}
+        self.context = browser.new_context(**defaults | options)
         self.page = page = self.context.new_page()
         self.faults: list[str] = []
         own = (url.partition("#")[0], "blob:")
