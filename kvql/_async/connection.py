@@ -460,7 +460,7 @@ class AsyncConnection:
             try:
                 await self._client.run(statement)
                 self._is_in_block = True
-            except (Exception, KeyboardInterrupt):
+            except (Exception, KeyboardInterrupt):  # sync: except BaseException:
                 if self.transaction_state != "none":  # a signal handler has raised, so the block will not run
                     await self.rollback()
                 raise

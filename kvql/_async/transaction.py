@@ -109,7 +109,7 @@ class AsyncAttempts(Generic[C]):
                 mark.reset(token)
             if self._left > 0 or self._is_repeat:
                 self._note_retries(self._connection)
-        except (Exception, KeyboardInterrupt):
+        except (Exception, KeyboardInterrupt):  # sync: except BaseException:
             await self._abandon()
             raise
         return self._connection
@@ -143,7 +143,7 @@ class AsyncAttempts(Generic[C]):
             if self._again(failure):
                 return True
             raise
-        except (Exception, KeyboardInterrupt):
+        except (Exception, KeyboardInterrupt):  # sync: except BaseException:
             if self._savepoint is None:
                 await self._abandon()
             raise

@@ -461,7 +461,7 @@ class Connection:
             try:
                 self._client.run(statement)
                 self._is_in_block = True
-            except (Exception, KeyboardInterrupt):
+            except BaseException:
                 if self.transaction_state != "none":  # a signal handler has raised, so the block will not run
                     self.rollback()
                 raise

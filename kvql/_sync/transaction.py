@@ -110,7 +110,7 @@ class Attempts(Generic[C]):
                 mark.reset(token)
             if self._left > 0 or self._is_repeat:
                 self._note_retries(self._connection)
-        except (Exception, KeyboardInterrupt):
+        except BaseException:
             self._abandon()
             raise
         return self._connection
@@ -142,7 +142,7 @@ class Attempts(Generic[C]):
             if self._again(failure):
                 return True
             raise
-        except (Exception, KeyboardInterrupt):
+        except BaseException:
             if self._savepoint is None:
                 self._abandon()
             raise

@@ -13,7 +13,7 @@ from collections.abc import Coroutine
 from typing import Any, Final, TypeVar
 
 from kvql import errors
-from kvql.client.green_loops import own_state
+from kvql.client.green_loops import GreenSelector, own_state
 from kvql.client.shield import Shield
 from kvql.hosts import greenlets
 from kvql.transport import FRESH_S, forks
@@ -32,13 +32,13 @@ class Loop(asyncio.SelectorEventLoop):
     get_debug: Any = bool  # false, without a call in Python: each future and callback asks
 
     def __init__(self) -> None:
-        super().__init__()
+        self._is_green = greenlets.is_patched("select")
+        super().__init__(GreenSelector(self._interrupt) if self._is_green else None)
         self.shield: Final = Shield(self._cancel)
         self._task: asyncio.Task[Any] | None = None
         self._poll_s = 0.0
         """The time at which the sockets and timers must be looked at again, even if callbacks are ready."""
         self._is_inherited = False
-        self._is_green = greenlets.is_patched("select")
         forks.add(self)
 
     def after_fork(self) -> None:
@@ -115,6 +115,11 @@ class Loop(asyncio.SelectorEventLoop):
         if ready:  # such as the message that cancels an abandoned statement, which must not wait for the next call
             super()._run_once()  # type: ignore[misc]  # see above
         self.stop()
+
+    def _interrupt(self, thrown: BaseException) -> None:
+        """Delay gevent's ``Timeout`` or ``kill`` like a signal, so that the client still notes a BEGIN or a COMMIT."""
+        self.shield.pending = thrown
+        self._cancel()
 
     def _cancel(self) -> None:
         if self._task is not None:

@@ -7,11 +7,41 @@ exchanged whenever a greenlet that runs a ``Loop`` is left or continued.
 from __future__ import annotations
 
 import asyncio
+import selectors
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, Final, NamedTuple
 from weakref import WeakSet
+
+
+class GreenSelector(selectors.SelectSelector):
+    """Waits in the hub of the calling thread. gevent's own selector works only in the thread that has made it."""
+
+    def __init__(self, interrupt: Callable[[BaseException], None]) -> None:
+        """``interrupt`` gets each exception that is thrown into the waiting greenlet."""
+        super().__init__()
+        self._interrupt = interrupt
+
+    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        green = sys.modules["gevent.select"]
+        keys = dict(self.get_map())
+        poll = green.poll()
+        for key in keys.values():
+            reads = green.POLLIN if key.events & selectors.EVENT_READ else 0
+            writes = green.POLLOUT if key.events & selectors.EVENT_WRITE else 0
+            poll.register(key.fd, reads | writes)
+        try:
+            found = poll.poll(None if timeout is None else max(timeout, 0) * 1000)
+        except BaseException as thrown:  # noqa: BLE001 - raised when the call has ended
+            self._interrupt(thrown)
+            return []
+        ready = []
+        for descriptor, flags in found:  # an error wakes both the reader and the writer
+            reads = selectors.EVENT_READ if flags & ~green.POLLOUT else 0
+            writes = selectors.EVENT_WRITE if flags & ~green.POLLIN else 0
+            ready.append((keys[descriptor], reads | writes))
+        return ready
 
 
 class _State(NamedTuple):

@@ -83,3 +83,55 @@ def test_eventlet_is_refused_at_once(deployment: Deployment) -> None:
     need("eventlet")
     deployment.run(EVENTLET)
     assert "use gevent or threads" in (deployment.folder / "log").read_text()
+
+
+INTERRUPTED = """
+import gevent.monkey
+gevent.monkey.patch_all()
+import itertools, os, kvql
+
+URL = os.environ["SERVICE_URL"]
+store, other = kvql.open(URL, max_size=1), kvql.open(URL)
+con = kvql.connect(URL, autocommit=True)
+numbers = itertools.count()
+KINDS = (gevent.Timeout, gevent.GreenletExit)
+
+def block(owner, write, stage, reached):
+    if stage == "begin":
+        reached.set()
+    with owner.transaction():
+        if stage == "write":
+            reached.set()
+        write("a", number := next(numbers))
+        write("b", number)
+        reached.set()
+    gevent.sleep(60)
+
+def survive(*arguments):
+    try:
+        block(*arguments)
+    except BaseException as e:
+        return e
+
+for owner, write in ((store, store.set), (con, lambda *pair: con.execute("UPSERT ? ?", pair))):
+    for stage, turns, kind in itertools.product(("begin", "write", "commit"), (0, 3), KINDS):
+        reached = gevent.event.Event()
+        victim = gevent.spawn(survive, owner, write, stage, reached)
+        reached.wait()
+        for _ in range(turns):
+            gevent.sleep(0.0001)
+        victim.kill(thrown := kind())
+        assert victim.get() is thrown
+        write("later", number := next(numbers))
+        assert other.get("later") == number, stage
+        assert other.get("a") == other.get("b")
+
+# the same connection moves between threads of the system, each with its own hub
+assert gevent.get_hub().threadpool.apply(store.incr, ["moved"]) == 1
+assert store.incr("moved") == 2
+"""
+
+
+def test_a_connection_survives_a_timeout_a_kill_and_the_thread_pool(deployment: Deployment) -> None:
+    need("gevent")
+    deployment.run(INTERRUPTED)
