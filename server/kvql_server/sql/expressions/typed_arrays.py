@@ -68,8 +68,8 @@ def translated(
         given = _beside_item(builder, operands)
     elif step.op == pb.OP_ANY and step.argument in COMPARISONS and len(operands) == 2:
         value, array = operands
-        if (sought := array.type.element) is not None and value.is_given and not array.rows:
-            given[0] = _converted(builder, value, array_items.as_value, sought)
+        if (sought := array.type.element) is not None and not array.rows:
+            given[0] = _comparable(builder, value, sought, operands)
     item = plain(given)
     if name in array_items.OF_INTERVALS and element is not None and element.stored is Type.INTERVAL:
         item = _of_intervals(builder, name, given, item)
@@ -94,15 +94,18 @@ def _beside_item(builder: Builder, operands: list[Item]) -> list[Item]:
     element = next(filter(None, [item.type.item_of for item in operands]), None)
     if element is None:
         return operands
-    converted = []
-    for item in operands:
-        if item.is_given:
-            item = _converted(builder, item, array_items.as_value, element)
-        elif item.type.item_of is not None and must_read(element, operands):
-            either = OperandType(item.types | {element.stored})
-            item = replace(_applied(builder, partial(array_items.of_item, element), item), type=either)
-        converted.append(item)
-    return converted
+    return [_comparable(builder, item, element, operands) for item in operands]
+
+
+def _comparable(builder: Builder, item: Item, element: SqlType, operands: Sequence[Item]) -> Item:
+    """Convert one of these operands. If the stored items are read in their type, so is a text beside them."""
+    if item.is_given:
+        return _converted(builder, item, array_items.as_value, element)
+    is_text = element.stored in _UNKNOWN_TO_JSON and Type.TEXT in item.types
+    if is_text or (item.type.item_of is not None and must_read(element, operands)):
+        either = OperandType(item.types | {element.stored})
+        return replace(_applied(builder, partial(array_items.of_item, element), item), type=either)
+    return item
 
 
 def _converted(builder: Builder, item: Item, reading: _Reading, element: SqlType) -> Item:

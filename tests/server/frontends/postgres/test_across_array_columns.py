@@ -76,6 +76,15 @@ def test_a_stored_item_is_found(ports, sql):
         con.execute(f"DROP INDEX {method}")
 
 
+@pytest.mark.parametrize("sql", ["bytea", "interval"])
+def test_an_item_finds_itself(ports, sql):
+    con = ports["kvql"]
+    con.execute(f"CREATE TABLE t (id int, a {sql}[])")
+    con.execute("INSERT INTO t VALUES (1, ?)", [[ITEMS[sql][0]]])
+    for condition in ("a[0] = ANY (a)", "a[0]::text = ANY (a)", "a[0] = a[0]::text", "a[0] = coalesce(a[5], a[0])"):
+        assert found(con, condition) == [1], condition
+
+
 def test_an_operand_is_not_rounded_or_cut(ports):
     con = ports["kvql"]
     con.execute("CREATE TABLE t (id int, ids int[], days date[], codes varchar(2)[], prices numeric(3, 1)[])")
