@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import os
 import re
+import sys
 from contextlib import suppress
 from typing import Final, Literal
 
@@ -106,7 +107,10 @@ def parse_target(text: str | os.PathLike[str]) -> Target:
             raise _invalid(text, "write kvql+file:PATH")
         from urllib.parse import unquote
 
-        return Target("folder", unquote(path), namespace=_namespace(query, text))
+        path = unquote(path)
+        if sys.platform == "win32":  # a URL has slashes before the drive (RFC 8089, E.2)
+            path = re.sub(r"^/+(?=[A-Za-z]:)", "", path)
+        return Target("folder", path, namespace=_namespace(query, text))
     scheme = _SCHEME.match(text)
     if scheme is None:
         if not text:

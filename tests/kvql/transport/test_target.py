@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -68,3 +69,17 @@ def test_certificates_in_the_current_folder_are_not_trusted(tmp_path: Path, monk
     assert ca_of(None) is None
     monkeypatch.setenv("KVQL_CA", "other.pem")
     assert ca_of(None) == "other.pem" and ca_of("mine.pem") == "mine.pem"
+
+
+@pytest.mark.parametrize(
+    ("platform", "path", "place"),
+    [
+        ("win32", "///C:/my%20shop", "C:/my shop"),
+        ("win32", "/c%3A/shop", "c:/shop"),
+        ("win32", "//host/share/shop", "//host/share/shop"),
+        ("linux", "/C:/shop", "/C:/shop"),
+    ],
+)
+def test_a_url_can_name_a_drive(platform: str, path: str, place: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("kvql.transport.target.sys", SimpleNamespace(platform=platform))
+    assert parse_target(f"kvql+file:{path}").place == place
