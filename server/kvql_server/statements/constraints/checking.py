@@ -279,6 +279,8 @@ class _Checker:
                 vanished = scratch.lightened(transaction.writes, vanished)
             if action != NO_ACTION:
                 found = await child.referring(transaction, key, before, turn)
+                for twin in await parent.twins(transaction, columns, before, changes, turn) if found else ():
+                    found = await child.not_spelt_as(transaction, found, key.columns, twin)
                 if found and action == RESTRICT:
                     raise violations.referenced(child.name, key, before if self._shows(parent, name) else None)
                 due.update(dict.fromkeys(found, (action, None if new is None else after)))

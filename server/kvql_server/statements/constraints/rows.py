@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterable, Sequence
 from functools import lru_cache
 from typing import Any, TypeAlias
 
@@ -103,6 +103,25 @@ class Table:
         rows = self.rows([row, *[entry and entry.value for entry in entries]])
         wanted, *found = values_of([one or {} for one in rows], exact)
         return [key for key, values in zip(keys, found, strict=True) if values == wanted]
+
+    async def not_spelt_as(
+        self, transaction: Transaction, keys: list[str], columns: Sequence[str], values: Values
+    ) -> list[str]:
+        same = set(await self._spelt_as(transaction, keys, row_of(columns, values), columns))
+        return [key for key in keys if key not in same]
+
+    async def twins(
+        self, transaction: Transaction, columns: Sequence[str], values: Values, changed: Container[str], turn: Turn
+    ) -> list[Values]:
+        """Return the other spellings of these unique values in unchanged rows. An earlier release took such rows for
+        different parents, so each keeps its own children."""
+        if self._normal.isdisjoint(columns) or (index := self.record.unique_index(columns)) is None:
+            return []
+        keys = await self.holders(transaction, index, "", row_of(columns, values), turn)
+        with transaction.names.unrestricted():
+            entries = await transaction.get_many(self.name, [key for key in keys if key not in changed])
+        rows = self.rows([entry and entry.value for entry in entries])
+        return [one for one in values_of([row for row in rows if row], columns) if one != values]
 
     async def lacking_for(
         self, transaction: Transaction, child: Table, key: Constraint, wanted: Sequence[Values], turn: Turn

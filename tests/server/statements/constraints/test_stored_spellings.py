@@ -60,6 +60,25 @@ def test_the_rows_are_found_written_restored_and_named(earlier):
         assert con.execute("SELECT * FROM t").fetchall() == before
 
 
+@pytest.mark.parametrize("constraint", ["PRIMARY KEY", "UNIQUE"])
+def test_a_corrected_parent_takes_only_its_own_children(tmp_path, constraint):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(texts.Padded, "normal", None)
+        forget_definitions()
+        with kvql.connect(tmp_path, autocommit=True) as con:
+            con.executescript(f"""
+                CREATE TABLE t (id int, v char(4) {constraint});
+                CREATE TABLE child (id int, v char(4) REFERENCES t (v) ON UPDATE CASCADE);
+                INSERT INTO t VALUES (1, 'a'), (2, 'a '); INSERT INTO child SELECT * FROM t""")
+    forget_definitions()
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        con.execute("UPDATE t SET v = 'b' WHERE id = 2")
+        assert con.execute("SELECT * FROM child ORDER BY id").fetchall() == [(1, "a"), (2, "b")]
+        con.execute("INSERT INTO child VALUES (3, 'a  ')")
+        con.execute("UPDATE t SET v = 'c' WHERE id = 1")
+        assert con.execute("SELECT * FROM child ORDER BY id").fetchall() == [(1, "c"), (2, "b"), (3, "c")]
+
+
 def test_an_export_can_be_imported(earlier, tmp_path):
     folder, _ = earlier
     with kvql.connect(folder, autocommit=True, files=tmp_path) as con:
