@@ -31,7 +31,6 @@ from kvql_server.sql.expressions.library.arrays import texts_in
 from kvql_server.sql.expressions.library.casts import TRUTHS
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.ordering import group_key
-from kvql_server.sql.expressions.portable import has_one_meaning
 from kvql_server.sql.expressions.restrictions import MIRRORED, Condition, Restriction
 from kvql_server.sql.expressions.scope import Scope
 from kvql_server.sql.expressions.trees import Node, reduced
@@ -211,6 +210,8 @@ def terms(where: pb.Expression | Condition, scope: Scope, found: Sequence[Restri
 def keeps_meaning(condition: str, fields: tuple[Field, ...], dialect: Dialect, rules: Rules) -> bool:
     """Return whether the condition of an index with this dialect means the same in a query with these rules."""
     if fields:
+        from kvql_server.sql.expressions.portable import has_one_meaning  # few programs need it
+
         return has_one_meaning(tree_of(decoded(condition)), Scope("", fields, has_clocks=False), Rules(dialect), rules)
     # unlike the index, the query may read a text as the type that it has seen in the documents
     texts = decoded(condition).constants.texts if rules.dialect.types_documents else ()
