@@ -42,6 +42,7 @@ class Client(BaseClient):
         self._drive = drive
         self._loop = None if drive is step else cast("Loop", drive)
         self._direct = transport.direct
+        self._set_busy: Callable[[int, bool], None] | None = getattr(transport, "set_busy", None)
         self.shield = self._loop.shield if self._loop else Shield(transport.cancel)
         """Delays exceptions of signal handlers while the client works."""
         self._shield = self.shield
@@ -132,6 +133,22 @@ class Client(BaseClient):
         text = statement if isinstance(statement, str) else source
         if text is not None and timeout is None and key is None and (done := self.repeat(text, parameters)) is not None:
             return done
+        if self._set_busy is None or self._lane.transaction != "open":
+            return self._run(statement, parameters, timeout, source, key)
+        try:
+            self._set_busy(self._lane.number, True)
+            return self._run(statement, parameters, timeout, source, key)
+        finally:
+            self._set_busy(self._lane.number, False)
+
+    def _run(
+        self,
+        statement: str | ast.Statement,
+        parameters: Given,
+        timeout: float | None,
+        source: str | None,
+        key: bytes | str | None,
+    ) -> Result:
         if isinstance(statement, str):
             statement, source = self.read(statement)
         if self.files is not None and uses_file(statement, source):

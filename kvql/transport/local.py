@@ -173,6 +173,12 @@ class LocalTransport:
         """Whether a transaction of this connection makes all other writers wait, even those of its own thread."""
         return any(getattr(session, "has_firm_turn", False) for session in self._lanes.values())
 
+    def set_busy(self, lane: int, is_busy: bool) -> None:
+        """Keep the write turn of a lane while the client parses and compiles a statement."""
+        process.notice()
+        if not self._closed and (tell := getattr(self._lanes.get(lane), "set_busy", None)) is not None:
+            tell(is_busy)
+
     def progress(self, lane: int) -> tuple[int, int, int]:
         return getattr(self._lanes.get(lane), "progress", (0, 0, 0))
 

@@ -182,7 +182,18 @@ class LocalSession:
                 self._lane.transaction.failed = True
             raise _advised(e) from None
         finally:
-            shared.unlock()
+            self._leave()
+
+    def _leave(self) -> None:
+        try:
+            self.set_busy(False)
+        finally:
+            self._shared.unlock()
+
+    def set_busy(self, is_busy: bool) -> None:
+        """Mark the start or the end of work on a statement. Meanwhile, the transaction does not count as idle."""
+        if self._shared.has_turn and not self._shared.is_inherited:
+            self._shared.turn.set_busy(self._lane, is_busy)
 
     def repeat(
         self, namespace: str, template: Template, values: list[Any], shield: Any, claims: Claims
@@ -217,7 +228,11 @@ class LocalSession:
                 result = self._prepared.run_at_once(namespace, template, values, shield, begun_s)
             if result is not None:
                 return result
-        statement = self._prepared.to_run(namespace, template)
+        try:
+            self.set_busy(True)
+            statement = self._prepared.to_run(namespace, template)
+        finally:
+            self.set_busy(False)
         if statement is None or shared.foreign is not None:
             return None
         with shield or NO_SHIELD:
@@ -244,7 +259,7 @@ class LocalSession:
         except (Later, base.EngineError):
             return None
         finally:
-            shared.unlock()
+            self._leave()
 
     def execute_group(self, requests: Sequence[pb.Request], *, waits: bool) -> list[Result | errors.Error]:
         """Carry out the first of some writes outside a transaction, make them durable together, and return their
@@ -257,7 +272,7 @@ class LocalSession:
                 self._enter(requests[0], requests[0].WhichOneof("command"), work, waits)
                 self._write_some(requests, work, outcomes)
             finally:
-                shared.unlock()
+                self._leave()
         except Later:
             return []
         except errors.Error as e:
@@ -297,6 +312,7 @@ class LocalSession:
         """Apply the commits of other programs. If the request may commit, keep them from writing until it has ended."""
         shared, sharing = self._shared, self._shared.sharing
         try:
+            self.set_busy(True)
             shared.statements += 1
             if shared.statements % TICK_STATEMENTS == 1:
                 shared.tick()
@@ -466,6 +482,7 @@ class LocalSession:
             result = step(self._executor.execute(request, self._lane, self._principal, work))
         finally:
             shared.lock.release()
+            self.set_busy(False)
         assert isinstance(result.rows, watcher.Watching)
         return result, LocalWatch(shared, result.rows.watcher, work)
 

@@ -2,7 +2,7 @@
 
 A transaction takes the *write turn* with its first write. The turn is a lease in the page that all programs map: it
 ends with the transaction, with its process, or when the transaction is idle. Guards decide if it has ended early.
-A *firm* turn has no such limit, and also keeps the lock WRITE. The caller of each method must hold the store's lock.
+A *firm* turn has no such limit, and also keeps the lock WRITE. Only a holder's signs of life need no store lock.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from kvql_server.engines.management import Words
     from kvql_server.request.context import Lane, Work
 
-HOLDER, HELD_UNTIL, NEXT, NEXT_UNTIL, LAST, POSTPONED = range(16, 22)
+HOLDER, HELD_UNTIL, NEXT, NEXT_UNTIL, LAST, POSTPONED, BUSY = range(16, 23)
 """The words of the page that ``docs/format/folder.md`` describes. Times are those of ``monotonic_ns``."""
 IDLE_NS = 1_000_000_000
 WAIT_S = 20.0
@@ -38,7 +38,7 @@ _SALT: Final = int.from_bytes(os.urandom(8))
 class WriteTurn:
     def __init__(self, sharing: Sharing | None) -> None:
         self._sharing = sharing
-        self._own_words = [0] * (POSTPONED + 1)
+        self._own_words = [0] * (BUSY + 1)
         self._process = _SALT ^ os.getpid()
         self._program = new_program_id() if sharing is None else sharing.program
         self.lane: Lane | None = None
@@ -61,6 +61,11 @@ class WriteTurn:
         words[HELD_UNTIL] = monotonic_ns() + IDLE_NS
         return True
 
+    def set_busy(self, lane: Lane, is_busy: bool) -> None:
+        """Say whether the holder is inside a statement, where imports or the disk can keep it from renewing."""
+        if self.renew(lane):
+            self._words[BUSY] = self._program if is_busy else 0
+
     def is_free(self, work: Work, *, blocks_thread: bool) -> bool:
         """Return whether a request without the turn may write now."""
         words = self._words
@@ -71,12 +76,17 @@ class WriteTurn:
             return True
         if self.is_overdue(work):
             return True
-        now = monotonic_ns()
         if holder and blocks_thread and words[LAST] == self._process ^ threading.get_ident():
             return True  # the holder cannot go on while its thread waits
-        if holder and now < words[HELD_UNTIL] <= now + IDLE_NS and not self._has_ended(holder):
+        if holder and self._is_active(holder) and not self._has_ended(holder):
             return False
         return not self._has_earlier(work)
+
+    def _is_active(self, holder: int) -> bool:
+        if self._words[BUSY] == holder and (holder & HAS_LOCK or holder == self._program):
+            return True
+        # read the clock last, or a renewal in between would seem to lie too far ahead
+        return 0 < self._words[HELD_UNTIL] - monotonic_ns() <= IDLE_NS
 
     def _has_ended(self, holder: int) -> bool:
         # the turn of a holder without a lock ends only with its lease
@@ -124,7 +134,7 @@ class WriteTurn:
         self.lane = lane
         if lane is not None:
             words[HELD_UNTIL] = monotonic_ns() + IDLE_NS
-        words[HOLDER] = 0 if lane is None else self._program
+        words[BUSY] = words[HOLDER] = 0 if lane is None else self._program
         return follows_other
 
     def end_if_done(self) -> None:

@@ -12,10 +12,12 @@ from contextlib import closing
 import pytest
 from kvql_server.engines.base import StoreFull
 from kvql_server.engines.disk.os_files import OsFile
+from kvql_server.executor import Executor, Work
 from kvql_server.executor.counters import Postponed
 from kvql_server.frontends.local import write_turn
 
 import kvql
+from kvql.client.texts import Texts
 
 ADD = "UPDATE t SET n = n + 1 WHERE id = 1"
 ROW = "SELECT n FROM t WHERE id = 1"
@@ -182,6 +184,29 @@ def test_a_narrow_guard_turns_no_conflict_into_a_duplicate(two, use, change, sql
     other.execute(change)
     other.execute("INSERT INTO u VALUES (2, 'a', NULL)")
     assert refusal(one.commit).sqlstate == sqlstate
+
+
+@pytest.mark.parametrize(("owner", "method"), [(Texts, "one"), (Executor, "execute")])
+def test_a_holder_is_idle_only_between_its_statements(two, monkeypatch, owner, method):
+    def is_free(waited_s: float) -> bool:
+        work = Work(600, 0)
+        work.begun_s -= waited_s
+        return one._client._transport._session._shared.turn.is_free(work, blocks_thread=False)
+
+    def slow(*arguments):
+        seen.add((is_free(0), is_free(write_turn.WAIT_S)))
+        return original(*arguments)
+
+    monkeypatch.setattr(write_turn, "IDLE_NS", 0)
+    one = two[0]
+    one.execute(ADD)
+    seen = set()
+    original = getattr(owner, method)
+    monkeypatch.setattr(owner, method, slow)
+    one.execute(ROW)
+    assert seen == {(False, True)}
+    assert is_free(0)
+    one.rollback()
 
 
 def test_an_explicit_lock_lasts(two, monkeypatch):
