@@ -3,17 +3,22 @@
 A block covers the task that has entered it, and the tasks that inherit its context. It never covers another thread,
 because a connection serves one thread at a time. Any other task of the thread gets a connection of its own, unless it
 could then wait for a lock of the block. That wait would stop the block too, so the task joins it and gets a warning.
+
+The transactions on one connection are savepoints, which must end in reverse order. So if an earlier one goes on or
+ends, the later ones of other tasks are undone, and fail with 40001.
 """
 
 from __future__ import annotations
 
 import sys
+from contextlib import suppress
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Final
 
 from kvql import errors
 
 if TYPE_CHECKING:
+    from kvql import ast
     from kvql.dbapi import Connection
     from kvql.pool import ConnectionPool
     from kvql.replica.one_state import Listed
@@ -23,8 +28,8 @@ _JOINED: Final = (
     "HINT: do not await inside store.transaction(), or use kvql.aio"
 )
 OUTLIVED: Final = (
-    "this block was not atomic: it was part of the transaction of another task, which has ended before it\n"
-    "HINT: await the task inside that transaction, or start it afterwards"
+    "this block was not atomic: it was part of another transaction, which has ended before it\n"
+    "HINT: do not yield inside a nested store.transaction()"
 )
 _ENTERED: Final[ContextVar[tuple[Block, ...]]] = ContextVar("kvql_blocks", default=())
 """The blocks that cover the running task, and some that have ended."""
@@ -37,6 +42,7 @@ class Block:
     is_transaction = False
     read_only = False
     has_written = False
+    savepoint: ast.Name | None = None
     is_in_loop = True
     """False for a transaction that began outside an event loop."""
 
@@ -61,42 +67,80 @@ class Held:
     def __init__(self) -> None:
         self.blocks: dict[Block, Connection] = {}
         """The open blocks, oldest first."""
+        self.undone: set[Block] = set()
+        """The blocks that are still running, but whose transactions have had to give way."""
 
-    def choose(self, pool: ConnectionPool, *, writes: bool) -> Connection | None:
+    def choose(self, pool: ConnectionPool, *, writes: bool, begins: bool) -> Connection | None:
         """Return the held connection that the running task must use, or None if it needs one of its own."""
-        entered = _ENTERED.get()
+        entered = self._entered()
         own = [block for block in self.blocks if block in entered]
-        connection = self.blocks[own[-1]] if own else self._to_join(pool)
+        connection = self.blocks[own[-1]] if own else self._to_join(pool, begins)
         if connection is None or not writes:
             return connection
         if own:
             own[0].has_written = True
         if len(own) < len(self.blocks):
             self.refuse_to_wait(connection)
+            self.make_way(connection)
             others = [block for block, held in self.blocks.items() if held is connection and block not in own]
             is_foreign = not own or any(block.is_transaction for block in others)
             if is_foreign and connection.transaction_state != "none":
                 warn(_JOINED)
         return connection
 
-    def _to_join(self, pool: ConnectionPool) -> Connection | None:
+    def _entered(self) -> tuple[Block, ...]:
+        """Return the blocks that cover the running task. Raise 40001 if one of them was undone."""
+        entered = _ENTERED.get()
+        if not self.undone.isdisjoint(entered):
+            raise undone_error()
+        return entered
+
+    def make_way(self, connection: Connection) -> None:
+        """Keep the next statement of the running task's transaction out of the savepoints of other tasks."""
+        for block in reversed(self._entered()):
+            if block.is_transaction and self.blocks.get(block) is connection:
+                self.undo_after(block)
+                return
+
+    def undo_after(self, earlier: Block) -> None:
+        """Roll back the transactions that other tasks have begun inside a block."""
+        connection = self.blocks.get(earlier)
+        if connection is None:
+            return
+        stack = [block for block, held in self.blocks.items() if held is connection]
+        later = [block for block in stack[stack.index(earlier) + 1 :] if block not in _ENTERED.get()]
+        if not later:
+            return
+        for block in later:
+            del self.blocks[block]
+        self.undone.update(later)
+        with suppress(errors.Error):  # the transaction has then failed, which the earlier block reports
+            if later[0].savepoint is None:
+                connection._is_in_block = False
+                connection.rollback()
+            else:
+                connection._roll_back_to(later[0].savepoint)
+
+    def _to_join(self, pool: ConnectionPool, begins: bool) -> Connection | None:
         is_remote = pool._parsed.remote
         for block, connection in self.blocks.items():
             if not block.is_in_loop:
                 return connection  # the block runs this code with an older context, as ``asyncio.Runner`` does
             if block.read_only or connection.transaction_state == "none":
                 continue
-            # a server cannot see that two connections belong to one thread
-            if is_remote or connection._client.reads_committed or _has_lock(connection):
+            if (is_remote and not block.is_transaction) or connection._client.reads_committed or _has_lock(connection):
                 return connection
-        if is_remote and pool._is_exhausted:
+        if is_remote and pool._is_exhausted and not begins:
             return next(iter(self.blocks.values()))
         return None
 
-    def forget(self, connection: Connection) -> None:
-        for block in [block for block, held in self.blocks.items() if held is connection]:
-            block.is_open = False
-            del self.blocks[block]
+    def forget(self, first: Block, connection: Connection) -> None:
+        try:
+            self.undo_after(first)
+        finally:
+            for block in [block for block, held in self.blocks.items() if held is connection]:
+                block.is_open = False
+                del self.blocks[block]
 
     def has_written(self, connection: Connection) -> bool:
         return any(block.has_written for block, held in self.blocks.items() if held is connection)
@@ -107,7 +151,7 @@ class Held:
             raise errors.error(
                 errors.LOCK_NOT_AVAILABLE,
                 "could not obtain the lock for writing: another task of this thread holds it",
-                hint="do not await while a transaction has an explicit lock, or use kvql.aio",
+                hint="do not await while a transaction holds a lock, or use kvql.aio",
             )
 
 
@@ -117,7 +161,17 @@ def warn(message: str) -> None:
     emit(errors.TransactionWarning(message))
 
 
+def undone_error() -> errors.Error:
+    return errors.error(
+        errors.CONFLICT,
+        "the transaction was rolled back: it began inside that of another task, which has gone on or ended",
+        hint="do not await inside store.transaction(), or use kvql.aio",
+    )
+
+
 def _has_lock(connection: Connection) -> bool:
+    if not connection._client.is_local:  # a server cannot see that two connections belong to one thread
+        return connection.transaction_state != "none" and connection._client._lane.may_hold_locks
     return getattr(connection._client._transport, "has_firm_turn", False)
 
 

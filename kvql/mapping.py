@@ -22,7 +22,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvql import ast, errors
-from kvql.blocks import OUTLIVED, Block, Held, TransactionBlock, warn
+from kvql.blocks import OUTLIVED, Block, Held, TransactionBlock, undone_error, warn
 from kvql.client.opening import access_of
 from kvql.dbapi import Attempts, Connection, Row
 from kvql.hosts import greenlets
@@ -188,7 +188,9 @@ class Store(MutableMapping[str, Any]):
         """``commits_last`` means that the block reads nothing after a commit."""
         if self._local is not threading.local:
             self._prepare_for_threads()
-        connection = self._held.choose(self._pool, writes=writes) if self._held.blocks else None
+        connection = None
+        if self._held.blocks or self._held.undone:
+            connection = self._held.choose(self._pool, writes=writes, begins=block is not None)
         if connection is None:
             return self._borrow(block or Block(), commits_last)
         return nullcontext(connection) if block is None else self._nest(block, connection)
@@ -196,6 +198,8 @@ class Store(MutableMapping[str, Any]):
     @contextmanager
     def _nest(self, block: Block, connection: Connection) -> Iterator[Connection]:
         blocks = self._held.blocks
+        undone = self._held.undone
+        connection._before_statement = self._held.make_way
         blocks[block] = connection
         try:
             block.cover_task()
@@ -203,6 +207,7 @@ class Store(MutableMapping[str, Any]):
         finally:
             block.is_open = False
             blocks.pop(block, None)
+            undone.discard(block)
 
     @contextmanager
     def _borrow(self, block: Block, commits_last: bool) -> Iterator[Connection]:
@@ -220,9 +225,12 @@ class Store(MutableMapping[str, Any]):
                     yield connection
                 finally:
                     block.is_open = False
-                    del blocks[block]
-                    if blocks:  # the nested block of another task must not keep a connection that the pool lends again
-                        self._held.forget(connection)
+                    try:
+                        if len(blocks) > 1:  # no nested block may keep a connection that the pool lends again
+                            self._held.forget(block, connection)
+                    finally:
+                        if block in blocks:
+                            del blocks[block]
                     last = connection._client.last_revision
                     committed = 0 if last == earlier else last
         except Exception as e:
@@ -241,7 +249,7 @@ class Store(MutableMapping[str, Any]):
 
     def _rows(self, statement: str, parameters: Sequence[Any] = (), *, writes: bool = True) -> list[Row]:
         blocks = self._held.blocks
-        if writes or blocks or self._replica is not None or self._local is not threading.local:
+        if writes or blocks or self._held.undone or self._replica is not None or self._local is not threading.local:
             with self._connection(writes=writes) as connection:
                 return _fetch(connection, statement, parameters)
         # a lone read starts no task and commits nothing, so it needs little of ``_borrow``
@@ -530,9 +538,21 @@ class _Transaction(Attempts[Connection]):
         def begin(statement: ast.Begin) -> tuple[Connection, ast.Name | None]:
             block = TransactionBlock(read_only=read_only)
             blocks.append(block)
-            return lent.enter_context(store._connection(block, writes=not read_only))._begin(statement)
+            connection = lent.enter_context(store._connection(block, writes=not read_only))
+            _, block.savepoint = connection._begin(statement)
+            return connection, block.savepoint
 
         super().__init__(begin, retries=retries, read_only=read_only)
+
+    def _end(self, well: bool) -> None:
+        block = self._blocks[-1]
+        if block not in self._held.undone:
+            self._held.undo_after(block)
+            super()._end(well)
+            return
+        self._savepoint = None  # no outer block repeats this one, so its own loop must
+        if well:
+            raise undone_error()
 
     def _commit(self, connection: Connection) -> None:
         if self._held.has_written(connection):

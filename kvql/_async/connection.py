@@ -65,6 +65,8 @@ class AsyncConnection:
     """The value of ``autocommit`` before ``isolation_level`` became None."""
     _is_in_block = False
     """Whether a block has begun the open transaction, so that it decides the fate of the blocks inside it."""
+    _before_statement: Callable[[Any], None] | None = None
+    """Set by a dict whose tasks share this connection."""
     _has_retries = False
     """Whether that block was given ``retries``."""
     _unsaved: Unsaved | None = None
@@ -262,6 +264,8 @@ class AsyncConnection:
         self, statement: str | ast.Statement, parameters: Given, timeout: float | None, key: bytes | str | None = None
     ) -> Result:
         client = self._client
+        if self._before_statement is not None:
+            self._before_statement(self)
         if self._unsaved is not None:
             return await self._run_after_block(self._unsaved, statement, parameters, timeout, key)
         if self._autocommit or client.transaction_state != "none":
@@ -315,6 +319,8 @@ class AsyncConnection:
         from kvql.compiler import bulk, inserts
 
         self._check_open()
+        if self._before_statement is not None:
+            self._before_statement(self)
         client = self._client
         parsed, source = client.read(statement)
         if isinstance(parsed, _NOT_MANY):

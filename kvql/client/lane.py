@@ -46,6 +46,7 @@ class Lane:
         "exports",
         "last_commit",
         "lost",
+        "may_hold_locks",
         "namespace",
         "number",
         "reads_committed",
@@ -62,6 +63,8 @@ class Lane:
         self.transaction: TransactionState = "none"
         self.lost = False
         self.unsent = False
+        self.may_hold_locks = False
+        """Whether the open transaction has done more than plain reads."""
         self.tells_expiry = False
         self.tells_changed = False
         self.exports = False
@@ -82,6 +85,10 @@ class Lane:
             )
         if self.unsent and not _is_rollback(request):
             raise transaction_aborted("run ROLLBACK; an earlier statement failed before it was sent")
+        if self.transaction == "none":
+            self.may_hold_locks = False
+        elif not self.may_hold_locks:
+            self.may_hold_locks = request.locks_rows or request.WhichOneof("command") not in _LOCK_NOTHING
         request.lane = self.number
         request.namespace = self.namespace
         if self.claims is not NO_CLAIMS:
@@ -151,6 +158,7 @@ class Lane:
 
 _GOES_ON: Final = frozenset({errors.TRANSACTION_ABORTED, errors.CANCELLED})
 """SQLSTATE codes of errors. If a COMMIT or ROLLBACK fails with one of them, the transaction is still open."""
+_LOCK_NOTHING: Final = frozenset({"get", "has", "list", "select", "transaction"})
 _PASSIVE: Final = frozenset({ast.Get, ast.Put, ast.Upsert, ast.UpdateKey, ast.Has, ast.DeleteKeys, ast.Select})
 
 

@@ -49,6 +49,17 @@ async def other_task(store, statement="UPSERT undone 1", **options):
             await task
 
 
+async def count(store, pauses, *, writes_first=False):
+    for attempt in store.transaction(retries=9):
+        with attempt:
+            if writes_first:
+                store.incr("begun")
+            seen = store.get("n", 0)
+            for _ in range(pauses):
+                await asyncio.sleep(0)
+            store["n"] = seen + 1
+
+
 async def put(store, key):
     store[key] = 1
 
@@ -106,14 +117,52 @@ async def test_an_open_transaction_does_not_wait_for_the_lock_of_a_task(store, n
     assert not store
 
 
-async def test_a_write_inside_the_savepoint_of_another_task_warns(store):
-    with store.transaction():
+@pytest.mark.parametrize("method", ["set", "execute", "executemany"])
+async def test_a_write_stays_out_of_the_savepoint_of_another_task(store, method):
+    with store.transaction() as con:
         async with other_task(store):
-            with pytest.warns(TransactionWarning, match="another task"):
+            if method == "set":
                 store["a"] = 1
+            else:
+                getattr(con, method)("UPSERT a ?", [1] if method == "execute" else [[1]])
+    assert store == {"a": 1}
 
 
-async def test_a_block_that_outlives_its_transaction_warns_and_leaves_the_next_one_alone(store):
+@pytest.mark.parametrize("outer", ["transaction", "connection"])
+@pytest.mark.parametrize("last", ["set", "execute"])
+async def test_a_transaction_that_outlives_its_block_fails_as_a_whole(store, outer, last):
+    async def outlive():
+        with store.transaction() as con:
+            store["first"] = 1
+            await asyncio.sleep(0)
+            if last == "set":
+                store["last"] = 1
+            else:
+                con.execute("UPSERT ? 1", ["last"])
+
+    with getattr(store, outer)():
+        store["kept"] = 1
+        task = asyncio.create_task(outlive())
+        await asyncio.sleep(0)
+    with pytest.raises(kvql.Error, match="another task") as caught:
+        await task
+    assert (caught.value.sqlstate, store) == ("40001", {"kept": 1})
+
+
+def test_a_generator_that_outlives_its_transaction_warns(store):
+    def steps():
+        with store.transaction():
+            yield
+
+    with store.transaction():
+        next(running := steps())
+        store["kept"] = 1
+    with pytest.warns(TransactionWarning, match="not atomic"):
+        running.close()
+    assert store == {"kept": 1}
+
+
+async def test_a_block_that_outlives_its_transaction_fails_and_leaves_the_next_one_alone(store):
     async def late():
         with store.transaction():
             store["lost"] = 1
@@ -123,7 +172,7 @@ async def test_a_block_that_outlives_its_transaction_warns_and_leaves_the_next_o
         task = asyncio.create_task(late())
         await asyncio.sleep(0)
         raise ZeroDivisionError
-    with store.transaction(), pytest.warns(TransactionWarning, match="not atomic"):
+    with store.transaction(), pytest.raises(kvql.Error, match="another task"):
         store["next"] = 1
         await task
     assert store == {"next": 1}
@@ -156,6 +205,10 @@ async def test_on_a_server(server):
         with pytest.warns(TransactionWarning, match="repeats nothing"), store.transaction(retries=3):
             store["kept"] += 1
         assert store.transaction(retries=3).run(lambda _: dict(store)) == {"kept": 2}
+        await asyncio.gather(count(store, 2), count(store, 1), count(store, 3))
+        with pytest.warns(TransactionWarning, match="another task"):
+            await asyncio.gather(*[count(store, 1, writes_first=True) for _ in range(3)])
+        assert store == {"begun": 3, "kept": 2, "n": 6}
 
 
 @pytest.mark.long
