@@ -45,6 +45,11 @@ from tests.server.engines import crash_states
 from tests.server.engines.fake_disk import Disk
 
 
+def stored_bytes(folder):
+    """Return all files but SHARED, which has no data. The first program marks it before it reads the store."""
+    return {path.name: path.read_bytes() for path in folder.iterdir() if path.name != "SHARED"}
+
+
 @pytest.mark.long
 def test_the_tail_cut_at_every_byte_of_the_last_three_records(store: Path) -> None:
     log = log_of(store)
@@ -202,12 +207,12 @@ def test_an_older_copy_over_a_newer_checkpoint_is_refused(open_folder: Opener, t
     abandon(engine)
     engine.lock.release()
     shutil.copytree(copy, folder, dirs_exist_ok=True)
-    before = {path.name: path.read_bytes() for path in folder.iterdir()}
+    before = stored_bytes(folder)
     why = f"{saved_file(folder).name} is not in MANIFEST: it is newer than the rest of the store, "
     why += "which ends at revision 1; MANIFEST may"
     with pytest.raises(base.Corrupted, match=why):
         open_folder(folder)
-    assert before == {path.name: path.read_bytes() for path in folder.iterdir()}, "a refusal changes nothing"
+    assert before == stored_bytes(folder), "a refusal changes nothing"
     done = examine(OsFiles(), str(folder))
     assert [finding.reason.startswith("it is newer than") for finding in done.findings] == [True]
     carry_out(OsFiles(), plan(OsFiles(), done))
@@ -222,10 +227,10 @@ def test_a_refused_start_does_not_cut_off_a_torn_end(open_folder: Opener, store:
     os.truncate(log, log.stat().st_size - 3)
     stray = store / "log-00000077.kvl"
     stray.write_bytes(log.read_bytes())
-    before = {path.name: path.read_bytes() for path in store.iterdir()}
+    before = stored_bytes(store)
     with pytest.raises(base.Corrupted, match=r"log-00000077.kvl is not in MANIFEST: it contains newer commits"):
         open_folder(store)
-    assert before == {path.name: path.read_bytes() for path in store.iterdir()}
+    assert before == stored_bytes(store)
 
 
 @both_ways
