@@ -15,6 +15,8 @@ TEST_MEAN_S = 0.07
 """A test is costly if its cases take more CPU seconds than this, on average."""
 FILE_MEAN_S = 0.12
 """The same for a whole file. Its cheap tests would otherwise pay for the fixtures that the costly ones have made."""
+ALWAYS_QUICK = "tests/golden/test_golden.py::test_in_a_folder"
+"""This test runs each kind of statement, so it reaches the packages that have no cheap tests of their own."""
 
 
 def listed():
@@ -28,6 +30,7 @@ def _below(cases, level, mean_s):
 
 def quick_cases(cases):
     """Yield the cases that stay quick. Each folder keeps at least its cheapest test."""
+    yield from (case for case in cases if case.test == ALWAYS_QUICK)
     for in_folder in timing.grouped(cases, "folder").values():
         in_cheap_files = _below(in_folder, "file", FILE_MEAN_S)
         cheap = _below(in_cheap_files, "test", TEST_MEAN_S)
