@@ -17,7 +17,6 @@ from kvql_server.engines.hashtable import HashTableEngine, assembly
 from kvql_server.engines.hashtable.saving import merges
 from kvql_server.engines.store_lock import Lock
 from kvql_server.engines.threads import Threads
-from kvql_server.frontends.local import write_turn
 from kvql_server.system.clock import Clock, SystemClock
 
 Opener = Callable[..., Any]
@@ -124,7 +123,7 @@ class _OnlyProgram(Lock):
 
     def __init__(self, folder: str, lock: Lock) -> None:
         self.folder = folder
-        self.words = [0] * (write_turn.POSTPONED + 1)
+        self.words = [0] * 512  # a whole page
         self.release = lock.release
 
     def admit(self) -> None: ...
