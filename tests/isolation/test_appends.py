@@ -17,11 +17,14 @@ import kvql
 from tests.isolation.append_clients import History, IndexedClient, Lane, in_turns, over_killed_server, over_network
 from tests.isolation.appends import check
 from tests.isolation.stores import ENGINES, killed_often, open_store
+from tests.repetitions import enough
 from tests.server.engines import oracle_states
 from tests.server.engines.oracle import Oracle
 from tests.servers import ADMIN, PASSWORD, Server
 
 SEED = 20_000
+SCALE = enough(2, soak=5)
+"""The number of transactions in the tests without faults is a multiple of this."""
 
 
 def shown(anomalies: list[Any]) -> str:
@@ -29,19 +32,19 @@ def shown(anomalies: list[Any]) -> str:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [SEED, SEED + 1])
+@pytest.mark.parametrize("seed", enough([SEED], soak=[SEED, SEED + 1]))
 @pytest.mark.parametrize("engine", ENGINES)
 def test_interleaved_transactions(engine: str, seed: int, tmp_path: Path) -> None:
-    """Run 5,000 transactions of eight clients, with their statements in a random order. The four runs have 20,000."""
+    """Run transactions of eight clients, with their statements in a random order."""
     print(f"seed {seed}")
     history, store = History(), open_store(engine, tmp_path)
-    in_turns(store, history, 5_000, seed)
+    in_turns(store, history, 1_000 * SCALE, seed)
     assert store.engine.status()["open_snapshots"] == 0
     store.close()
     anomalies = check(history.transactions)
     assert not anomalies, shown(anomalies)
     committed = sum(t.outcome == "committed" for t in history.transactions)
-    assert committed > 3_000 and history.conflicts > 500, "it was not worth its name"
+    assert committed > 600 * SCALE and history.conflicts > 100 * SCALE, "it was not worth its name"
 
 
 @pytest.mark.long
@@ -49,12 +52,12 @@ def test_interleaved_transactions(engine: str, seed: int, tmp_path: Path) -> Non
 def test_interleaved_transactions_that_read_by_an_index(engine: str, tmp_path: Path) -> None:
     """A transaction that reads a group by an index conflicts with each change of this group, and with no other."""
     history, store = History(), open_store(engine, tmp_path)
-    in_turns(store, history, 3_000, SEED, kind=IndexedClient)
+    in_turns(store, history, 600 * SCALE, SEED, kind=IndexedClient)
     store.close()
     anomalies = check(history.transactions)
     assert not anomalies, shown(anomalies)
     committed = sum(t.outcome == "committed" for t in history.transactions)
-    assert committed > 2_000 and history.conflicts > 100, "it was not worth its name"
+    assert committed > 400 * SCALE and history.conflicts > 20 * SCALE, "it was not worth its name"
 
 
 @pytest.mark.long
@@ -73,14 +76,14 @@ def test_concurrent_clients_over_tls(engine: str, server_of: Callable[[str], Ser
         async def lane() -> Lane:
             return Lane(shared[next(opened) % 4])
 
-        await over_network(lane, history, 1_000, SEED)
+        await over_network(lane, history, 200 * SCALE, SEED)
         for connection in shared:
             await connection.close()
 
     asyncio.run(run())
     anomalies = check(history.transactions)
     assert not anomalies, shown(anomalies)
-    assert sum(t.outcome == "committed" for t in history.transactions) > 400
+    assert sum(t.outcome == "committed" for t in history.transactions) > 80 * SCALE
 
 
 @pytest.mark.long

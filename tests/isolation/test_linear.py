@@ -15,6 +15,7 @@ from kvql.transport import repeats
 from tests.isolation.linear import Operation, explain
 from tests.isolation.linear_clients import Clients, carry_out, with_kills
 from tests.isolation.stores import ENGINES, killed_often, open_store
+from tests.repetitions import enough
 from tests.server.engines.oracle import Oracle
 from tests.servers import Server
 
@@ -45,7 +46,7 @@ def test_concurrent_clients(engine: str, server_of: Callable[[str], Server]) -> 
     server = server_of(engine)
     server.drop_namespaces()
     clients = Clients(server, SEED, clients=6)
-    with_kills(server, clients, kills=0, operations=1_000, rng=random.Random(SEED))  # more: make soak ONLY=linear
+    with_kills(server, clients, kills=0, operations=enough(400, soak=1_000), rng=random.Random(SEED))
     faults = clients.faults()
     assert not faults, "\n".join(faults)
 

@@ -13,9 +13,11 @@ from kvql_server.engines.hashtable.guards import Guards
 from kvql.errors import Error
 from tests.isolation import ring
 from tests.isolation.stores import ENGINES, Store, killed_often, open_store
+from tests.repetitions import enough
 from tests.server.engines.oracle import Oracle
 from tests.servers import Server
 
+KILLS = enough(2, soak=4)
 SEED, SIZE = 1729, 12
 
 
@@ -45,7 +47,7 @@ def test_across_kills(engine: str, tmp_path: Path) -> None:
         movers = ring.Movers(server, SEED, SIZE)
         movers.start()
         try:
-            for _ in range(4):
+            for _ in range(KILLS):
                 movers.wait(movers.moved + rng.randrange(10, 50))
                 server.kill()
                 server.start()
@@ -55,7 +57,7 @@ def test_across_kills(engine: str, tmp_path: Path) -> None:
         finally:
             movers.stop()
         assert not movers.faults, movers.faults
-        assert movers.moved > 80
+        assert movers.moved > 40 + 10 * KILLS
         with server.connect("t") as connection:
             assert ring.look(connection, rng, SIZE) is None
 

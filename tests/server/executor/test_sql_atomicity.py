@@ -265,21 +265,19 @@ def rows_of(connection: kvql.Connection, statement: str, **options: Any) -> None
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("stop", [_cancelled, _overdue])
 @pytest.mark.parametrize("name", LONG)
-def test_a_cancelled_statement_changes_nothing(
-    running: Server, name: str, stop: Callable[[kvql.Connection, str], None]
-) -> None:
+def test_a_cancelled_statement_changes_nothing(running: Server, name: str) -> None:
     with running.connect("t") as connection:
         fill(connection, 60_000)
         before = rows(connection, "SELECT count(*), sum(value), max(key.revision) FROM t")
-        try:
-            stop(connection, LONG[name])
-        except kvql.Error as e:
-            assert e.sqlstate == "57014"
-            assert rows(connection, "SELECT count(*), sum(value), max(key.revision) FROM t") == before
-        else:
-            assert stop is _cancelled, "it cannot have been in time"  # the cancel may have come too late
+        for stop in (_overdue, _cancelled):
+            try:
+                stop(connection, LONG[name])
+            except kvql.Error as e:
+                assert e.sqlstate == "57014"
+                assert rows(connection, "SELECT count(*), sum(value), max(key.revision) FROM t") == before
+            else:
+                assert stop is _cancelled, "it cannot have been in time"  # the cancel may have come too late
 
 
 @pytest.mark.quick(1)

@@ -13,6 +13,7 @@ from kvql.errors import Error
 from kvql.parser import parse
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
+from tests.repetitions import enough
 from tests.server.busy import COLUMN, GAP_MAX_S, BusyStore, op, program, select
 
 
@@ -33,7 +34,9 @@ def test_a_blocked_event_loop_is_noticed() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("count", [1, 2, 15, 16, 17, 63, 64, 65, 255, 256, 257, 300, 5_000, 16_000])
+@pytest.mark.parametrize(
+    "count", [1, 2, 15, 16, 17, 63, 64, 65, 255, 256, 257, 300, *enough([5_000], soak=[5_000, 16_000])]
+)
 def test_chains_of_any_length(busy: BusyStore, count: int) -> None:
     where = "FROM t WHERE key = 'a'"
     assert busy.rows(f"SELECT value{' + 1' * count} {where}") == [(1 + count,)]
@@ -44,7 +47,7 @@ def test_chains_of_any_length(busy: BusyStore, count: int) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("count", [1, 16, 17, 64, 65, 130, 2_000])
+@pytest.mark.parametrize("count", [1, 16, 17, 64, 65, 130, enough(1_100, soak=2_000)])
 def test_wide_expressions_of_any_width(busy: BusyStore, count: int) -> None:
     numbers = range(count)
     where = "FROM t WHERE key = 'a'"

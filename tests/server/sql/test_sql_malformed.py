@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from itertools import product
 
 import pytest
 from kvql_server.catalog.auth import LOCAL
@@ -13,6 +14,7 @@ from kvql.compiler import compile_statement
 from kvql.errors import Error
 from kvql.parser import parse
 from kvql.v1 import kvql_pb2 as pb
+from tests.repetitions import enough
 from tests.server.busy import COLUMN, BusyStore, op, program, select
 
 HUGE = (0, 1, 2, 3, 2**31, 2**32 - 1)
@@ -37,15 +39,16 @@ DOCUMENTED = {
 @pytest.mark.long
 @pytest.mark.parametrize("name", [n.removeprefix("OP_") for n, _ in pb.Op.items()])
 def test_absurd_steps(busy: BusyStore, name: str) -> None:
-    for arity in HUGE:
-        for argument in HUGE:
-            for flags in (0, 1, 127, 255, 2**32 - 1):
-                for before in ([], [COLUMN], [COLUMN, op("CONSTANT")], [op("STAR")], [COLUMN] * 5):
-                    steps = [*before, op(name, arity, argument, flags)]
-                    request = select(program(steps, "value", "lower", constants=(7,)))
-                    for mode in (pb.MODE_RUN, pb.MODE_EXPLAIN):
-                        request.mode = mode
-                        _documented(busy, request)
+    operands = [], [COLUMN], [COLUMN, op("CONSTANT")], [op("STAR")], [COLUMN] * 5
+    all_flags = 0, 1, 127, 255, 2**32 - 1
+    for number, (arity, argument) in enumerate(product(HUGE, HUGE)):
+        for turn, before in enumerate(operands, number):
+            for flags in enough([all_flags[turn % len(all_flags)]], soak=all_flags):
+                steps = [*before, op(name, arity, argument, flags)]
+                request = select(program(steps, "value", "lower", constants=(7,)))
+                for mode in (pb.MODE_RUN, pb.MODE_EXPLAIN):
+                    request.mode = mode
+                    _documented(busy, request)
 
 
 def _documented(busy: BusyStore, request: pb.Request) -> None:

@@ -24,6 +24,7 @@ from tests.folders import Opener, as_server
 from tests.hash_tables import abandon, commit, step
 from tests.machine import DAY_S, SECOND, YEAR_S
 from tests.openers import ALL, seeds
+from tests.repetitions import enough
 from tests.server.engines.fake_disk import Disk, PowerLoss
 from tests.server.engines.workload import BEFORE_ALL, FOLDER, HISTORIES, Pair, Workload, pair_of, picture
 from tests.server.timed import TimedStore
@@ -101,7 +102,7 @@ def seen(disk: Disk, now: int) -> tuple[Any, ...]:
     return revision, pairs, states
 
 
-@seeds(4, quick=0, openers=ALL)
+@seeds(enough(3, soak=4), quick=0, openers=ALL)
 def test_nothing_is_lost_by_a_power_loss_at_any_call(open_folder: Opener, seed: int) -> None:
     work = Workload(open_folder, seed, None, 40, lambda photo: None)
     work.run()

@@ -131,7 +131,7 @@ def spilling_server(tmp_path):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [4, 5])
+@pytest.mark.parametrize("seed", enough([4], soak=[4, 5]))
 def test_random_transactions_on_a_server_beside_another_client(spilling_server, seed):
     server, ended = spilling_server, threading.Event()
 

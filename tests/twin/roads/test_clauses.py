@@ -90,6 +90,9 @@ def test_each_field_of_a_message_changes_the_text_in_the_history():
     assert fields - shown == NOT_IN_HISTORY, "print the field in kvql_server/sql/history/texts"
 
 
+sharing_the_cache = pytest.mark.xdist_group("clauses")
+
+
 @cache
 def expected(has_parameters, general):
     case = clauses.case(has_parameters=has_parameters, is_postgres=general.is_postgres)
@@ -97,6 +100,7 @@ def expected(has_parameters, general):
 
 
 @pytest.mark.long
+@sharing_the_cache
 @pytest.mark.parametrize("has_parameters", [False, True])
 def test_the_cases_succeed(has_parameters):
     case, seen = expected(has_parameters, SENDING[0].general)
@@ -107,6 +111,7 @@ def test_the_cases_succeed(has_parameters):
 
 
 @pytest.mark.long
+@sharing_the_cache
 @pytest.mark.parametrize("road", SENDING, ids=lambda road: road.name)
 def test_each_road_carries_out_each_clause(road):
     taken = Counter()

@@ -65,6 +65,7 @@ class TestMongoDB(Cases):
     if not IN_SOAK:  # these need 10 s each, or more on a busy machine
         test_two_truncations_in_one_commit = test_a_slow_watcher_never_gets_half_a_commit = None
         test_keys_that_stayed_absent_are_unchanged = None
+        test_watching_from_a_compacted_revision_fails = None  # test_upkeep has a short form
         many = 5000
 
         # the fake runs all seeds

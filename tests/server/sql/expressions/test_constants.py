@@ -16,6 +16,7 @@ import kvql
 from kvql.compiler.expressions import compile_expression
 from kvql.compiler.parameters import Parameters
 from kvql.values import Json
+from tests.repetitions import enough
 from tests.soak import columns
 
 NOON = datetime(2020, 1, 1, 12, tzinfo=UTC)
@@ -115,7 +116,7 @@ ASKED = [*HOURS, *SPELLED, [1], 0.1, Decimal("0.1")]
 
 @pytest.mark.long
 @pytest.mark.parametrize("field", ["f", "value"])
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", enough([1], soak=[0, 1]))
 def test_indexes_and_columns_answer_as_rows_do(connection, field, seed):
     chance = random.Random(seed)
     texts = [(NOON + timedelta(minutes=n)).isoformat() for n in range(40 * seed)]

@@ -11,6 +11,7 @@ from kvql_server.statements.prepared import kept
 
 import kvql
 from kvql.values import Json
+from tests.repetitions import enough
 
 TABLES = """
 CREATE TABLE t (id INTEGER PRIMARY KEY, a INTEGER, b TEXT, d DECIMAL, at TIMESTAMP);
@@ -225,7 +226,7 @@ def connections(monkeypatch):
 
 @pytest.mark.long
 @pytest.mark.sampled(2)
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(enough(2, soak=4)))
 def test_the_answers_are_those_of_a_scan(connections, monkeypatch, seed):
     stores = Stores(connections, monkeypatch, seed)
     if seed % 2:  # the index is given up early

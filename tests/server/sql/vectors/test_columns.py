@@ -44,7 +44,7 @@ MANY = 12_000
 
 @pytest.mark.long
 @pytest.mark.sampled(2)
-@pytest.mark.parametrize("seed", range(3))  # more: make soak ONLY=columns
+@pytest.mark.parametrize("seed", range(enough(2, soak=3)))
 @pytest.mark.parametrize("in_layers", [False, True], ids=["loaded", "in layers"])
 def test_random_statements_answer_as_without_columns(seed: int, in_layers: bool) -> None:
     compared, answered = columns.run(seed, 250, in_layers=in_layers)

@@ -26,6 +26,7 @@ import kvql.aio
 from kvql.compiler import compile_statement
 from kvql.errors import Error
 from tests.golden import harness
+from tests.repetitions import enough
 from tests.twin.roads.documents import KEYS, SELECTS, WRITES, document, parameters
 
 NEVER, NOW = 10**9, 1_800_000_000_000_000
@@ -138,7 +139,7 @@ class Side:
 @pytest.mark.long
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.sampled(2)
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(enough(2, soak=4)))
 def test_generated_statements_answer_alike_prepared_and_not(seed, tmp_path, monkeypatch, answered):
     chance, folders = random.Random(seed), [str(tmp_path / "prepared"), str(tmp_path / "general")]
     monkeypatch.setattr(clock.SystemClock, "now", lambda self: NOW)
