@@ -76,7 +76,7 @@ edge-down: $(STAMP) ## stop them
 # if a worker is lost, end the run: pytest-xdist 3.8 would wait forever for the tests of a new one
 TESTS = $(RUN) -m pytest -q -n $(WORKERS) --max-worker-restart 0
 
-test: $(STAMP) ## the quick tests of every part: about three minutes on two cores, without root and without other servers
+test: $(STAMP) ## the quick tests of every part: under three minutes on two cores, without root and without other servers
 	@$(TESTS) -m 'not long' $(PYTEST)
 
 test-long: $(STAMP) ## the other tests: slow ones, and those that need root, etcd, Redis, nginx or another program
