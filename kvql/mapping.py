@@ -402,11 +402,17 @@ class Store(MutableMapping[str, Any]):
             last = rows[-1][0]
 
     def update(self, other: Any = (), /, **more: Any) -> None:
-        """Store many pairs with few messages. Outside a transaction, a pair that fails does not stop the others."""
+        """Store many pairs with few commits. Outside a transaction, a pair that fails does not stop the others."""
         pairs = dict(other.items() if isinstance(other, Store) else other, **more)
         rows = [(_checked(key), self._encode(value)) for key, value in pairs.items()]
         with self._connection() as connection:
-            connection.executemany("UPSERT ? ?", rows)
+            if connection.autocommit and connection.transaction_state == "none":
+                from kvql.client.upserts import Upserts
+
+                connection._check_open()
+                Upserts(connection._client, rows).write()
+            else:
+                connection.executemany("UPSERT ? ?", rows)
 
     def clear(self) -> None:
         self._rows(f"DELETE FROM {self._name}")

@@ -163,12 +163,12 @@ def _is_exact(number: object) -> bool:
         return False
 
 
-def compiled_pairs(model: ast.Put | ast.Insert, keys: list[str], values: list[Any]) -> ast.Statement:
+def compiled_pairs(model: ast.Put | ast.Upsert | ast.Insert, keys: list[str], values: list[Any]) -> ast.Statement:
     """Return one statement that writes many pairs, without a node of the syntax tree for each. ``model`` has its other
     clauses; an INSERT must have the columns key and value."""
 
     def request() -> pb.Request:
-        if isinstance(model, ast.Put):
+        if not isinstance(model, ast.Insert):
             encodable("".join(keys), None)
             return write_request(model, keys, values, Parameters())
         made = compile_statement(model)

@@ -1,7 +1,7 @@
 """Send the pairs of an IMPORT to the store.
 
 A batch is one statement, and a few are sent before the first is answered. If a batch is refused, the server skips those
-behind it. Its rows are then sent one by one, to find those that cannot be written. So the rows take effect in the order
+behind it. It is then sent in parts, to find the rows that cannot be written. So the rows take effect in the order
 of the file.
 """
 
@@ -9,10 +9,12 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from itertools import islice
 from typing import Any, Final, NamedTuple, cast
 
 from kvql import ast, errors
+from kvql.client.splitting import write_in_parts
 from kvql.compiler.bulk import compiled_pairs
 from kvql.errors import Error
 from kvql.files.host import Host
@@ -210,7 +212,27 @@ class Writer:
             self._next = None  # the batches behind this one were skipped, so their numbers are free again
             if error.sqlstate == errors.KEY_EXISTS and self._target.highest_generated() >= int(batch.keys[0]):
                 return True
-        singles = [single for at in range(len(batch.values)) if self._is_valid(single := batch.part(at, at + 1))]
+        together = partial(self._together, batch, is_generated=is_generated)
+        write_in_parts(range(len(batch.values)), error, together, partial(self._each, batch, is_generated=is_generated))
+        return False
+
+    def _together(self, batch: Pairs, rows: range, *, is_generated: bool) -> Error | None:
+        """Write some rows of a refused batch with one statement, or return why one of them cannot be written."""
+        self._host.check()
+        part = batch.part(rows.start, rows.stop)
+        statements = [(self._statement_of(part), None)]
+        [(_, result)] = self._host.session.run_many(statements, parameters=self._host.variables or None)
+        if not isinstance(result, Error):
+            self._done(part, result.row_count, is_generated=is_generated)
+            return None
+        if not self._is_of_row(result) and result.sqlstate != errors.MORE_THAN_ONE_ROW:
+            raise result
+        return result
+
+    def _each(self, batch: Pairs, rows: range, *, is_generated: bool) -> int:
+        """Write or reject some rows of a refused batch one by one. Return how many were accepted."""
+        before = self.accepted
+        singles = [single for at in rows if self._is_valid(single := batch.part(at, at + 1))]
         statements = [(self._statement_of(single), None) for single in singles]
         results = list(self._host.session.run_many(statements, carry_on=True))
         for single, (_, result) in zip(singles, results, strict=True):
@@ -220,7 +242,7 @@ class Writer:
                 self._reject(single.origin(0), result)
             else:
                 raise result
-        return False
+        return self.accepted - before
 
     def _is_of_row(self, error: Error) -> bool:
         return error.sqlstate.startswith(self._of_rows) and error.part != pb.PART_NAMESPACE
