@@ -21,6 +21,8 @@ from kvql import imports
 from tests.cluster.members import EtcdCluster
 from tests.folders import Opener
 from tests.hash_tables import killed_store
+from tests.preloaded import Template
+from tests.repetitions import IN_SOAK
 from tests.server_pool import ServerPool
 from tests.servers import Server, TwoServers
 from tests.timing import Timing
@@ -60,6 +62,7 @@ def pytest_collection() -> Iterator[None]:
         return (yield)
     finally:
         gc.freeze()
+        gc.set_threshold(20_000)  # with the default of 700, the collector takes a twentieth of the time
         gc.enable()
 
 
@@ -80,6 +83,13 @@ def pytest_collection_finish() -> None:
     imports.load_all()
     for name in ("editing", "conversion"):  # that list leaves out the engines, and these two copy limits
         imports.load(f"kvql_server.engines.hashtable.archive.{name}")
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _preloaded_server(request: pytest.FixtureRequest) -> None:
+    if sys.platform == "linux" and not IN_SOAK:
+        Server.template = Template()
+        request.addfinalizer(Server.template.close)
 
 
 @pytest.fixture(autouse=True)

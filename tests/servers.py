@@ -12,7 +12,7 @@ import time
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar
 
 from kvql_server.catalog.passwords import hash_password
 from kvql_server.system import certs
@@ -56,6 +56,8 @@ class Server:
     logs: list[Path] = field(default_factory=list)
     programs: Path = BIN
     """The folder that contains ``kvql-server``."""
+    template: ClassVar[Any] = None
+    """Under pytest, the ``preloaded.Template`` that shortens the start."""
 
     @property
     def data(self) -> Path:
@@ -92,8 +94,10 @@ class Server:
         # hash tables are the default engine
         engine = () if self.engine == "hashtable" else ("--engine", f"{self.engine}:")
         address = f"localhost:{self.port if self.keeps_port else 0}"
+        is_plain = not self.prefix and self.programs == BIN
+        popen = self.template.popen if self.template and is_plain else subprocess.Popen
         with log.open("wb") as err:
-            self.process = subprocess.Popen(
+            self.process = popen(
                 [
                     *self.prefix,
                     str(self.programs / "kvql-server"),
