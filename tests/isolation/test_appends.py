@@ -48,7 +48,7 @@ def test_interleaved_transactions(engine: str, seed: int, tmp_path: Path) -> Non
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("engine", ENGINES)
+@pytest.mark.parametrize("engine", enough(["hashtable"], soak=ENGINES))
 def test_interleaved_transactions_that_read_by_an_index(engine: str, tmp_path: Path) -> None:
     """A transaction that reads a group by an index conflicts with each change of this group, and with no other."""
     history, store = History(), open_store(engine, tmp_path)

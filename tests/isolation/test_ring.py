@@ -37,7 +37,7 @@ def test_faults_of_a_ring(following: dict[str, str], wrong: str | None) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("engine", ["hashtable", "etcd"])
+@pytest.mark.parametrize("engine", enough(["hashtable"], soak=["hashtable", "etcd"]))
 def test_across_kills(engine: str, tmp_path: Path) -> None:
     print(f"seed {SEED}")
     rng = random.Random(SEED)
@@ -63,7 +63,7 @@ def test_across_kills(engine: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("engine", [*ENGINES, "etcd"])
+@pytest.mark.parametrize("engine", enough(["hashtable", "etcd"], soak=[*ENGINES, "etcd"]))
 def test_concurrent_transactions(engine: str, server_of: Callable[[str], Server]) -> None:
     server = server_of(engine)
     server.drop_namespaces()

@@ -10,6 +10,7 @@ import pytest
 
 from tests import needs
 from tests.postgres import cluster, typed
+from tests.repetitions import enough
 from tests.server.frontends.postgres import port
 
 pytestmark = pytest.mark.long
@@ -39,7 +40,7 @@ def answer(connection: Any, *statements: str, as_text: bool = False) -> Any:
         return e.sqlstate
 
 
-@pytest.mark.parametrize("zone", typed.ZONES)
+@pytest.mark.parametrize("zone", enough(["Europe/Berlin"], soak=typed.ZONES))
 def test_expressions_have_the_same_text_type_and_error(both: tuple[Any, Any], zone: str) -> None:
     for connection in both:
         for statement in (f"SET TimeZone = '{zone}'", *typed.SETUP):

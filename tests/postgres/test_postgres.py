@@ -22,7 +22,7 @@ def postgres() -> Iterator[cluster.Cluster]:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", enough([1, 2], soak=[1, 2, 3]))
+@pytest.mark.parametrize("seed", enough([1], soak=[1, 2, 3]))
 def test_the_rows_are_the_same(postgres: cluster.Cluster, seed: int) -> None:
     outcome = compare.run(postgres, seed, range(COUNT))
     assert outcome.compared > 0.97 * COUNT, compare.shortest(outcome.rejected)

@@ -12,6 +12,7 @@ import pytest
 
 from tests import needs
 from tests.postgres import cluster
+from tests.repetitions import enough
 from tests.server.frontends.postgres import port
 
 pytestmark = pytest.mark.long
@@ -45,7 +46,7 @@ def outcome(connection: Any, statement: str) -> tuple[object, str]:
     return ([(one.name, one.type_code >= 16384) for one in cursor.description], cursor.fetchall()), ""
 
 
-@pytest.mark.parametrize("isolation", ["serializable", "postgres"])
+@pytest.mark.parametrize("isolation", enough(["serializable"], soak=["serializable", "postgres"]))
 @pytest.mark.parametrize("name", ["enums", "schemas", "temporary", "applications"])
 def test_a_script_has_the_same_outcomes(real: cluster.Cluster, name: str, isolation: str) -> None:
     different = []

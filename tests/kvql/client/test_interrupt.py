@@ -24,7 +24,7 @@ from kvql.client.sync import Client
 from tests.repetitions import enough
 from tests.servers import PASSWORD, Server
 
-MOMENTS = enough(12, soak=40)
+MOMENTS = enough(8, soak=40)
 """The number of lines to try for each kind of statement, spread from the first to the last."""
 _PATHS = ("/kvql/", "/kvql_server/", "/kvql_shell/", "/asyncio/", "/grpc/aio/")
 

@@ -63,7 +63,7 @@ def test_a_template_gives_the_same_request() -> None:
             if template is None:
                 continue
             templates += 1
-            for shift in range(len(VALUES)):
+            for shift in range(len(VALUES) if count else 1):
                 others = [VALUES[(shift + at) % len(VALUES)] for at in range(count)]
                 expected = _compiled(lambda given: compiler.compile_statement(statement, given), others)  # noqa: B023 - called at once
                 assert _bound(template, statement, others) == expected

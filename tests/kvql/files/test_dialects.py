@@ -70,7 +70,7 @@ def csv_of(rng: random.Random, pairs: dict[str, dict[str, Any]]) -> tuple[str, s
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(enough(2, soak=5)))
+@pytest.mark.parametrize("seed", range(enough(1, soak=5)))
 def test_tables(load: Importer, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     rng = random.Random(seed)
     for _ in range(FILES):

@@ -28,6 +28,7 @@ from kvql.transport.following import Following
 from tests.cluster import clocks
 from tests.kvql.client.proxy import Proxy
 from tests.kvql.replica.parts import frozen, opened, outcome, restart_with, tool, wait_for_error, wait_for_pairs
+from tests.repetitions import enough
 from tests.servers import PASSWORD, WAIT_S, Server, wait_until
 
 pytestmark = pytest.mark.long
@@ -107,7 +108,7 @@ def test_another_server_takes_over(own: Server, admin: Any, warned: list[Any]) -
         first.close()
 
 
-@pytest.mark.parametrize("revision", ["lower", "equal", "higher"])
+@pytest.mark.parametrize("revision", enough(["lower", "equal"], soak=["lower", "equal", "higher"]))
 def test_a_restored_store(own: Server, admin: Any, warned: list[Any], revision: str, tmp_path: Path) -> None:
     """The second restore has the id of the first, and the server has new commits before the replica reaches it."""
     tool("backup", own.data, tmp_path / "backup")

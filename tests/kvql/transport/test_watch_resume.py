@@ -20,6 +20,7 @@ import kvql.aio
 from kvql.client.events import Event
 from tests.kvql.client.cutting import CuttingProxy
 from tests.kvql.client.proxy import Proxy
+from tests.repetitions import enough
 from tests.server.watching import Folded, content
 from tests.servers import ADMIN, PASSWORD, WAIT_S, Server, wait_until
 
@@ -70,7 +71,7 @@ def check(server: Server, found: list[Event], start: int) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", range(enough(1, soak=2)))
 def test_connections_that_are_cut(seed: int, tmp_path: Path) -> None:
     print(f"seed {seed}")
     choose = random.Random(seed)

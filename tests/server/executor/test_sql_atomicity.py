@@ -63,7 +63,7 @@ STATEMENTS: dict[str, tuple[str, list[tuple[int, int]]]] = {
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", [*STATEMENTS])
+@pytest.mark.parametrize("name", enough(["UPDATE", "INSERT SELECT"], soak=[*STATEMENTS]))
 def test_a_server_killed_in_the_middle_has_all_or_nothing(tmp_path: Path, name: str) -> None:
     server = Server(tmp_path / "server").start()
     statement, states = STATEMENTS[name]
@@ -181,7 +181,7 @@ def test_statements_on_all_pairs_finish_while_others_write(running: Server) -> N
 
             tasks = [asyncio.create_task(write(number)) for number in range(8)]
             rounds = 0
-            while rounds < 6 or written <= 10:
+            while rounds < enough(2, soak=6) or written <= 10:
                 rounds += 1
                 assert (await whole.execute("UPDATE t SET value = value + 1")).rowcount == pairs
             stop = True

@@ -55,7 +55,7 @@ def damage(request: pb.Request, chance: random.Random) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(enough(2, soak=4)))
+@pytest.mark.parametrize("seed", range(enough(1, soak=4)))
 def test_damaged_requests(seed: int) -> None:
     chance, store, codes = random.Random(seed), filled(), Counter[str]()
     requests = [compile_statement(parse(text)[0]) for text in (*STATEMENTS, *MORE * 4)]

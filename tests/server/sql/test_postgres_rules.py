@@ -16,6 +16,7 @@ import kvql
 from kvql.compiler import compile_statement
 from kvql.parser import parse
 from tests.postgres import typed
+from tests.repetitions import enough
 from tests.server.timed import TimedStore
 from tests.soak import columns
 
@@ -40,7 +41,7 @@ def outcome(store: TimedStore, text: str, zone: str) -> str:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("zone", typed.ZONES)
+@pytest.mark.parametrize("zone", enough(["Europe/Berlin"], soak=typed.ZONES))
 def test_vectors_answer_as_rows(store: TimedStore, zone: str) -> None:
     for statement in typed.SETUP:
         rows(store, statement, zone)
@@ -86,7 +87,7 @@ def test_a_long_array_keeps_the_meaning_of_null(store: TimedStore) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("zone", ["", "Asia/Tokyo"])
+@pytest.mark.parametrize("zone", enough(["Asia/Tokyo"], soak=["", "Asia/Tokyo"]))
 def test_an_index_finds_the_rows_for_a_computed_constant(store: TimedStore, zone: str) -> None:
     kinds = {
         ("date", "timestamp", "timestamptz"): ("2020-01-01", "2020-01-01 15:00", "2020-01-02", "2020-01-02 09:00"),

@@ -95,8 +95,9 @@ def test_many_functions_before_many_constants(busy: BusyStore) -> None:
 
 @pytest.mark.long
 def test_many_columns_and_many_orders(busy: BusyStore) -> None:
-    names = [f"f{i}" for i in range(6_000)]
-    assert len(busy.rows(f"SELECT {', '.join(names)} FROM t ORDER BY {', '.join(f'g{i}' for i in range(6_000))}")) == 4
+    count = enough(2_000, soak=6_000)
+    names = [f"f{i}" for i in range(count)]
+    assert len(busy.rows(f"SELECT {', '.join(names)} FROM t ORDER BY {', '.join(f'g{i}' for i in range(count))}")) == 4
 
 
 @pytest.mark.long
@@ -174,7 +175,7 @@ DEEP: dict[str, Callable[[int], pb.Expression]] = {
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("depth", [90, 12_000])
+@pytest.mark.parametrize("depth", [90, enough(3_000, soak=12_000)])
 @pytest.mark.parametrize("name", DEEP)
 def test_deep_programs_are_computed_or_refused(busy: BusyStore, name: str, depth: int) -> None:
     request = select(DEEP[name](depth))

@@ -113,7 +113,7 @@ def play(stored, seed, rounds):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(enough(2, soak=4)))
+@pytest.mark.parametrize("seed", range(enough(1, soak=4)))
 def test_random_transactions_in_a_program(tmp_path, monkeypatch, seed):
     commits = spill_early(monkeypatch, 5000)
     monkeypatch.setattr("kvql_server.transaction.guards.READS_MAX", 100)

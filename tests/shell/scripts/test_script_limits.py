@@ -11,6 +11,7 @@ import pytest
 
 from kvql.parser import read_statements
 from kvql.parser.scripts import STATEMENT_MAX
+from tests.repetitions import enough
 from tests.shell.conftest import environment
 
 COMMANDS = (
@@ -51,7 +52,7 @@ def test_a_statement_of_200_megabytes(tmp_path: Path, start: str, unit: str) -> 
     with path.open("w") as file:
         file.writelines([f"PUT first 1;\n{start}", *[unit * (10**6 // len(unit))] * 200])
     try:
-        for words in COMMANDS:
+        for words in enough(COMMANDS[:1], soak=COMMANDS):
             message = refusal(tmp_path, words)
             assert "54001 at x.kvql:2:" in message or "54001: line 2:" in message
     finally:

@@ -12,11 +12,15 @@ from kvql_server.engines.disk.log import SyncMode
 
 from tests.folders import Opener, as_program, as_server, with_checkpoints
 from tests.openers import case
+from tests.repetitions import enough
 from tests.server.engines import crash_states
 from tests.server.engines.fake_disk import Change, Disk, Inode
 from tests.server.engines.powerloss import Counts, explore
 
-WORKLOADS = [(as_program, 0, "always"), (as_server, 1, "interval"), (as_program, 2, "checkpoint")]
+WORKLOADS = enough(
+    [(as_program, 3, None)],  # it takes each mode in turn
+    soak=[(as_program, 0, "always"), (as_server, 1, "interval"), (as_program, 2, "checkpoint")],
+)
 STEPS = 16
 STATES_MIN = 1_700
 """The fewest disk states that each workload must give."""
@@ -24,13 +28,12 @@ STATES_MIN = 1_700
 
 @pytest.mark.long
 @pytest.mark.parametrize(("open_folder", "seed", "mode"), WORKLOADS)
-@pytest.mark.sampled(6)
-def test_every_state_that_a_crash_can_leave(open_folder: Opener, seed: int, mode: SyncMode) -> None:
+def test_every_state_that_a_crash_can_leave(open_folder: Opener, seed: int, mode: SyncMode | None) -> None:
     check_reach(explore(open_folder, seed, mode, STEPS), has_layers=True)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("open_folder", [as_program, case(with_checkpoints)])
+@pytest.mark.parametrize("open_folder", [*enough([], soak=[as_program]), case(with_checkpoints)])
 def test_every_state_with_another_mode_at_each_opening(open_folder: Opener) -> None:
     check_reach(explore(open_folder, 3, None, STEPS), has_layers=open_folder is as_program)
 

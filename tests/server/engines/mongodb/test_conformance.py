@@ -69,7 +69,7 @@ class TestMongoDB(Cases):
         many = 5000
 
         # the fake runs all seeds
-        @pytest.mark.parametrize("seed", range(2))
+        @pytest.mark.parametrize("seed", [0])
         async def test_every_revision_can_be_read(self, engine, clock, seed):
             await super().test_every_revision_can_be_read(engine, clock, seed)
 

@@ -156,7 +156,7 @@ def server(mongodb, tmp_path_factory):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(enough(2, soak=4)))
+@pytest.mark.parametrize("seed", range(enough(1, soak=4)))
 def test_a_script_in_mongodb(server, seed):
     with connect(f"{server.url}/main", password=PASSWORD, ca=str(server.ca)) as client:
         check_a_script(client, seed)

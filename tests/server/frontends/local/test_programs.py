@@ -31,6 +31,7 @@ from tests.hash_tables import commit, on_a_layer
 from tests.isolation.append_clients import Client, History, IndexedClient, in_turns
 from tests.isolation.appends import check
 from tests.kvql.client.forking import in_child
+from tests.repetitions import enough
 from tests.server.engines.layers import tiny_layers
 from tests.servers import WAIT_S, wait_until
 from tests.shell.terminal import Terminal
@@ -118,7 +119,7 @@ def test_a_run_that_was_refused_leaves_nothing_in_the_index(program: Program) ->
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("count", [200, pytest.param(1500, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", [200, pytest.param(enough(500, soak=1500), marks=pytest.mark.long)])
 @pytest.mark.parametrize("kind", [Client, IndexedClient])
 def test_transactions_are_strictly_serializable(program: Program, kind: type[Client], count: int) -> None:
     """The first program writes checkpoints so often that the others must read the store again in their transactions."""

@@ -60,7 +60,7 @@ def test_a_constant_finds_the_row_into_which_it_was_inserted(connection, kind, w
     if way == "index":
         connection.execute("CREATE INDEX ON t (f)")
 
-    @settings(max_examples=25, deadline=None)
+    @settings(max_examples=enough(10, soak=25), deadline=None)
     @given(STORED[kind])
     def check(constant):
         connection.execute("DELETE FROM t WHERE key = 'row'")

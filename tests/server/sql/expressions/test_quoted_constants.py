@@ -12,6 +12,7 @@ from itertools import takewhile
 import pytest
 
 import kvql
+from tests.repetitions import enough
 from tests.soak import columns
 
 SETUP = """
@@ -319,7 +320,7 @@ FORMS = ["§ = ?", "? <> §", "§ < ?", "? < §", "§ IN (?, ?)", "§ BETWEEN ? 
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", enough([1], soak=range(2)))
 def test_columns_and_kept_plans_answer_as_new_plans_for_rows_do(seed):
     chance = random.Random(seed)
 

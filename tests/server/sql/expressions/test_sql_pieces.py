@@ -67,7 +67,7 @@ def _answers(busy: BusyStore, statements: list[str]) -> list[object]:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(enough(2, soak=4)))
+@pytest.mark.parametrize("seed", range(enough(1, soak=4)))
 def test_pieces_give_the_same_results(busy: BusyStore, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     random_ = random.Random(seed)
     statements = []

@@ -163,7 +163,7 @@ class Maker:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(enough(2, soak=4)))
+@pytest.mark.parametrize("seed", range(enough(1, soak=4)))
 def test_random_commands(seed: int) -> None:
     executor, lane, maker = Executor(Oracle(), start_namespace="t"), Lane("t"), Maker(seed)
     codes: Counter[str] = Counter()

@@ -232,7 +232,7 @@ def test_the_answers_are_those_of_a_scan(connections, monkeypatch, seed):
     if seed % 2:  # the index is given up early
         monkeypatch.setattr(indexed, "SPARE_MAX", 4)
     for text in (*SHORT, *OTHERS):
-        for step in range(16):
+        for step in range(enough(11, soak=16)):
             if step == 9:
                 stores.compare("BEGIN")
             if step > 6:

@@ -207,7 +207,7 @@ def migrate(connect: Callable[[], Any], seed: int) -> None:
 
 
 @pytest.mark.quick(1)
-@pytest.mark.parametrize("seed", range(enough(2, soak=4)))
+@pytest.mark.parametrize("seed", range(enough(1, soak=4)))
 def test_on_rows(tmp_path: Path, seed: int) -> None:
     migrate(partial(kvql.connect, tmp_path, autocommit=True), seed)
 
@@ -230,7 +230,7 @@ def test_with_bulk_commits(tmp_path: Path, seed: int, monkeypatch: pytest.Monkey
 
 
 @pytest.mark.quick(1)
-@pytest.mark.parametrize("seed", range(40, enough(42, soak=46)))
+@pytest.mark.parametrize("seed", enough([41], soak=range(40, 46)))
 def test_revisions_are_those_of_a_store_that_writes_the_rows(tmp_path: Path, seed: int) -> None:
     found = []
     for place in (":memory:", tmp_path):

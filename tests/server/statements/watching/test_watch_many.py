@@ -17,6 +17,7 @@ from kvql.compiler import compile_statement
 from kvql.parser import parse
 from kvql.v1 import kvql_pb2 as pb
 from kvql.v1 import kvql_pb2_grpc
+from tests.repetitions import enough
 from tests.server.support import UPSERT, Wire, error_of, put, request, write
 from tests.servers import WAIT_S, Server
 
@@ -41,7 +42,7 @@ def resident_bytes(server: Server) -> int:
 
 def test_a_thousand_watchers(server: Server) -> None:
     """Each watch must get every change once and in order, without a thread or connection of its own."""
-    changes = 20
+    changes = enough(4, soak=20)
 
     async def main() -> None:
         credentials = grpc.ssl_channel_credentials(server.ca.read_bytes())
