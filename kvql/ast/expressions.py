@@ -176,6 +176,8 @@ class Quantified(Node):
 
     ``operator`` is one of ``= <> < <= > >= ~ ~* !~ !~* ^=``, ``[NOT] LIKE`` and ``[NOT] ILIKE``. ``every`` is true for
     ALL, and false for ANY and SOME.
+
+    ``a IN tags`` is ``a = ANY (tags)``, and ``a NOT IN tags`` is ``a <> ALL (tags)``.
     """
 
     operator: str
@@ -255,6 +257,15 @@ class Field(Node):
 
     operand: Expression
     name: str
+
+
+@node
+class Each(Node):
+    """A path through all items of an array, such as ``items[*].qty``. ``steps`` are its parts after the first ``[*]``:
+    a text for ``.name``, a ``Star`` for a further ``[*]``, and any other expression for ``[index]``."""
+
+    operand: Expression
+    steps: tuple[str | Expression, ...] = ()
 
 
 @node
@@ -353,6 +364,7 @@ Expression: TypeAlias = (
     | Cast
     | Index
     | Field
+    | Each
     | Call
     | Case
     | Subquery

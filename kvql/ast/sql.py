@@ -7,7 +7,7 @@ from operator import is_
 from typing import Any, TypeAlias, TypeGuard
 
 from kvql.ast.administration import FieldDef, Option
-from kvql.ast.expressions import Call, Column, Expression, Field, Index, Name, Operand, Window
+from kvql.ast.expressions import Call, Column, Each, Expression, Field, Index, Name, Operand, Window
 from kvql.node import Node, applied, changed, node, with_parts
 
 
@@ -299,18 +299,36 @@ class Select(Node):
 
 
 @node
+class ForEach(Node):
+    """The clause ``FOR variable IN array [WHEN condition] END`` after a change in SET or REMOVE."""
+
+    variable: str
+    array: Column | Index | Field | Each
+    condition: Expression | None = None
+
+
+@node
+class Removal(Node):
+    """A path after REMOVE. In ``assignments``, these follow the assignments of SET."""
+
+    target: Column | Index | Field | Each
+    loop: ForEach | None = None
+
+
+@node
 class Assignment(Node):
     """An assignment in UPDATE, such as ``value = 5``, ``address.city = 'Bern'`` or ``tags[0] = 'new'``."""
 
-    target: Column | Index | Field
+    target: Column | Index | Field | Each
     value: Expression
+    loop: ForEach | None = None
 
 
 @node
 class OnConflict(Node):
     """The clause ON CONFLICT, which says what INSERT does if a key exists. For DO NOTHING, ``assignments`` is empty."""
 
-    assignments: tuple[Assignment, ...] = ()
+    assignments: tuple[Assignment | Removal, ...] = ()
     where: Expression | None = None
     target: tuple[str, ...] = ()
     target_where: Expression | None = None
@@ -351,7 +369,7 @@ class Update(Node):
     """
 
     namespace: Name
-    assignments: tuple[Assignment, ...]
+    assignments: tuple[Assignment | Removal, ...]
     where: Expression | None = None
     batch_size: Operand | None = None
     returning: tuple[Item, ...] = ()
@@ -386,7 +404,7 @@ class MergeClause(Node):
     action: str
     matched: bool = False
     condition: Expression | None = None
-    assignments: tuple[Assignment, ...] = ()
+    assignments: tuple[Assignment | Removal, ...] = ()
     columns: tuple[Column, ...] = ()
     values: tuple[Expression, ...] = ()
     overriding: str = ""

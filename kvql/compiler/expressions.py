@@ -54,6 +54,11 @@ Copying half a million steps at once would block all threads for 0.3 s.
 """
 
 
+class Variable(str):
+    """The variable of FOR, as the name of a call that ``loops`` has made. With the array as its only argument, the call
+    is the item. Otherwise it is the whole loop."""
+
+
 class _Step(NamedTuple):
     op: Any
     arity: int = 0
@@ -102,7 +107,9 @@ def compile_expression(
                 argument = names[named]
             elif select is not None:
                 argument = parameters.nested.add(select)
-            if op >= pb.OP_EXISTS or (op == pb.OP_CALL and not named[0][:1].isalpha()):
+            if op >= pb.OP_EACH:
+                parameters.nested.has_paths = True
+            elif op >= pb.OP_EXISTS or (op == pb.OP_CALL and not named[0][:1].isalpha()):
                 parameters.nested.is_new = True
             elif op == pb.OP_CALL and functions.writes(named[0]):
                 parameters.nested.writes = True
@@ -299,6 +306,12 @@ def _expand(node: ast.Expression | ast.Order | ast.Window | ast.FrameEnd) -> tup
             return [operand, index], _Step(pb.OP_INDEX, flags=flags)
         case ast.Field(operand=operand, name=name):
             return [operand], _Step(pb.OP_FIELD, names=(name,))
+        case ast.Each():
+            return _expand_each(node)
+        case ast.Call(name=Variable() as name, arguments=operands):
+            return [*operands], _Step(
+                pb.OP_ITEM if len(operands) == 1 else pb.OP_FOR, len(operands), names=(str(name),)
+            )
         case ast.Call():
             flags = _flags((node.distinct, DISTINCT), (node.filter, FILTER), (node.within_group, WITHIN_GROUP))
             if node.name == "timezone" and node.arguments and type(time := node.arguments[-1]) is ast.Literal:
@@ -360,6 +373,21 @@ def _expand_chain(node: ast.Chain) -> tuple[list[_Work], _Step]:
         work += [operand, _Step(pb.OP_CALL, 2, names=(operator,)) if op is None else _Step(op, flags=flags)]
     last = work.pop()
     assert isinstance(last, _Step)
+    return work, last
+
+
+def _expand_each(node: ast.Each) -> tuple[list[_Work], _Step]:
+    work: list[_Work] = [node.operand]
+    last = _Step(pb.OP_EACH)
+    for step in node.steps:
+        work.append(last)
+        if isinstance(step, str):
+            last = _Step(pb.OP_EACH_FIELD, names=(step,))
+        elif isinstance(step, ast.Star):
+            last = _Step(pb.OP_EACH_ITEMS)
+        else:
+            work.append(step)
+            last = _Step(pb.OP_EACH_INDEX, flags=PLACE if isinstance(step, ast.Param) else 0)
     return work, last
 
 

@@ -16,6 +16,8 @@ LANGUAGE: Final = 2
 """The value of ``Request.language`` for a request that the first servers do not understand."""
 NEWEST: Final = 3
 """The same for a request with anything that ``kvql.proto`` marks as language 3."""
+WITH_PATHS: Final = 5
+"""The same for a request with ``[*]``, FOR or REMOVE."""
 
 
 class Waiting(NamedTuple):
@@ -37,6 +39,8 @@ class Nested:
         self.is_new = False
         """Whether the statement uses anything of ``LANGUAGE`` besides scalar subqueries."""
         self.is_newest = False
+        self.has_paths = False
+        """Whether the statement has ``[*]``, FOR or REMOVE."""
         self.resolves = False
         """Whether the statement names an enum or the temporary schema."""
         self.locks_rows = False

@@ -123,6 +123,9 @@ def column_name(item: ast.Item, dialect: Dialect = KVQL) -> str:
             return column_name(ast.Item(changed(cast, operand=whole)), dialect)
         case ast.Call(name="array_slice", arguments=(whole, _, _)):
             return column_name(ast.Item(whole), dialect)
+        case ast.Each(operand=whole, steps=steps):
+            fields = [step for step in steps if isinstance(step, str)]
+            return fields[-1] if fields else column_name(ast.Item(whole), dialect)
         case ast.Row():
             return "row"
         case ast.Field(name=name) | ast.Call(name=name):

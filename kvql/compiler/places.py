@@ -14,7 +14,7 @@ from kvql import ast
 from kvql.compiler.expressions import step_spans
 from kvql.compiler.rewrites import grouping_sets, without_named_windows
 from kvql.compiler.sources import From, as_of_in, parts_of
-from kvql.compiler.writes import with_query
+from kvql.compiler.writes import assigned_value, with_query
 from kvql.dialects import KVQL, Dialect
 from kvql.node import found
 from kvql.span import Span
@@ -128,7 +128,7 @@ def _step(statement: ast.Statement, item: int, dialect: Dialect) -> Span | None:
     return None
 
 
-def _names(statement: ast.Statement) -> tuple[ast.Name | ast.Expression | ast.Assignment, ...]:
+def _names(statement: ast.Statement) -> tuple[ast.Name | ast.Expression | ast.Assignment | ast.Removal, ...]:
     match statement:
         case ast.Insert(columns=columns, on_conflict=conflict):
             return (*columns, *(conflict.assignments if conflict is not None else ()))
@@ -183,11 +183,11 @@ def _parts(statement: ast.Statement, dialect: Dialect) -> Iterator[ast.Expressio
                 yield from _parts(statement.select, dialect)
             conflict = statement.on_conflict
             if conflict is not None:
-                yield from (assignment.value for assignment in conflict.assignments)
+                yield from (assigned_value(assignment) for assignment in conflict.assignments)
                 yield from filter(None, [conflict.where])
             yield from (item.expression for item in statement.returning)
         case ast.Update():
-            yield from (assignment.value for assignment in statement.assignments)
+            yield from (assigned_value(assignment) for assignment in statement.assignments)
             yield from filter(None, [statement.where])
             yield from (item.expression for item in statement.returning)
             yield from _of_sources(statement.source)

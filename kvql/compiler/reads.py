@@ -6,7 +6,7 @@ from typing import Final
 
 from kvql import ast, errors
 from kvql.compiler.expressions import PLACE, compile_expression
-from kvql.compiler.nested import LANGUAGE, NEWEST
+from kvql.compiler.nested import LANGUAGE, NEWEST, WITH_PATHS
 from kvql.compiler.operands import AGGREGATES, name_of, projections
 from kvql.compiler.parameters import Parameters, encodable, number_of, text_of, value_of
 from kvql.compiler.rewrites import grouping_sets, without_named_windows
@@ -120,7 +120,9 @@ def add_queries(request: pb.Request, bound: Parameters) -> None:
     request.resolves = nested.resolves
     if nested.writes and request.HasField("select"):
         request.MergeFrom(pb.Request(writing_select=request.select))
-    if nested.is_newest or nested.writes:
+    if nested.has_paths:
+        request.language = max(request.language, WITH_PATHS)
+    if nested.is_newest or nested.writes or nested.has_paths:
         request.language = max(request.language, NEWEST)
         request.inputs.extend([one.message for one in nested.inputs])
     elif request.HasField("assertion") and not nested.is_new and len(nested.queries) == own:

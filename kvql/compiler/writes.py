@@ -215,15 +215,34 @@ def _revision_of(operand: ast.Operand, bound: Parameters) -> int:
         raise
 
 
-def _assignments(assignments: Iterable[ast.Assignment], bound: Parameters, into: Any) -> None:
-    for assignment in assignments:
+def _assignments(changes: Iterable[ast.Assignment | ast.Removal], bound: Parameters, into: Any) -> None:
+    for change in changes:
         out = into.add()
-        if isinstance(assignment.target, ast.Column):
-            out.path.extend([encodable(part, assignment.span) for part in assignment.target.parts])
+        target = change.target if change.loop is None else change.loop.array
+        if isinstance(target, ast.Column):
+            out.path.extend([encodable(part, change.span) for part in target.parts])
         else:
-            compile_expression(assignment.target, bound, out.target)
-            if any(step.op == pb.OP_SUBQUERY or step.op >= pb.OP_EXISTS for step in out.target.steps):
-                hint = "write SET items = jsonb_set(items, ARRAY[(SELECT …), 'name'], …)"
-                message = "a position in SET cannot contain a subquery"
-                raise errors.error(errors.NOT_SUPPORTED, message, hint=hint, span=assignment.target.span)
-        compile_expression(assignment.value, bound, out.expression)
+            _place(target, bound, out.target)
+        if change.loop is not None:
+            _place(change.target, bound, out.in_item)
+        if isinstance(change, ast.Removal):
+            out.remove = True
+            bound.nested.has_paths = True
+        compile_expression(assigned_value(change), bound, out.expression)
+
+
+def assigned_value(change: ast.Assignment | ast.Removal) -> ast.Expression:
+    """Return the expression that the server computes for a change of SET or REMOVE."""
+    if isinstance(change, ast.Assignment) and change.loop is None and not isinstance(change.target, ast.Each):
+        return change.value
+    from kvql.compiler import loops
+
+    return loops.value_of(change)
+
+
+def _place(target: ast.Expression, bound: Parameters, into: pb.Expression) -> None:
+    compile_expression(target, bound, into)
+    if any(step.op == pb.OP_SUBQUERY or pb.OP_EXISTS <= step.op < pb.OP_EACH for step in into.steps):
+        hint = "write SET items = jsonb_set(items, ARRAY[(SELECT …), 'name'], …)"
+        message = "a position in SET cannot contain a subquery"
+        raise errors.error(errors.NOT_SUPPORTED, message, hint=hint, span=target.span)

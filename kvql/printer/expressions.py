@@ -104,6 +104,8 @@ def _print(node: ast.Expression) -> tuple[Level, str]:
             return Level.POSTFIX, f"{whole}[{expression(index)}]"
         case ast.Field(operand=operand, name=name):
             return Level.POSTFIX, f"{_base(operand)}.{words.name(name)}"
+        case ast.Each(operand=operand):
+            return Level.POSTFIX, _subscripted(operand) + _each_steps(node)
         case ast.Call():
             return _keyword_call(node) or (Level.PRIMARY, _call(node))
         case ast.Case():
@@ -126,6 +128,12 @@ def _print(node: ast.Expression) -> tuple[Level, str]:
             assert_never(node)
 
 
+def _each_steps(node: ast.Each) -> str:
+    """Return the text of a path from its first ``[*]`` on."""
+    steps = [f".{words.name(step)}" if isinstance(step, str) else f"[{expression(step)}]" for step in node.steps]
+    return "[*]" + "".join(steps)
+
+
 def _inside(node: ast.Select | ast.Expression) -> str:
     """Return the text of a query or an expression in brackets."""
     from kvql.printer.queries import select
@@ -136,6 +144,8 @@ def _inside(node: ast.Select | ast.Expression) -> str:
 def _base(node: ast.Expression) -> str:
     """Return the text of the operand before ``::``, ``[`` or ``.``. A number needs brackets, as in ``(5).a``."""
     text = expression(node, Level.POSTFIX)
+    if isinstance(node, ast.Each):
+        return f"({text})"
     numeric = isinstance(node, ast.Literal) and isinstance(node.value, int | float | Decimal | timedelta)
     return f"({text})" if numeric and text[0] not in "(TF" else text
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import assert_never
+from typing import Final, assert_never
 
 from kvql import ast, errors
 from kvql.ast import Expression, Name, Operand
@@ -128,7 +128,7 @@ def _merge(node: ast.Merge) -> str:
         if one.action == "INSERT":
             text += f"INSERT {_inserted(one, queries.values((one.values,)) if one.values else '')}"
         elif one.action == "UPDATE":
-            text += f"UPDATE SET {_assignments(one.assignments)}"
+            text += f"UPDATE {_assignments(one.assignments)}"
         else:
             text += "DO NOTHING" if one.action == "NOTHING" else one.action
     return queries.with_(node.with_) + text + _returning(node.returning) + _comment(node.comment)
@@ -152,14 +152,41 @@ def _on_conflict(node: ast.OnConflict) -> str:
     target += f" ON CONSTRAINT {name(node.constraint.text)}" if node.constraint else _clause("WHERE", node.target_where)
     if not node.assignments:
         return f"ON CONFLICT{target} DO NOTHING"
-    return f"ON CONFLICT{target} DO UPDATE SET {_assignments(node.assignments)}{_clause('WHERE', node.where)}"
+    return f"ON CONFLICT{target} DO UPDATE {_assignments(node.assignments)}{_clause('WHERE', node.where)}"
 
 
-def _assignments(nodes: tuple[ast.Assignment, ...]) -> str:
-    return ", ".join(f"{_target(a.target)} = {expression(a.value)}" for a in nodes)
+def _assignments(nodes: tuple[ast.Assignment | ast.Removal, ...]) -> str:
+    """Return the clauses SET and REMOVE."""
+    assigned, removed = list[str](), list[str]()
+    for one in nodes:
+        target = _target(one.target)
+        if isinstance(one, ast.Assignment):
+            assigned.append(f"{target} = {expression(one.value)}{_loop(one.loop)}")
+        elif target.upper() in _AFTER_LABEL:
+            removed.append(f'"{target}"{_loop(one.loop)}')
+        else:
+            removed.append(target + _loop(one.loop))
+    clauses = (("SET", assigned), ("REMOVE", removed))
+    return " ".join([f"{keyword} {', '.join(parts)}" for keyword, parts in clauses if parts])
 
 
-def _target(node: ast.Column | ast.Index | ast.Field) -> str:
+_AFTER_LABEL: Final = frozenset(
+    {
+        "AS", "COMMENT", "CROSS", "EXCEPT", "FETCH", "FOR", "FROM", "FULL", "GROUP", "HAVING", "INNER",
+        "INTERSECT", "INTO", "JOIN", "LEFT", "LIMIT", "NATURAL", "OFFSET", "ON", "ORDER", "QUALIFY", "RETURNING",
+        "RIGHT", "SET", "TO", "TTL", "UNION", "USING", "WHERE", "WINDOW", "WITH",
+    }
+)  # fmt: skip
+"""Before these words, ``remove`` can be a name: see ``_REMOVE`` in the grammar."""
+
+
+def _loop(node: ast.ForEach | None) -> str:
+    if node is None:
+        return ""
+    return f" FOR {name(node.variable)} IN {_target(node.array)}{_clause('WHEN', node.condition)} END"
+
+
+def _target(node: ast.Column | ast.Index | ast.Field | ast.Each) -> str:
     return path(node.parts) if isinstance(node, ast.Column) else expression(node)
 
 
@@ -189,7 +216,7 @@ def _undo(node: ast.RestoreRevision) -> str:
 def _write(node: ast.Update | ast.Delete | ast.Truncate | ast.Restore | ast.RestoreRevision) -> str:
     match node:
         case ast.Update(namespace=target, assignments=assignments):
-            head = f"UPDATE {namespace(target)}{queries.alias(node.alias)} SET {_assignments(assignments)}"
+            head = f"UPDATE {namespace(target)}{queries.alias(node.alias)} {_assignments(assignments)}"
             return queries.with_(node.with_) + head + _scope(node, "FROM")
         case ast.Delete(namespace=target):
             head = f"DELETE FROM {namespace(target)}{queries.alias(node.alias)}"

@@ -123,7 +123,9 @@ class WireTransport:
     def check_known(self, request: pb.Request) -> None:
         if request.language and not self._login.knows_language(request.language):
             hint = "upgrade it to use subqueries, WITH, UNION, windows, more kinds of joins, and JSON operators"
-            if request.language >= 4:
+            if request.language >= 5:
+                hint = "upgrade it to release 0.6.0 or later"
+            elif request.language == 4:
                 hint = "upgrade it to release 0.5.0 or later"
             raise errors.error(errors.NOT_SUPPORTED, "the server is too old for this statement", hint=hint)
 

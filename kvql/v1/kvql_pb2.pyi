@@ -225,6 +225,23 @@ class _OpEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Op.ValueType], _bu
     """The start or the end of a frame. `argument` is 0 for PRECEDING, 1 for CURRENT ROW, 2 for FOLLOWING. Its operand is
     the offset; without one (arity 0), it is UNBOUNDED.
     """
+    OP_EACH: _Op.ValueType  # 45
+    """Language 5. The first operand of each is an array; the first four give NULL for any other value.
+    a[*].b[0][*] is a, OP_EACH, OP_EACH_FIELD, 0, OP_EACH_INDEX, OP_EACH_ITEMS.
+    the array itself
+    """
+    OP_EACH_FIELD: _Op.ValueType  # 46
+    """an array of the field names[argument] of the items that have it"""
+    OP_EACH_INDEX: _Op.ValueType  # 47
+    """the same for the name or index in the second operand"""
+    OP_EACH_ITEMS: _Op.ValueType  # 48
+    """an array of the items of those items that are arrays"""
+    OP_FOR: _Op.ValueType  # 49
+    """FOR names[argument] IN …, only as the last step of Assignment.expression. Its arity operands are the array, the new
+    value, and the condition of WHEN if there is one.
+    """
+    OP_ITEM: _Op.ValueType  # 50
+    """the variable names[argument] of the OP_FOR around it. Its operand repeats the array."""
 
 class Op(_Op, metaclass=_OpEnumTypeWrapper): ...
 
@@ -305,6 +322,23 @@ OP_FRAME_END: Op.ValueType  # 44
 """The start or the end of a frame. `argument` is 0 for PRECEDING, 1 for CURRENT ROW, 2 for FOLLOWING. Its operand is
 the offset; without one (arity 0), it is UNBOUNDED.
 """
+OP_EACH: Op.ValueType  # 45
+"""Language 5. The first operand of each is an array; the first four give NULL for any other value.
+a[*].b[0][*] is a, OP_EACH, OP_EACH_FIELD, 0, OP_EACH_INDEX, OP_EACH_ITEMS.
+the array itself
+"""
+OP_EACH_FIELD: Op.ValueType  # 46
+"""an array of the field names[argument] of the items that have it"""
+OP_EACH_INDEX: Op.ValueType  # 47
+"""the same for the name or index in the second operand"""
+OP_EACH_ITEMS: Op.ValueType  # 48
+"""an array of the items of those items that are arrays"""
+OP_FOR: Op.ValueType  # 49
+"""FOR names[argument] IN …, only as the last step of Assignment.expression. Its arity operands are the array, the new
+value, and the condition of WHEN if there is one.
+"""
+OP_ITEM: Op.ValueType  # 50
+"""the variable names[argument] of the OP_FOR around it. Its operand repeats the array."""
 Global___Op: _TypeAlias = Op  # noqa: Y015
 
 class _WriteMode:
@@ -528,6 +562,7 @@ class Tokens(_message.Message):
           language_2   understand requests with Request.language = 2
           language_3   understand requests with Request.language = 3
           language_4   understand requests with Request.language = 4
+          language_5   understand requests with Request.language = 5
           all_active   all servers of the store work; a client with several addresses should choose one at random
         """
 
@@ -783,7 +818,7 @@ class Request(_message.Message):
     language: _builtins.int
     """2 if the request uses a field or an Op that is marked "language 2". Older servers ignore unknown fields, so send such
     a request only if Tokens.features has language_2. A server refuses a higher number than it knows with 0A000.
-    The same holds for 3 and 4.
+    The same holds for 3, 4 and 5.
     """
     postgres: _builtins.bool
     """Language 3. Follow PostgreSQL's rules where KVQL's differ. In a text, names without quotes are read in lower case."""
@@ -2090,6 +2125,10 @@ class Assignment(_message.Message):
     PATH_FIELD_NUMBER: _builtins.int
     EXPRESSION_FIELD_NUMBER: _builtins.int
     TARGET_FIELD_NUMBER: _builtins.int
+    REMOVE_FIELD_NUMBER: _builtins.int
+    IN_ITEM_FIELD_NUMBER: _builtins.int
+    remove: _builtins.bool
+    """Language 5. REMOVE instead of SET. The new value must be the constant NULL."""
     @_builtins.property
     def path(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Names as in OP_COLUMN."""
@@ -2100,6 +2139,13 @@ class Assignment(_message.Message):
     def target(self) -> Global___Expression:
         """Instead of path, for an item of a list: items[0].price. It is an OP_COLUMN, to which OP_FIELD and OP_INDEX are applied.
         Its steps do not count for PART_STEP.
+        In language 5, it can also have OP_EACH and the three after it.
+        """
+
+    @_builtins.property
+    def in_item(self) -> Global___Expression:
+        """Language 5. With OP_FOR, path or target names the array, and this is the place to change. It has the form of a
+        target that begins with the variable, with only constants in brackets.
         """
 
     def __init__(
@@ -2108,10 +2154,12 @@ class Assignment(_message.Message):
         path: _abc.Iterable[_builtins.str] | None = ...,
         expression: Global___Expression | None = ...,
         target: Global___Expression | None = ...,
+        remove: _builtins.bool = ...,
+        in_item: Global___Expression | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["expression", b"expression", "target", b"target"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["expression", b"expression", "in_item", b"in_item", "target", b"target"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["expression", b"expression", "path", b"path", "target", b"target"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["expression", b"expression", "in_item", b"in_item", "path", b"path", "remove", b"remove", "target", b"target"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

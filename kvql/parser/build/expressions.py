@@ -19,6 +19,7 @@ from kvql.ast import (
     Chain,
     Column,
     Compare,
+    Each,
     Expression,
     Field,
     In,
@@ -31,6 +32,7 @@ from kvql.ast import (
     Row,
     Select,
     Sign,
+    Star,
     Subquery,
     TestKind,
     TypeName,
@@ -88,6 +90,17 @@ def _step(operator: str, operand: Any, *, span: Span) -> Step:
     return operator, operand, span.end
 
 
+def each_step(*, span: Span) -> Step:
+    return "*", Star(span=span), span.end
+
+
+def further(path: Each, step: str | Expression, span: Span) -> Each:
+    """Return a path with ``[*]`` that is one step longer."""
+    if len(path.steps) >= NESTING_MAX:
+        raise errors.error(errors.TOO_COMPLEX, f"JSON is nested at most {NESTING_MAX} levels deep", span=span)
+    return Each(path.operand, (*path.steps, step), span=span)
+
+
 def slice_step(low: Expression | None, high: Expression | None, *, span: Span) -> Step:
     return ":", (low or Literal(1, span=span), high or Literal(2**31 - 1, span=span)), span.end
 
@@ -110,7 +123,12 @@ def postfix(operand: Expression, steps: list[Step], *, span: Span) -> Expression
         node, steps = _longer(node, steps, span.start)
     for kind, argument, end in steps:
         so_far = Span(span.start, end)
-        if kind == ".":
+        # brackets end a path: (a[*].b)[0] is the first of all values
+        if type(node) is Each and node is not operand and kind in (".", "[", "*"):
+            node = further(node, names.exact(argument) if kind == "." else argument, so_far)
+        elif kind == "*":
+            node = Each(node, span=so_far)
+        elif kind == ".":
             node = Field(node, names.exact(argument), span=so_far)
         elif kind == "[":
             node = Index(node, argument, span=so_far)
@@ -261,6 +279,13 @@ def in_query(operand: Expression, select: Select, *, negated: bool = False, span
     return In(operand, (), negated, select, span=span)
 
 
+def in_path(operand: Expression, array: Expression, *, negated: bool = False, span: Span) -> Quantified:
+    if (word := bare_word(array)) in ("NULL", "TRUE", "FALSE", "SELECT"):  # the lexer has taken it for a field
+        message = f"{word} needs parentheses after IN"
+        raise errors.error(errors.SYNTAX, message, hint=f"write IN ({word} …)", span=array.span)
+    return Quantified("<>" if negated else "=", operand, as_array(array), negated, span=span)
+
+
 _Each = tuple[Expression | Select, bool]
 """The array or query after ANY or ALL, and whether the keyword is ALL."""
 
@@ -382,6 +407,7 @@ BUILDERS: Final[dict[str, Any]] = {
     "index_step": partial(_step, "["),
     "call_step": partial(_step, "("),
     "is_not_test": partial(is_test, negated=True),
+    "not_in_path": partial(in_path, negated=True),
     "not_in_query": partial(in_query, negated=True),
     "quantified_equal": partial(quantified_by, "="),
     "quantified_like": partial(quantified_by, "LIKE"),

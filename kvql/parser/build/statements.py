@@ -10,7 +10,7 @@ from kvql import ast, errors
 from kvql.ast import Item, Literal, Name, Pair, Select
 from kvql.names import exact
 from kvql.node import changed, maker
-from kvql.parser.build.expressions import fixed
+from kvql.parser.build.expressions import fixed, further
 from kvql.parser.build.queries import after_only, has_outer_clauses, without_format
 from kvql.span import Span
 
@@ -76,8 +76,17 @@ def insert(
     )  # fmt: skip
 
 
-def assignments(listed: tuple[ast.Assignment | list[ast.Assignment], ...], *, span: Span) -> tuple[ast.Assignment, ...]:
-    return tuple([one for item in listed for one in (item if isinstance(item, list) else [item])])
+def assignments(
+    listed: tuple[Any, ...], removals: tuple[ast.Removal, ...] = (), *, span: Span
+) -> tuple[ast.Assignment | ast.Removal, ...]:
+    """Return the changes of SET and REMOVE. In ``listed``, an assignment of a row is a list."""
+    return (*[one for item in listed for one in (item if isinstance(item, list) else [item])], *removals)
+
+
+def for_each(
+    variable: str, array: ast.Column | ast.Index | ast.Field | ast.Each, condition: ast.Expression | None, *, span: Span
+) -> ast.ForEach:
+    return ast.ForEach(exact(variable), array, condition, span=span)
 
 
 def row_assignment(columns: tuple[ast.Column, ...], value: ast.Expression, *, span: Span) -> list[ast.Assignment]:
@@ -131,7 +140,7 @@ def scope_joined(source: ast.FromItem, *, span: Span) -> _Scope:
 def update(
     namespace: Name,
     alias: Name | None,
-    assignments: tuple[ast.Assignment, ...],
+    assignments: tuple[ast.Assignment | ast.Removal, ...],
     scope: _Scope,
     returning: tuple[Item, ...],
     comment: ast.Operand | None,
@@ -178,7 +187,7 @@ def arbiter(columns: tuple[ast.Expression, ...], where: ast.Expression | None, *
 
 def conflict(
     arbiter: ast.OnConflict | None,
-    assignments: tuple[ast.Assignment, ...] = (),
+    assignments: tuple[ast.Assignment | ast.Removal, ...] = (),
     where: ast.Expression | None = None,
     *,
     span: Span,
@@ -186,8 +195,20 @@ def conflict(
     return changed(arbiter or ast.OnConflict(), assignments=assignments, where=where, span=span)
 
 
-def place_of_field(operand: ast.Expression, name: str, *, span: Span) -> ast.Field:
+def place_of_field(operand: ast.Expression, name: str, *, span: Span) -> ast.Field | ast.Each:
+    if isinstance(operand, ast.Each):
+        return further(operand, exact(name), span)
     return ast.Field(operand, exact(name), span=span)
+
+
+def place_of_item(operand: ast.Expression, index: ast.Expression, *, span: Span) -> ast.Index | ast.Each:
+    return further(operand, index, span) if isinstance(operand, ast.Each) else ast.Index(operand, index, span=span)
+
+
+def place_of_items(operand: ast.Expression, *, span: Span) -> ast.Each:
+    return (
+        further(operand, ast.Star(span=span), span) if isinstance(operand, ast.Each) else ast.Each(operand, span=span)
+    )
 
 
 # ── namespaces, users, rights, scripts ────────────────────────────────────────────────────────────────────────────

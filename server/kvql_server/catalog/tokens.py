@@ -44,7 +44,16 @@ from kvql_server.system.clock import Clock, SystemClock
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.records import change
 
-FEATURES: Final = ("repeat_text", "select_text", "standalone", "repeat_runs", "language_2", "language_3", "language_4")
+FEATURES: Final = (
+    "repeat_text",
+    "select_text",
+    "standalone",
+    "repeat_runs",
+    "language_2",
+    "language_3",
+    "language_4",
+    "language_5",
+)
 """Names of abilities, by which clients recognize older servers. ``Tokens.features`` in ``kvql.proto`` explains them."""
 ISSUER: Final = "kvql"
 AUDIENCE: Final = "kvql"

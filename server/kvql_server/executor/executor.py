@@ -184,7 +184,7 @@ _DEFINING: Final = frozenset(
 """The commands that can store the key of an enum, or create a temporary object."""
 _ROLLBACK: Final = pb.TransactionCommand.ROLLBACK
 _WRITE_NOTHING: Final = (pb.MODE_EXPLAIN, pb.MODE_DRY_RUN)
-LANGUAGE: Final = 4
+LANGUAGE: Final = 5
 """The highest ``Request.language`` that the server understands."""
 _LOADING_S: Final = 0.01
 TRIES_FREE: Final = 4

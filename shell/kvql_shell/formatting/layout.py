@@ -26,7 +26,7 @@ _CLAUSES: Final = frozenset(
         "BATCHES", "COMMENT", "CROSS", "ELSE", "EXCEPT", "FORMAT", "FROM", "FULL", "GROUP", "GROUPS", "HAVING",
         "INNER", "INTERSECT", "INTO", "JOIN", "KEY", "LEFT", "LIMIT", "NATURAL", "OFFSET", "ORDER", "RANGE",
         "RETURNING", "RIGHT", "ROWS", "SELECT", "SET", "TO", "TTL", "UNION", "USING", "VALUES", "WHEN", "WHERE",
-        "WINDOW", "WITH",
+        "WINDOW", "WITH", "REMOVE",
     }
 )  # fmt: skip
 _CONTINUED: Final = frozenset(
@@ -39,14 +39,14 @@ _CONTINUED: Final = frozenset(
 _LISTS: Final = frozenset(
     {
         "DELETE", "FROM", "GET", "GROUP", "HAS", "HAVING", "ORDER", "PUT", "RETURNING", "SELECT", "SET", "UPSERT",
-        "VALUES", "WHERE", "WINDOW", "WITH",
+        "VALUES", "WHERE", "WINDOW", "WITH", "REMOVE",
     }
 )  # fmt: skip
 """Clauses whose parts begin on the next line."""
 _TRAITS: Final = frozenset({"CHECK", "CONSTRAINT", "DEFAULT", "GENERATED", "ON", "REFERENCES", "USING"})
 """The words before which a long column or constraint is broken."""
 _ACTIONS: Final = frozenset({"ADD", "ALTER", "DROP", "OWNER", "RENAME", "SET", "VALIDATE"})
-_CLOSING: Final = {"(": ")", "[": "]", "{": "}", "CASE": "END"}
+_CLOSING: Final = {"(": ")", "[": "]", "{": "}", "CASE": "END", "FOR": "END"}
 
 
 def laid_out(words: Sequence[Word]) -> str:
@@ -62,10 +62,10 @@ class _Layout:
         self._signs = [word.sign for word in words]
         self._offsets = [0, *accumulate(len(word.space) + len(word.text) for word in words)]
         self._closing: dict[int, int] = {}
-        """For each opening bracket and each CASE, the index of the word that closes it."""
+        """For each opening bracket, CASE and loop, the index of the word that closes it."""
         opened: list[int] = []
         for index, sign in enumerate(self._signs):
-            if sign in _CLOSING:
+            if sign in _CLOSING and (sign != "FOR" or self._begins_loop(index)):
                 opened.append(index)
             elif opened and sign == _CLOSING[self._signs[opened[-1]]]:
                 self._closing[opened.pop()] = index
@@ -74,6 +74,10 @@ class _Layout:
         """The words of a table's columns and constraints, but not those inside their brackets."""
         self._find_table()
         self._breaks = list(accumulate(self._begins_line))
+
+    def _begins_loop(self, index: int) -> bool:
+        """Tell ``FOR i IN items … END`` from FOR UPDATE and ``substring(t FOR n)``."""
+        return self._signs[index + 1 : index + 3] == ["", "IN"] and self._signs[index + 3] != "("
 
     def _find_table(self) -> None:
         """Give each column of CREATE TABLE and each change of ALTER TABLE a line, unless all fit into the first.
@@ -166,6 +170,10 @@ class _Layout:
     def _in_brackets(self, outer: Sequence[int], last: int, indent: str) -> Iterator[str]:
         """Yield the lines of a part that can only be broken inside brackets: those with a comment, or the longest."""
         first = outer[0]
+        if loop := next((i for i in outer[1:] if self._signs[i] == "FOR" and i in self._closing), 0):
+            yield from self._lines(first, loop, indent, _INDENT)
+            yield from self._lines(loop, last, indent + _INDENT, _INDENT)
+            return
         openings = [i for i in outer if self._signs[i] in ("(", "CASE") and self._closing[i] > i + 1]
         sizes = {i: self._size(i, self._closing[i]) for i in openings}
         broken = [i for i in sizes if self._has_break(i, self._closing[i] + 1)]

@@ -57,6 +57,14 @@ def _tree(node: Node, operands: list[ast.Expression]) -> ast.Expression:
             return ast.Cast(operands[0], ast.TypeName(node.name, tuple(_values(operands[1:]))))
         case pb.OP_INDEX:
             return ast.Index(*operands)
+        case pb.OP_EACH:
+            return ast.Each(operands[0])
+        case pb.OP_EACH_FIELD:
+            return _further(operands[0], node.name)
+        case pb.OP_EACH_INDEX:
+            return _further(*operands)
+        case pb.OP_EACH_ITEMS:
+            return _further(operands[0], ast.Star())
         case pb.OP_FIELD:
             return ast.Field(operands[0], node.name)
         case pb.OP_CALL if len(operands) == 2 and node.name in (ast.OPERATORS - {"->"}) | {"^"}:
@@ -76,6 +84,10 @@ def _tree(node: Node, operands: list[ast.Expression]) -> ast.Expression:
         case op if op in _CHAINS:
             return chained(operands[0], _CHAINS[op], operands[1])
     return _condition(node, operands)
+
+
+def _further(path: ast.Expression, step: str | ast.Expression) -> ast.Each:
+    return ast.Each(path.operand, (*path.steps, step)) if isinstance(path, ast.Each) else ast.Each(path, (step,))
 
 
 def _condition(node: Node, operands: list[ast.Expression]) -> ast.Expression:

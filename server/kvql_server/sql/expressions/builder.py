@@ -18,7 +18,7 @@ from copy import copy
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.errors import Error
@@ -59,10 +59,23 @@ from kvql_server.sql.expressions.library.operand_types import (
 from kvql_server.sql.expressions.library.readings import OF_FIELD
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.scope import ARRAY, Columns, Found, Scope, source_of
-from kvql_server.sql.expressions.trees import QUERIES, Node, Reference, Slot, blamed, mark_negated, of_slot, reduced
+from kvql_server.sql.expressions.trees import (
+    QUERIES,
+    WILDCARDS,
+    Node,
+    Reference,
+    Slot,
+    blamed,
+    mark_negated,
+    of_slot,
+    reduced,
+)
 from kvql_server.sql.expressions.weights import COMPARISONS, is_heavy, long
 from kvql_server.sql.expressions.writer import CodeWriter
 from kvql_server.sql.expressions.written_rows import with_rows
+
+if TYPE_CHECKING:
+    from kvql_server.sql.expressions.wildcards import Wildcards
 
 Handler = Callable[["Builder", pb.Step, list[Item]], Item]
 
@@ -162,6 +175,10 @@ class Builder(CodeWriter):
         self.paths: dict[tuple[str, tuple[str | int, ...]], FieldPath] = {}
         """The JSON fields that the statement reads. The dict key is a tuple: the Python code that computes the JSON
         value, and the path to the field inside it."""
+        self.wildcards: Wildcards | None = None
+        """It is made for the first ``[*]`` or FOR."""
+        self.takes_changes = False
+        """Whether the result of FOR goes directly to its assignment, so that it need not be a value."""
         self.heavy = False
         """Whether the expressions take longer to compute for rows with longer values."""
         self.extra = 0
@@ -388,6 +405,11 @@ class Builder(CodeWriter):
         if op != pb.OP_CALL:
             if any(child.is_star for child in children):
                 raise malformed("* is not a value")
+            if op in WILDCARDS or (op == pb.OP_FIELD and self.wildcards and children[0].code in self.wildcards.items):
+                from kvql_server.sql.expressions import wildcards
+
+                self.wildcards = self.wildcards or wildcards.Wildcards()
+                return self.wildcards.translate(self, node, children)
             if op == pb.OP_MODULO and values.compares_texts(self, children):
                 self.needs_rows = True
                 return self._by_rules(_CALL, _SIMILAR, children, partial(self._call, _SIMILAR, _CALL))
@@ -571,6 +593,11 @@ class Builder(CodeWriter):
     def path_item(self, value: str, steps: tuple[str | int, ...]) -> Item:
         """Return the Python code that reads a field of a JSON value. ``value`` is the code that computes the JSON
         value, and ``steps`` is the path to the field inside it."""
+        raw = f"{self.path(value, steps).name}({value})"
+        return Item(f"present({raw})", value.count("(") + 2, raw=raw, location=(value, steps), type=FIELD_TYPE)
+
+    def path(self, value: str, steps: tuple[str | int, ...], kind: type[FieldPath] = FieldPath) -> FieldPath:
+        """Return the one reader that a field has in the statement."""
         if len(steps) > _PATH_MAX:
             raise errors.error(errors.TOO_COMPLEX, f"JSON is nested at most {_PATH_MAX} levels deep")
         self.heavy = True
@@ -579,10 +606,9 @@ class Builder(CodeWriter):
         if path is None:
             looks = len(self.paths) < _PATHS_LOOKED_AROUND
             decode = self._decode.get(value) or self._decode.setdefault(value, Decoder())
-            path = self.paths[value, steps] = FieldPath(steps, decode, looks=looks)
+            path = self.paths[value, steps] = kind(steps, decode, looks=looks)
             path.name = self.bind(path)
-        raw = f"{path.name}({value})"
-        return Item(f"present({raw})", value.count("(") + 2, raw=raw, location=(value, steps), type=FIELD_TYPE)
+        return path
 
     # ── calls ─────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -636,6 +662,8 @@ def _results(root: Node) -> list[Node]:
             found += [node.children[at] for at in node.results]
         elif node.op == pb.OP_CONCAT or (node.op == pb.OP_CALL and node.name == "coalesce"):
             found += node.children
+        elif node.op == pb.OP_FOR:
+            found.append(node.children[1])
     return found
 
 

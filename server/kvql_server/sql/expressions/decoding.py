@@ -15,7 +15,10 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.expressions.items import FILTER, HAS_ELSE, HAS_ESCAPE, HAS_OPERAND, OR_FIELD, VIEW_RULES, malformed
 from kvql_server.sql.expressions.trees import NAMED, NO_OPERANDS, Node, blamed
 
-_ONE: Final = frozenset({pb.OP_NOT, pb.OP_IS_NULL, pb.OP_IS_MISSING, pb.OP_NEGATE, pb.OP_PLUS, pb.OP_FIELD, pb.OP_SORT})
+_ONE: Final = frozenset({
+    pb.OP_NOT, pb.OP_IS_NULL, pb.OP_IS_MISSING, pb.OP_NEGATE, pb.OP_PLUS, pb.OP_FIELD, pb.OP_SORT, pb.OP_EACH,
+    pb.OP_EACH_FIELD, pb.OP_EACH_ITEMS, pb.OP_ITEM,
+})  # fmt: skip
 WITH_NAMES: Final = NAMED | {pb.OP_STAR_OF, pb.OP_JSON_ARRAY}
 """The operators whose ``argument`` can be the index of a name."""
 
@@ -39,7 +42,7 @@ def operands(step: pb.Step) -> int:
         return 2 * arity + bool(flags & HAS_OPERAND) + bool(flags & HAS_ELSE)
     if op == pb.OP_JSON_OBJECT:
         return 2 * arity
-    if op == pb.OP_BETWEEN:
+    if op == pb.OP_BETWEEN or (op == pb.OP_FOR and arity == 3):
         return 3
     return 2 + bool(op == pb.OP_LIKE and flags & HAS_ESCAPE)
 
@@ -119,7 +122,7 @@ def _read_names(node: Node, names: Sequence[str]) -> None:
         raise blamed(malformed("a name is missing"), node)
     if op == pb.OP_CALL:
         node.name = own[0].lower()
-    elif op in (pb.OP_CAST, pb.OP_FIELD):
+    elif op in NAMED and op != pb.OP_COLUMN:
         node.name = own[0]
     else:
         node.parts = own

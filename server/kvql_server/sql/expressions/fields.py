@@ -39,6 +39,9 @@ class _Missing:
 
 
 MISSING: Final = _Missing()
+EACH: Final = INTEGER_MAX + 1
+"""The step ``[*]`` in a path. It is an index that no statement can write, so code that only follows names treats it
+like any other index."""
 
 
 def present(value: Any) -> Any:
@@ -168,10 +171,13 @@ class FieldPath:
         self.looks -= 1
         at = json_python(value)
         for depth, step in enumerate(self.steps):
-            if type(at) is dict and step not in at:
-                names = self.names.setdefault(depth, {})
-                names.update(dict.fromkeys(islice(at, max(0, NAMES_KEPT_MAX - len(names)))))
+            self.note_names(at, depth)
             at = reach(at, step)
+
+    def note_names(self, at: Any, depth: int) -> None:
+        if type(at) is dict and self.steps[depth] not in at:
+            names = self.names.setdefault(depth, {})
+            names.update(dict.fromkeys(islice(at, max(0, NAMES_KEPT_MAX - len(names)))))
 
     def is_name_in(self, value: Json) -> bool:
         """Return whether a JSON value contains the field. Array indexes are ignored: ``tags[5].name`` is found if any
@@ -195,8 +201,13 @@ def _has(at: Any, steps: Sequence[str | int]) -> bool:
 def shown(steps: Sequence[str | int]) -> str:
     """Return the path of a field as written in KVQL: ``address.city``, ``tags[0]``, ``"Paid?"`` or ``value[0]``."""
     start = "value" if steps and isinstance(steps[0], int) else ""
-    parts = [f"[{s}]" if isinstance(s, int) else f".{s}" if s.isidentifier() else f".{quoted(s)}" for s in steps]
-    return start + "".join(parts).removeprefix(".")
+    return start + "".join(map(_shown_step, steps)).removeprefix(".")
+
+
+def _shown_step(step: str | int) -> str:
+    if isinstance(step, int):
+        return "[*]" if step == EACH else f"[{step}]"
+    return f".{step}" if step.isidentifier() else f".{quoted(step)}"
 
 
 def reach(at: Any, step: str | int) -> Any:
@@ -234,14 +245,15 @@ def array_or_item(field: Any, item: Any) -> Any:
     return json_array([item]) if field is MISSING else index(field, item)
 
 
-def with_member(value: Any, path: Sequence[str | int], new: Any) -> Any:
+def with_member(value: Any, path: Sequence[str | int], new: Any, start: int = 0) -> Any:
     """Set a field or an item of an array in a decoded JSON value, and return the same object.
 
     Create the objects and arrays on the path if they do not exist. An index may be one higher than the last one: this
     appends an item. Raise error 22023 for a higher one, and if something on the path has another type.
+    ``value`` is what the first ``start`` steps of the path lead to.
     """
     at, last = value, len(path) - 1
-    for depth, step in enumerate(path):
+    for depth, step in enumerate(path[start:], start):
         if type(step) is int:
             _make_room(at, path, depth)
         elif type(at) is not dict:

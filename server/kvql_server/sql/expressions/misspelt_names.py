@@ -16,9 +16,10 @@ from typing import Final, NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions.decoding import nodes_of
+from kvql_server.sql.expressions.fields import EACH
 from kvql_server.sql.expressions.items import NEGATED, PLACE
 from kvql_server.sql.expressions.library import functions
-from kvql_server.sql.expressions.trees import Node
+from kvql_server.sql.expressions.trees import EACH_STEPS, Node
 
 TRUE, FALSE, NULL = 1, 2, 4
 """The possible results of an operand. Each is one bit, so that a single integer can hold several of them. A value such
@@ -57,9 +58,17 @@ def mentions(expression: pb.Expression, wanted: int) -> Iterator[Mention]:
         wanted, inside = waiting.pop()
         if node.op == pb.OP_COLUMN:
             yield Mention(tuple(node.parts), inside, node.at - 1, bool(wanted & NULL))
+        elif node.op == pb.OP_EACH_FIELD:  # a misspelt name gives an empty array, which can have any effect
+            waiting.append((ANY if wanted else 0, (node.name, *inside)))
         elif node.op == pb.OP_FIELD:
             waiting.append((_strict(wanted), (node.name, *inside)))
-        elif node.op == pb.OP_INDEX:
+        elif node.op in (pb.OP_EACH, pb.OP_EACH_ITEMS, pb.OP_ITEM):
+            # a path with [*] already stands for its items
+            is_further = node.op == pb.OP_EACH_ITEMS or node.children[0].op not in EACH_STEPS
+            waiting.append((_strict(wanted), (EACH, *inside) if is_further else inside))
+        elif node.op == pb.OP_FOR:  # an absent array changes nothing
+            waiting += [(0, ()), (ANY, ()), (TRUE, ())][: len(node.children)]
+        elif node.op in (pb.OP_INDEX, pb.OP_EACH_INDEX):
             # A constant index, as in tags[0], belongs to the path of the field. A computed index does not, because it
             # can differ from row to row.
             member = None if node.step.flags & PLACE else node.children[1].value

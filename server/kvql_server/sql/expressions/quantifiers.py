@@ -70,6 +70,8 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         hint = "write ARRAY[1, 2] or '{1,2}', or pass a list"
         raise errors.error(errors.TYPE_MISMATCH, "ANY and ALL need an array or a subquery", hint=hint)
     items = f"{builder.bind(array_items)}({among.code}, skipped, {comparands.row_of(builder, among)})"
+    if builder.wildcards is not None:
+        items = builder.wildcards.values_of(builder, among) or items
     element = (sql := among.type.declared) and sql.element
     if builder.rules.dialect.resolves_overloads and element and element.stored is not Type.JSON:
         items = f"{builder.bind(_of_all_dimensions)}({items})"

@@ -97,6 +97,11 @@ class _Field(NamedTuple):
     """Whether it is compared as ``jsonb``, and a quoted constant is read as such."""
 
 
+def equality_of(path: tuple[str, ...], place: int, rules: Rules) -> Written:
+    """Return ``field = constant`` for a field without a declared type. ``place`` is the index of the constant."""
+    return Written(pb.OP_EQ, _Field(path), [place], rules=rules)
+
+
 Ranges = list[tuple[str, str]]
 
 

@@ -76,7 +76,7 @@ def _shape(scope: Scope, node: Node, children: list[Term]) -> Term:
         op, children = MIRRORED[op], children[::-1]
     if op in (pb.OP_EQ, pb.OP_NE) and children[1][0] == _CONSTANT and children[1][3] is not None:
         return children[0] if children[1][3] == (op == pb.OP_EQ) else (pb.OP_NOT, 0, "", children[0])
-    return op, flags, node.name if op in (pb.OP_CALL, pb.OP_FIELD) else "", *children
+    return op, flags, node.name if op in (pb.OP_CALL, pb.OP_FIELD, pb.OP_EACH_FIELD) else "", *children
 
 
 def _quoted_number(operands: list[Term]) -> Decimal | None:

@@ -28,7 +28,7 @@ from kvql_server.sql.expressions.items import (
     WITHIN_GROUP,
 )
 from kvql_server.sql.expressions.library.arrays import is_array, items_of
-from kvql_server.sql.expressions.trees import Node, reduced
+from kvql_server.sql.expressions.trees import EACH_STEPS, WILDCARDS, Node, reduced
 
 TEXT_MAX: Final = 1_000
 """The maximum length, in characters, of an expression that is shown to the user. Longer text is cut."""
@@ -159,6 +159,10 @@ def _further(node: Node, parts: list[_Part], negated: str) -> _Part:
     if op == pb.OP_CAST:
         arguments = f"({', '.join(p for p, _ in parts[1:])})" if len(parts) > 1 else ""
         return f"{_within(parts[0], _POSTFIX)}::{sql_types.shown(node.name)}{arguments}", _POSTFIX
+    if op in WILDCARDS:
+        return _wildcard(node, parts)
+    if op in (pb.OP_INDEX, pb.OP_FIELD) and node.children[0].op in EACH_STEPS:
+        parts = [(f"({parts[0][0]})", _ATOM), *parts[1:]]
     if op == pb.OP_INDEX:
         return f"{_within(parts[0], _POSTFIX)}[{parts[1][0]}]", _POSTFIX
     if op == pb.OP_FIELD:
@@ -210,6 +214,30 @@ def _clause(step: pb.Step, parts: list[_Part]) -> _Part:
         "EXCLUDE": ("", "CURRENT ROW", "GROUP", "TIES")[exclusion],
     }
     return f" OVER ({' '.join([f'{words} {text}' for words, text in clauses.items() if text])})", _OVER
+
+
+def _wildcard(node: Node, parts: list[_Part]) -> _Part:
+    match node.op:
+        case pb.OP_ITEM:
+            return node.name, _ATOM
+        case pb.OP_FOR:
+            when = f" WHEN {parts[2][0]}" if len(parts) > 2 else ""
+            return f"{parts[1][0]} FOR {node.name} IN {parts[0][0]}{when} END", 0
+        case pb.OP_EACH_FIELD:
+            return f"{parts[0][0]}.{node.name}", _POSTFIX
+        case pb.OP_EACH_INDEX:
+            return f"{parts[0][0]}[{parts[1][0]}]", _POSTFIX
+    return f"{_within(parts[0], _POSTFIX)}[*]", _POSTFIX
+
+
+def of_assignment(assignment: pb.Assignment, path: str, show: Callable[[pb.Expression], str] = text) -> str:
+    """Return a change of SET or REMOVE, without that keyword. ``path`` is the text of its field ``path``."""
+    target = show(assignment.in_item) or path or show(assignment.target)
+    value = show(assignment.expression)
+    if not assignment.remove:
+        return f"{target} = {value}"
+    _, space, loop = value.partition(" ")  # the first word is the constant NULL
+    return target + space + loop
 
 
 def _call(node: Node, parts: list[_Part]) -> str:

@@ -32,7 +32,11 @@ AGGREGATE, WINDOW, ROWS, SUBQUERY, VOLATILE, EFFECT = (1 << bit for bit in range
 another result each time. With EFFECT, a user can tell how often it is called, as for ``nextval``."""
 STARS: Final = frozenset({pb.OP_STAR, pb.OP_STAR_OF})
 QUERIES: Final = frozenset({pb.OP_SUBQUERY, pb.OP_EXISTS, pb.OP_ARRAY_OF, pb.OP_ROWS})
-NAMED: Final = frozenset({pb.OP_COLUMN, pb.OP_CALL, pb.OP_CAST, pb.OP_FIELD})
+EACH_STEPS: Final = frozenset({pb.OP_EACH, pb.OP_EACH_FIELD, pb.OP_EACH_INDEX, pb.OP_EACH_ITEMS})
+"""The operators of a path from its first ``[*]`` on."""
+WILDCARDS: Final = EACH_STEPS | {pb.OP_FOR, pb.OP_ITEM}
+FIELDS: Final = frozenset({pb.OP_FIELD, pb.OP_EACH_FIELD})
+NAMED: Final = FIELDS | {pb.OP_COLUMN, pb.OP_CALL, pb.OP_CAST, pb.OP_FOR, pb.OP_ITEM}
 NO_OPERANDS: Final = STARS | QUERIES | {pb.OP_CONSTANT, pb.OP_COLUMN}
 _COLUMN: Final = pb.Step(op=pb.OP_COLUMN, arity=1)
 
@@ -218,7 +222,7 @@ class Nodes:
         elif step.op not in NAMED and step.op not in QUERIES:
             own = step.argument
         elif own is None:
-            own = node.at if node.kind & VOLATILE else node.name if step.op == pb.OP_FIELD else node.name.lower()
+            own = node.at if node.kind & VOLATILE else node.name if step.op in FIELDS else node.name.lower()
         flags = step.flags, node.view_rules
         node.identity = self._identity((step.op, flags, step.arity, own, *[one.identity for one in children]))
         return _summed(node)

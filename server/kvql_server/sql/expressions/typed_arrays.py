@@ -28,13 +28,13 @@ _ARRAY, _ITEM = array_items.as_array, array_items.as_item
 _Reading = Callable[[SqlType, Any], Any]
 _SEARCHING: Final[dict[str, Sequence[_Reading]]] = {
     **dict.fromkeys(("@>", "<@", "&&"), (_ARRAY, _ARRAY)),
-    **dict.fromkeys(("array_position", "array_positions", "json_contains"), (_ARRAY, _ITEM)),
+    **dict.fromkeys(("array_position", "array_positions", "index_of", "json_contains"), (_ARRAY, _ITEM)),
 }
 """The functions that only compare items, each with the meaning of its first arguments."""
 _CHANGING: Final[dict[str, Sequence[_Reading]]] = {
     **dict.fromkeys(("array_remove", "array_append"), (_ARRAY, _ITEM)),
     **dict.fromkeys(("array_cat", "||", "nullif"), (_ARRAY, _ARRAY)),
-    **dict.fromkeys(("array_slice", "trim_array", "coalesce"), (_ARRAY,)),
+    **dict.fromkeys(("array_slice", "slice", "trim_array", "coalesce"), (_ARRAY,)),
     "array_prepend": (_ITEM, _ARRAY),
     "array_replace": (_ARRAY, _ITEM, _ITEM),
 }

@@ -459,6 +459,57 @@ define(
 )
 
 
+def index_of(array: Json, item: Any) -> int | None:
+    position = array_position(array, item)
+    return None if position is None else position - 1
+
+
+def _index_of(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    """Compare the items as ``array_position`` does, which knows the types of SQL's arrays."""
+    if len(operands) != 2 or sql_of(operands[0]).element is None:
+        return marked(plain([conversions.as_plain(builder, one) for one in operands]), INT4)
+    builder.needs_rows = True
+    position = _of_arrays(builder, "array_position", operands, partial(calls.call, builder, "array_position"))
+    return computed(builder, lambda at: at - 1, INT4, position)
+
+
+define(
+    "index_of",
+    [Signature([ARRAY, ITEM], Type.INTEGER, index_of)],
+    _help(
+        "index_of(array, x)",
+        "The index of the first item that equals x, or NULL. It counts from 0, as `array[0]` does.",
+        ['index_of(["a", "b"], \'b\')'],
+    ),
+    translate=_fitting_items,
+    postgres=_index_of,
+)
+
+
+def slice_of(array: Json, start: int, end: int | None = None) -> Json:
+    return array_of(item_pieces(array)[start:end])
+
+
+def _slice(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    """Keep the type of an array of SQL."""
+    result = plain([*operands[:1], *[placed(builder, one, INT4) for one in operands[1:]]])
+    sql = sql_of(operands[0])
+    return result if sql.element is None else marked(result, sql)
+
+
+define(
+    "slice",
+    [Signature([ARRAY, INTEGER, INTEGER], Type.JSON, slice_of, optional=1)],
+    _help(
+        "slice(array, from [, to])",
+        "The items from the index `from` to the one before `to`. Both count from 0, or from the end if they are "
+        "negative, as in Python and jq.",
+        ["slice([5, 6, 7], 1)", "slice([5, 6, 7], 0, -1)"],
+    ),
+    postgres=_slice,
+)
+
+
 def array_to_string(array: Json, separator: str, null: str | None = None) -> str:
     items = [null if item is None else item for item in items_in(array)]
     return joined([part for item in items if item is not None for part in (separator, item)][1:])

@@ -374,3 +374,33 @@ def without_path(value: Any, path: Json) -> Json:
 
 
 define("#-", [Signature([DOCUMENT, TEXTS], JSONB_RESULT, without_path)])
+
+
+def json_patch(target: Any, patch: Any) -> Any:
+    """Apply a merge patch (RFC 7396, section 2)."""
+    return arrays.value_of(_patched(piece_of(target), piece_of(patch)))
+
+
+def _patched(target: str, patch: str) -> str:
+    if patch[0] != "{":
+        return patch
+    members = member_pieces(Json(target)) if target[0] == "{" else {}
+    for name, piece in member_pieces(Json(patch)).items():
+        if piece == "null":
+            members.pop(name, None)
+        else:
+            members[name] = _patched(members.get(name, "null"), piece)
+    return arrays.object_of(members).text
+
+
+define(
+    "json_patch",
+    [Signature([or_null(DOCUMENT), DOCUMENT], lambda arguments: _same_json(arguments[1:]), json_patch)],
+    _help(
+        "json_patch(x, patch)",
+        "Merges the object `patch` into x at every depth, as RFC 7396 defines it. A member that is `null` removes its "
+        "field, and an array replaces the old one. If x is absent or not an object, it counts as `{}`.",
+        ['json_patch({"a": {"b": 1, "c": 2}}, {"a": {"b": null, "d": 3}})'],
+    ),
+    postgres=_giving_jsonb,
+)

@@ -25,8 +25,8 @@ from kvql_server.sql.expressions.index_terms import UNTIL, part
 from kvql_server.sql.expressions.library import array_items, arrays, casts
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.member_terms import SCALARS, has_members
-from kvql_server.sql.expressions.restrictions import Condition, Members, Ranges, Written, restricted
-from kvql_server.sql.expressions.trees import Node
+from kvql_server.sql.expressions.restrictions import Condition, Members, Ranges, Written, equality_of, restricted
+from kvql_server.sql.expressions.trees import Node, walk
 from kvql_server.sql.reading import formulas
 
 _CHOICES_MAX: Final = 8
@@ -84,6 +84,19 @@ def with_members(record: Namespace, where: Condition, items: Mapping[Node, Item]
         if written is not None and written.operator in (pb.OP_EQ, pb.OP_IN) and _is_json(record, written.field.path):
             found = _places(record, usable, written.field.path)
             members += [Members(index, partial(_equal, written, place)) for index, place in found]
+    for term in where.terms:
+        if (array_path := _searched_array(record, term, items)) is None:
+            continue
+        own, known = copy(term.children[0]), items[term.children[0]].known
+        assert known is not None
+        computed[own] = known
+        places[own] = len(constants)
+        constants.append(known.peek())
+        equality = equality_of(array_path, places[own], where.rules)
+        for index, place in _places(record, usable, array_path):
+            # an index on items.sku has nothing of items[*].sku
+            if len(place.names) >= _names_in_items(term.children[1]):
+                members.append(Members(index, partial(_among, equality, place)))
     return where._replace(places=places, constants=constants, computed=computed, members=members)
 
 
@@ -97,6 +110,21 @@ def _operands(call: Node, items: Mapping[Node, Item]) -> tuple[Node, Node] | Non
     first, second = call.children
     is_reversed = call.name == "<@" or (call.name == "&&" and not first.slots)
     return (second, first) if is_reversed else (first, second)
+
+
+def _searched_array(record: Namespace, term: Node, items: Mapping[Node, Item]) -> _Path | None:
+    """Return the field in ``constant IN field``, if its items are compared as they are stored."""
+    if term.op != pb.OP_ANY or term.step.argument != pb.OP_EQ or term.step.flags or len(term.children) != 2:
+        return None
+    if not all(one in items for one in (term, *term.children)) or items[term].is_special:
+        return None
+    constant, array = [items[one] for one in term.children]
+    sql = constant.type.sql
+    if constant.kind not in SCALARS or (sql is not None and not constant.is_given and not has_members(sql.array)):
+        return None
+    if array.type.element is not None and array.type.element.stored not in constant.types:
+        return None
+    return _path_of(record, term.children[1], items, through_items=True)
 
 
 def _array_type(item: Item) -> SqlType | None:
@@ -119,15 +147,25 @@ def _are_compared_as_stored(call: Node, subject: Item, constant: Item, result: I
     return is_integer or given.element.name in (own.element.name, "text", "varchar")
 
 
-def _path_of(record: Namespace, node: Node, items: Mapping[Node, Item]) -> _Path | None:
+def _path_of(record: Namespace, node: Node, items: Mapping[Node, Item], *, through_items: bool = False) -> _Path | None:
     """Return the field that an operand is, such as ``meta.tags`` for ``meta -> 'tags'``."""
     names: list[str] = []
-    while (name := _last_name(node, items)) is not None:
-        names.insert(0, name)
+    while True:
+        if through_items and node.op == pb.OP_EACH_FIELD:
+            names.insert(0, node.name)
+        elif (name := _last_name(node, items)) is not None:
+            names.insert(0, name)
+        elif not (through_items and node.op in (pb.OP_EACH, pb.OP_EACH_ITEMS)):  # a term has no positions
+            break
         node = node.children[0]
     if (found := node.field) is None or not _is_json(record, path := (*found.path, *names)):
         return None
     return path
+
+
+def _names_in_items(node: Node) -> int:
+    """Return the number of names that follow ``[*]`` in a path."""
+    return sum(one.op == pb.OP_EACH_FIELD for one in walk([node], bool))
 
 
 def _last_name(node: Node, items: Mapping[Node, Item]) -> str | None:
@@ -196,6 +234,16 @@ def _equal(written: Written, place: _Place, constants: Sequence[Any]) -> list[Ra
     return [_complete(place, [span for own in each for span in own[0]])] if each and all(each) else []
 
 
+def _among(equality: Written, place: _Place, constants: Sequence[Any]) -> list[Ranges]:
+    """Return the search for an array with an item that satisfies ``equality``. A text can spell such an array."""
+    return [sorted({*ranges, _spelt(place)}) for ranges in _equal(equality, place, constants)]
+
+
+def _spelt(place: _Place) -> tuple[str, str]:
+    [(names, leaf)] = place.leaves(None)
+    return _range(names, leaf) if leaf is MISSING else entries_of(names + member_terms.SPELT)
+
+
 def _complete(place: _Place, ranges: Ranges) -> Ranges:
     return sorted({*ranges, entries_of(place.letter + member_terms.UNLISTED)})
 
@@ -227,9 +275,7 @@ def _overlapping(place: _Place, value: Any) -> list[Ranges]:
     items = [item for item in _items(value) if item is not None]
     if not SCALARS.issuperset(map(type, items)):
         return []
-    [(names, leaf)] = place.leaves(None)
-    spelt = _range(names, leaf) if leaf is MISSING else entries_of(names + member_terms.SPELT)
-    return [[*place.ranges(*items), spelt]]
+    return [[*place.ranges(*items), _spelt(place)]]
 
 
 def _with_name(place: _Place, name: Any) -> list[Ranges]:

@@ -6,7 +6,7 @@ import re
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 from itertools import compress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kvql import errors
 from kvql.errors import Error
@@ -33,8 +33,11 @@ from kvql_server.statements.constraints import defaults
 from kvql_server.statements.constraints.declared import default_of, dump_row, unchanged
 from kvql_server.statements.write.admission import Admission, stored
 from kvql_server.statements.write.new_fields import NewFields
-from kvql_server.statements.write.targets import EXPIRES_AT, TTL, Path, Target, from_one, position
+from kvql_server.statements.write.targets import EXPIRES_AT, TTL, Path, Target, from_one, not_removable, position
 from kvql_server.transaction import Transaction
+
+if TYPE_CHECKING:
+    from kvql_server.statements.write.edits import Editor
 
 _MANY = 32
 _INDEX = re.compile(r"-?[0-9]{1,18}")
@@ -70,6 +73,7 @@ class Assignments:
                 if not assignment.path and not assignment.HasField("target"):
                     raise errors.error(errors.INVALID, "an assignment needs a column")
                 self.targets.append(Target(builder.scope, assignment, builder.rules.dialect))
+            builder.takes_changes = self.targets[-1].in_item is not None
             is_default = _means_default(assignment.expression, admission.fields)
             if self.targets[-1].field and is_default:
                 items.append(_default(builder, self.targets[-1].field))
@@ -83,6 +87,7 @@ class Assignments:
                 items.append(literal(builder, builder.new_value(assignment.expression, base, converts=True)))
             else:
                 items.append(builder.new_value(assignment.expression, base, converts=self.targets[-1].declared))
+            builder.takes_changes = False
             if rest := self.targets[-1].rest:
                 # the value of this assignment is a tuple: the new value, and then the rest of the path
                 steps = [
@@ -93,6 +98,12 @@ class Assignments:
                 self.programs.append(Program(assignment.expression, base, ANY))
             base += count_steps(assignment.expression)
             self.targets[-1].step = base
+        self._editor: Editor | None = None
+        if any(one.is_edit for one in self.targets):
+            from kvql_server.statements.write import edits
+
+            self._editor = edits.Editor(self.targets, builder.skipped)
+            builder.constants.is_reusable = False  # a prepared statement would not see the editor's notices
         self._check_once(base)
         self._sets_declared = all(one.field is not None and not one.rest for one in self.targets)
         self._sets_whole = any(one.column == "value" for one in self.targets)
@@ -124,7 +135,7 @@ class Assignments:
         for target in self.targets:
             # key.ttl and key.expires_at both set the expiry time, so a statement may set only one of them
             path: Path = (target.column.replace(TTL, EXPIRES_AT),) if target.column else ("value", *target.path)
-            if target.rest:
+            if target.rest or target.removes or target.in_item is not None:
                 path += (id(target),)  # it is known only for each pair
             if (
                 path in seen
@@ -145,7 +156,7 @@ class Assignments:
         targets, fields = self.targets, self._admission.fields
         if len(entries) < _MANY or not self.new_fields.has_compared or (fields and not self._sets_declared):
             return []
-        if any(one.column or one.rest or int in map(type, one.path) for one in targets):
+        if any(one.column or one.rest or one.is_edit or int in map(type, one.path) for one in targets):
             return []
         try:
             columns = [
@@ -180,7 +191,12 @@ class Assignments:
         changed_inside = set[str | int]()
         target = self.targets[0]
         try:
+            if (editor := self._editor) is not None:
+                document = editor.begin(value, values, self.new_fields)
             for target, new in zip(self.targets, values, strict=True):
+                if editor is not None and target.is_edit:
+                    changed_inside.update(editor.assign(target, key, entry.value))
+                    continue
                 path = target.path
                 if target.rest:
                     new, *rest = new
@@ -205,6 +221,8 @@ class Assignments:
                     with_member(document, path, self._member(target.declared, new))
                     if target.field is None:
                         changed_inside.add(path[0])
+            if editor is not None:
+                editor.remove()
             if document is not None:
                 value = self._dump(document, changed_inside)
             kept = unchanged(entry.value, value) if self._sets_whole and self._admission.fields else self._kept
@@ -226,6 +244,8 @@ class Assignments:
             return Json.dump(document)
         for field in self._admission.fields if changed_inside else ():
             if field.name in changed_inside:
+                if field.name not in document:  # as after REMOVE value['name']
+                    raise not_removable(field)
                 document[field.name] = assigned(field, kvql(document[field.name]), self._rules)
         return dump_row(self._admission.fields, document)
 

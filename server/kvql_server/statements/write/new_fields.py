@@ -7,13 +7,13 @@ for each of them, and nothing after the first pair with the field.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable
+from collections.abc import Container, Sequence
 from itertools import islice
 from typing import Any, Final
 
 from kvql.names import is_slip, short
 from kvql.result import Notice, WarningNotice
-from kvql_server.sql.expressions.fields import MISSING, reach, shown
+from kvql_server.sql.expressions.fields import EACH, MISSING, reach, shown
 from kvql_server.statements.write.targets import Path, Target
 
 _NAMES_MAX: Final = 1_000
@@ -23,10 +23,11 @@ _NAMES_MAX: Final = 1_000
 class NewFields:
     """The fields that SET names and no updated pair has had so far."""
 
-    __slots__ = ("_left", "_near", "missing")
+    __slots__ = ("_left", "_near", "_targets", "missing")
 
-    def __init__(self, targets: Iterable[Target]) -> None:
-        self.missing = [target.path for target in targets if target.path and not (target.is_meant or target.field)]
+    def __init__(self, targets: Sequence[Target]) -> None:
+        self.missing = [one.pattern for one in targets if one.path and not (one.is_meant or one.field)]
+        self._targets = targets
         self._near: dict[Path, Path] = {}
         """For each of these fields, a field that one of the pairs has and that has almost the same name."""
         self._left = _NAMES_MAX
@@ -43,9 +44,11 @@ class NewFields:
     def found(self, paths: Container[Path]) -> None:
         self.missing = [path for path in self.missing if path not in paths]
 
-    def _is_missing(self, document: Any, path: Path) -> bool:
-        at: Any = document
-        for depth, step in enumerate(path):
+    def _is_missing(self, at: Any, path: Path, start: int = 0) -> bool:
+        for depth, step in enumerate(path[start:], start):
+            if step == EACH:
+                items = at if type(at) is list else ()
+                return depth + 1 < len(path) and all(self._is_missing(item, path, depth + 1) for item in items)
             found = reach(at, step)
             if found is MISSING:
                 if path not in self._near and isinstance(step, str) and type(at) is dict:
@@ -57,11 +60,15 @@ class NewFields:
             at = found
         return False
 
+    def _message(self, path: Path) -> str:
+        name = short(shown(path))
+        if any(one.is_edit and one.pattern == path for one in self._targets):  # it may still be absent
+            return f"no updated pair had the field {name}"
+        return f"field {name} is new: no updated pair had it"
+
     def notices(self) -> list[Notice]:
         return [
-            WarningNotice(
-                f"field {short(shown(path))} is new: no updated pair had it", f"did you mean {short(shown(near))}?"
-            )
+            WarningNotice(self._message(path), f"did you mean {short(shown(near))}?")
             for path in self.missing
             if (near := self._near.get(path)) is not None
         ]

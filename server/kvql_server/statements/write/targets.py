@@ -9,16 +9,18 @@ from typing import Any, Final, TypeAlias
 
 from kvql import errors
 from kvql.dialects import KVQL, Dialect
-from kvql.names import short
+from kvql.names import exact, quoted, short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NESTING_MAX, type_of
 from kvql_server.catalog.records import Field
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions import text as sql
-from kvql_server.sql.expressions.decoding import tree_of
+from kvql_server.sql.expressions.decoding import nodes_with, tree_of
+from kvql_server.sql.expressions.fields import EACH
 from kvql_server.sql.expressions.items import malformed
-from kvql_server.sql.expressions.scope import Scope, is_meant
+from kvql_server.sql.expressions.scope import Found, Scope, is_meant
+from kvql_server.sql.expressions.trees import EACH_STEPS, FIELDS
 
 TTL: Final = "key.ttl"
 EXPIRES_AT: Final = "key.expires_at"
@@ -33,11 +35,33 @@ class Target:
     """The left side of an assignment: a column such as ``key.ttl``, or a field or an item inside a JSON value. In the
     second case, ``path`` has the names and indexes that lead to it, and ``column`` is empty."""
 
-    __slots__ = ("column", "declared", "field", "from_one", "is_in_json", "is_meant", "path", "rest", "step")
+    __slots__ = (
+        "column",
+        "declared",
+        "field",
+        "from_one",
+        "in_item",
+        "is_edit",
+        "is_in_json",
+        "is_meant",
+        "path",
+        "removes",
+        "rest",
+        "step",
+    )
 
     def __init__(self, scope: Scope, assignment: pb.Assignment, dialect: Dialect = KVQL) -> None:
         parts, inside = _read(assignment)
         found = scope.find(list(parts))
+        self.removes = assignment.remove
+        self.in_item = _in_item(assignment) if assignment.HasField("in_item") else None
+        """With FOR: the path inside each chosen item. The other fields then describe the array."""
+        self.is_edit = self.removes or self.in_item is not None or EACH in inside
+        """Whether ``edits`` carries the change out."""
+        if self.in_item is not None and EACH not in inside:
+            inside.append(EACH)
+        if self.removes and not inside:
+            _check_removable(found)
         if inside and found.column != "value":
             raise errors.error(errors.UNKNOWN_COLUMN, f"column {found.column} has no fields")
         fixed: list[Any] = list(takewhile(lambda step: not isinstance(step, pb.Expression), inside))
@@ -54,7 +78,7 @@ class Target:
         """The declared field that gets the value as a whole."""
         self.declared = self.field
         """The declaration that converts the value: that of the field, or one for an item of its array."""
-        if inside and self.from_one and (array := found.declared) is not None:
+        if inside and self.from_one and not self.is_edit and (array := found.declared) is not None:
             self.declared = Field(array.name, array.type.removesuffix("[]"), array.arguments)
         self.is_in_json = bool(inside) and found.declared is not None and found.type.is_json
         """Whether the subscripts lead into a column of the type ``json`` or ``jsonb``."""
@@ -76,6 +100,37 @@ class Target:
                 hint=f"did you mean {metadata}? if not, write value.{parts[-1]}",
             )
 
+    @property
+    def pattern(self) -> Path:
+        """The path to the changed places, as far as it is the same for all pairs."""
+        return self.path if self.rest else self.path + (self.in_item or ())
+
+
+def not_removable(field: Field) -> errors.Error:
+    name = quoted(field.name)
+    hint = f"write SET {name} = NULL, or drop it from all rows with ALTER TABLE … DROP COLUMN {name}"
+    return errors.error(errors.INVALID, f"column {name} is declared and cannot be removed", hint=hint)
+
+
+def _check_removable(found: Found) -> None:
+    if found.declared is not None:
+        raise not_removable(found.declared)
+    if not found.path:
+        hint = "write SET key.ttl = NULL" if found.column in (TTL, EXPIRES_AT) else "DELETE FROM removes whole pairs"
+        raise errors.error(errors.INVALID, f"column {found.column} cannot be removed", hint=hint)
+
+
+def _in_item(assignment: pb.Assignment) -> Path:
+    loops = [node.at for node in nodes_with(assignment.expression, (pb.OP_FOR,), 0)]
+    if loops not in ([], [count_steps(assignment.expression)]):
+        raise malformed("FOR must be the last step")
+    parts, inside = _steps_of(assignment.in_item)
+    fixed = [step for step in inside if not isinstance(step, pb.Expression)]
+    if len(fixed) < len(inside):
+        message = "with FOR, the path to change supports only constants and parameters in brackets"
+        raise errors.error(errors.NOT_SUPPORTED, message, hint="set the whole item, as in SET i = jsonb_set(i, …)")
+    return (*map(exact, parts[1:]), *fixed)
+
 
 def computed(assignment: pb.Assignment) -> list[pb.Expression]:
     """Return the expressions in the brackets of a target that are not constants."""
@@ -86,14 +141,19 @@ def _read(assignment: pb.Assignment) -> tuple[Sequence[str], list[Step]]:
     """Return the parts of the column that an assignment names, and the names and indexes that follow it."""
     if not assignment.HasField("target"):
         return assignment.path, []
-    target = assignment.target
+    return _steps_of(assignment.target)
+
+
+def _steps_of(target: pb.Expression) -> tuple[Sequence[str], list[Step]]:
     if count_steps(target) > _STEPS_MAX or len(target.constants.types) > _STEPS_MAX:
         raise errors.error(errors.TOO_COMPLEX, f"JSON is nested at most {NESTING_MAX} levels deep")
     node, inside = tree_of(target, 0), list[Step]()
-    while node.op in (pb.OP_FIELD, pb.OP_INDEX):
+    while node.op in (pb.OP_FIELD, pb.OP_INDEX, *EACH_STEPS):
         base, index = node.children[0], node.children[-1]
-        if node.op == pb.OP_FIELD:
+        if node.op in FIELDS:
             inside.append(node.name)
+        elif node.op in (pb.OP_EACH, pb.OP_EACH_ITEMS):
+            inside.append(EACH)
         elif index.op == pb.OP_CONSTANT:
             inside.append(position(index.value))
         else:
@@ -125,5 +185,6 @@ def from_one(value: object) -> int:
 
 
 def shown(assignment: pb.Assignment) -> str:
-    """Return the left side of an assignment for EXPLAIN."""
-    return sql.text(assignment.target) if assignment.HasField("target") else ".".join(assignment.path)
+    """Return an assignment or removal for EXPLAIN."""
+    text = sql.of_assignment(assignment, ".".join(assignment.path))
+    return f"remove {text}" if assignment.remove else text

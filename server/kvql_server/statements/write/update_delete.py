@@ -17,7 +17,6 @@ from kvql_server.request import time_slices
 from kvql_server.request.context import Call, Work
 from kvql_server.sql import expressions
 from kvql_server.sql.costing import count_steps, total_steps
-from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.misspelt_names import TRUE, Program
 from kvql_server.sql.reading.explain import Stage, explained, with_totals
 from kvql_server.statements.read.sparse_fields import correct_hints
@@ -69,7 +68,7 @@ class Change:
                 f"from namespace {self.search.namespace}{batches.shown(command)}",
                 target=self.search.namespace,
             )
-        shown = ", ".join([f"{targets.shown(a)} = {sql.text(a.expression)}" for a in command.assignments])
+        shown = ", ".join(map(targets.shown, command.assignments))
         return Stage("update", shown + batches.shown(command), target=self.search.namespace)
 
     async def _found(self, given: Page | None = None) -> AsyncIterator[list[Any]]:

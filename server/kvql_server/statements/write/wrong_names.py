@@ -24,7 +24,7 @@ from kvql_server.request.context import Call
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import Builder
 from kvql_server.sql.expressions.access_path import Path
-from kvql_server.sql.expressions.fields import FieldPath, shown
+from kvql_server.sql.expressions.fields import EACH, FieldPath, shown
 from kvql_server.sql.expressions.generated import absent
 from kvql_server.sql.expressions.misspelt_names import ANY, Program, mentions
 from kvql_server.sql.expressions.scope import is_meant
@@ -170,6 +170,8 @@ def _suspects(
     scope, out = builder.scope, []
     # leave out the fields that a plan reads from its slots: they may belong to other sources
     fields = {steps: field for (code, steps), field in builder.paths.items() if not field.found and "[e]" not in code}
+    # if all arrays are empty, nothing shows that a field of their items is misspelt
+    fields = {steps: field for steps, field in fields.items() if field.asked or EACH not in steps}
     for program in programs:
         lenient = keyed and count_steps(program.expression) > 1
         for mention in mentions(program.expression, program.wanted):
@@ -211,4 +213,4 @@ def _in_full(steps: tuple[str | int, ...]) -> str:
     """Return the full name of a field, such as ``value.ttl``, which cannot be confused with a column."""
     if all(isinstance(step, int) or step.isidentifier() for step in steps):
         return f"value.{shown(steps)}"
-    return "value" + "".join([f"[{step!r}]" for step in steps])
+    return "value" + "".join(["[*]" if step == EACH else f"[{step!r}]" for step in steps])

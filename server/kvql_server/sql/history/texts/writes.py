@@ -8,6 +8,7 @@ from kvql.codec import EXPRESSION
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.model.statement_lines import CUT, line_of
 from kvql_server.request.context import SUBQUERIES_MAX
+from kvql_server.sql.expressions.text import of_assignment
 from kvql_server.sql.history.texts.printer import Printer, clause, flag, name, words
 
 
@@ -115,9 +116,12 @@ def _on_conflict(out: Printer, conflict: pb.OnConflict) -> str:
 
 def _set(out: Printer, command: pb.UpdateRowsCommand | pb.OnConflict | pb.MergeClause) -> str:
     def assignment(one: pb.Assignment) -> str:
-        return f"{out.each(name, one.path, '.') or out.expression(one.target)} = {out.expression(one.expression)}"
+        return of_assignment(one, out.each(name, one.path, "."), out.expression)
 
-    return clause("SET", out.each(assignment, command.assignments))
+    return words(
+        clause("SET", out.each(assignment, (one for one in command.assignments if not one.remove))),
+        clause("REMOVE", out.each(assignment, (one for one in command.assignments if one.remove))),
+    )
 
 
 def _search(out: Printer, keyword: str, command: pb.UpdateRowsCommand | pb.DeleteRowsCommand) -> str:

@@ -1,0 +1,173 @@
+"""Carry out the changes of UPDATE that can concern any number of places in a document: REMOVE, ``[*]`` and FOR.
+
+All paths refer to the old document. So all places are found before anything is changed, each with the object or
+array that contains it. Removals come last, because they move the items behind them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any, TypeAlias
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.names import short
+from kvql.values import Json
+from kvql_server.sql.expressions.fields import EACH, MISSING, plain, reach, shown, with_member
+from kvql_server.sql.expressions.library.glue import Glued, unglued
+from kvql_server.sql.expressions.library.operators import Skipped
+from kvql_server.sql.expressions.library.ordering import json_python
+from kvql_server.sql.expressions.wildcards import added_size, changes_in, note_no_array
+from kvql_server.statements.write.new_fields import NewFields
+from kvql_server.statements.write.targets import Path, Target, from_one, position
+
+Place: TypeAlias = tuple[Any, Path]
+"""A member or item that exists: the object or array that contains it, and its whole path, without negative indexes."""
+Edit: TypeAlias = tuple[Any, Path, Path, Any]
+"""The two parts of a place, the further path that SET creates if necessary, and the new value."""
+
+
+class Editor:
+    """Edits one document after another: ``begin``, then ``assign`` for each target, and then ``remove``."""
+
+    def __init__(self, targets: Sequence[Target], skipped: Skipped) -> None:
+        _check_apart(targets)
+        self._targets = [(at, target) for at, target in enumerate(targets) if target.is_edit]
+        self._removals = [target for target in targets if target.removes]
+        self._skipped = skipped
+        self._edits: dict[Target, list[Edit]] = {}
+
+    def begin(self, old: Any, values: Sequence[Any], new_fields: NewFields) -> Any:
+        """Find the edits in the value of a pair. Return it decoded, or None if there is nothing to edit."""
+        document = json_python(old) if type(old) is Json else old
+        if new_fields.missing:
+            new_fields.look(document)
+        for at, target in self._targets:
+            self._edits[target] = _find(document, target, values[at], self._skipped)
+        return document if any(self._edits.values()) else None
+
+    def assign(self, target: Target, key: str, old: Any) -> Path:
+        """Set the new values of a target. Return the member of the document that it changes, if any."""
+        edits = self._edits[target]
+        if not target.removes:
+            _assign(edits, key, old)
+        return edits[0][1][:1] if edits else ()
+
+    def remove(self) -> None:
+        if self._removals:
+            _remove([edit for target in self._removals for edit in self._edits[target]])
+
+
+def _places(value: Any, start: Path, steps: Path, skipped: Skipped, pattern: Path = ()) -> list[Place]:
+    """Return the places at ``steps`` inside a value, whose own path is ``start``. That is written as ``pattern``."""
+    places: list[Place] = [(None, start)]
+    for depth, step in enumerate(steps):
+        inner: list[Place] = []
+        for holder, path in places:
+            one = holder[path[-1]] if depth else value
+            if step != EACH:
+                if reach(one, step) is not MISSING:
+                    inner.append((one, (*path, step % len(one) if isinstance(step, int) else step)))
+            elif type(one) is list:
+                inner += [(one, (*path, at)) for at in range(len(one))]
+            elif one is not None:
+                note_no_array(skipped, pattern + steps[:depth])
+        places = inner
+    return places
+
+
+def _find(document: Any, target: Target, new: Any, skipped: Skipped) -> list[Edit]:
+    """Return the edits that a target makes in a document. ``new`` is what ``Assignments.row`` has computed for it."""
+    path = target.path
+    if target.rest:
+        new, *computed = new
+        if target.removes and any(step is None for step in computed):  # index_of has found nothing
+            return []
+        read = from_one if target.from_one else position
+        path += tuple([EACH if own == EACH else read(step) for own, step in zip(target.rest, computed, strict=True)])
+    if target.in_item is None:
+        existing, further = _split(path, target)
+        return [(*place, further, new) for place in _places(document, (), existing, skipped)]
+    changes = new if type(new) is list else changes_in(new)
+    if not changes:
+        return []
+    items = _places(document, (), path, skipped)
+    existing, further = _split(target.in_item, target)
+    edits: list[Edit] = []
+    for at, item, value in changes:
+        if not 0 <= at < len(items):
+            raise _other_array(path)
+        holder, start = items[at]
+        own = holder[start[-1]]
+        if own != item:
+            raise _other_array(path)
+        if existing:
+            edits += [(*place, further, value) for place in _places(own, start, existing, skipped, path)]
+        else:
+            edits.append((holder, start, further, value))
+    return edits
+
+
+def _split(path: Path, target: Target) -> tuple[Path, Path]:
+    """Return the part of a path that must exist, and the part that SET creates: that behind the last ``[*]``."""
+    if target.removes:
+        return path, ()
+    if EACH not in path:
+        return (), path
+    end = len(path) - path[::-1].index(EACH)
+    return path[:end], path[end:]
+
+
+def _other_array(path: Path) -> Error:
+    message = f"FOR has read another array than {short(shown(path))} of the pair that is updated"
+    return errors.error(errors.INVALID, message, hint="write the name or alias of the target before the array")
+
+
+def _assign(edits: Iterable[Edit], key: str, old: Json) -> None:
+    """Set the new values. ``old`` is the value of the pair."""
+    size = 0
+    for holder, path, further, new in edits:
+        if type(new) is not int:
+            size = added_size(size, new)
+            new = plain(unglued(new, old, path + further) if type(new) is Glued else new)
+        item = holder[path[-1]]
+        if len(further) == 1 and type(item) is dict and type(further[0]) is str:  # the usual case, in less time
+            item[further[0]] = new
+            continue
+        try:
+            with_member(holder, path + further, new, start=len(path) - 1)
+        except Error as e:
+            e.hint = f"see key {key}; to leave such items out, write FOR i IN … WHEN jsonb_typeof(i) = 'object' END"
+            raise
+
+
+def _remove(edits: Iterable[Edit]) -> None:
+    """Remove members and items. A place may be named more than once."""
+    arrays: dict[int, list[Any]] = {}
+    for holder, path, _, _ in edits:
+        if type(holder) is dict:
+            holder.pop(path[-1], None)
+        else:
+            holder[path[-1]] = MISSING
+            arrays[id(holder)] = holder
+    for array in arrays.values():
+        array[:] = [item for item in array if item is not MISSING]
+
+
+def _check_apart(targets: Sequence[Target]) -> None:
+    """Raise 42601 if SET replaces a value inside which another change edits the old one: that change would be lost."""
+    replaced = {
+        one.pattern
+        for one in targets
+        if not (one.removes or one.rest or one.in_item is not None) and one.column in ("", "value")
+    }
+    for one in targets:
+        pattern = one.pattern
+        # to remove what is set is a contradiction, unless FOR chooses some of the places
+        is_contradiction = one.removes and one.in_item is None
+        longest = len(pattern) if is_contradiction or one.rest else len(pattern) - 1
+        for length in range(longest + 1) if one.is_edit else ():
+            if pattern[:length] in replaced:
+                message = f"multiple assignments to {short(shown(pattern[:length])) or 'value'}"
+                hint = "all paths refer to the old document; write two statements between BEGIN and COMMIT"
+                raise errors.error(errors.SYNTAX, message, hint=hint)
