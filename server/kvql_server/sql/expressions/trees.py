@@ -218,7 +218,7 @@ class Nodes:
         same step and children."""
         step, children, value = node.step, node.children, node.peek()
         if step.op == pb.OP_CONSTANT:
-            own = type(value), value.text if type(value) is Json else repr(value)
+            own = type(value), _spelling(value)
         elif step.op not in NAMED and step.op not in QUERIES:
             own = step.argument
         elif own is None:
@@ -271,6 +271,14 @@ class Nodes:
     def joined(self, op: Any, terms: Sequence[Node]) -> Node:
         """Return conditions that are joined by ``op``, which is AND or OR."""
         return terms[0] if len(terms) == 1 else self.operator(op, terms)
+
+
+def _spelling(value: Any) -> str | bytes:
+    """Return what tells a constant from others of its type, such as 1.0 from 1.00. A long one is not copied, because
+    a statement can use it thousands of times."""
+    if isinstance(value, str | bytes):
+        return value
+    return value.text if type(value) is Json else repr(value)
 
 
 def _summed(node: Node) -> Node:
