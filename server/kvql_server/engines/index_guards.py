@@ -39,6 +39,15 @@ def dropping(namespace: str, definition: Any) -> str:
     return f"dropping/{namespace}/{definition.title}/{definition.id}/{definition.form}"
 
 
+def sharing(namespace: str, definition: Any, term: str, key: str) -> str:
+    """Return another such key. A commit deletes it to say that a pair may share its term in this unique index with
+    the other pairs for which it does so."""
+    from hashlib import sha256
+
+    digest = sha256(ascii((definition.form, term, key)).encode()).hexdigest()  # the log must not get erasable values
+    return f"sharing/{namespace}/{digest}"
+
+
 class Duplicate(msgspec.Struct, frozen=True, gc=False):
     """The result of a transaction that was not committed, because a unique index forbids one of its writes.
 

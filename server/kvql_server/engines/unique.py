@@ -1,7 +1,7 @@
 """Find the writes of a transaction that a unique index forbids.
 
 Stored pairs can share a term, if the meaning of an indexed expression was corrected after they were written. They may
-keep it, but no further pair may get it.
+keep it, but no further pair may get it. Only RESTORE can give it back to one of them (``index_guards.sharing``).
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Duplicate, Put, Write
 from kvql_server.engines.index_entries import Index, is_null, term_of
-from kvql_server.engines.index_guards import dropping
+from kvql_server.engines.index_guards import dropping, sharing
 
 if TYPE_CHECKING:
     from kvql_server.engines.indexes import Indexes
@@ -65,6 +65,8 @@ class Check:
         return old is not None and old.expires_at is None and index.term_at(key, old) == term
 
     def _share_already(self, index: Index, term: str, *keys: str) -> bool:
+        if all(self._write(SYSTEM_NAMESPACE, sharing(index.namespace, index.definition, term, key)) for key in keys):
+            return True
         if not index.is_kept or index.namespace in self._cleared:
             return False
         for key in keys:

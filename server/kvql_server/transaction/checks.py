@@ -25,6 +25,8 @@ class Checks:
         """For each deferred constraint, the values that have broken it."""
         self.unvalidated: set[tuple[str, str]] = set()
         """The tables and names of the constraints for which COMMIT must check all rows."""
+        self.restored: int | None = None
+        """The revision whose rows the statement brings back."""
         self.keys_off = False
         """Whether ``PRAGMA foreign_keys = OFF`` defers all foreign keys."""
 
@@ -39,5 +41,6 @@ class Checks:
 
     def forget(self) -> None:
         self.replaced = None
+        self.restored = None
         self.touched.clear()
         self.cleared.clear()

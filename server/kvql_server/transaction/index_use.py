@@ -23,7 +23,7 @@ from kvql_server.engines.index_entries import (
     key_of,
     term_of,
 )
-from kvql_server.engines.index_guards import dropping
+from kvql_server.engines.index_guards import dropping, sharing
 from kvql_server.engines.management import file_reading
 from kvql_server.engines.sorted_texts import SortedTexts
 from kvql_server.engines.unique import Check
@@ -168,8 +168,16 @@ class IndexUse:
                 else:
                     yield key_of(entry), holders
 
+    def let_share(self, storage: str, definition: Definition, term: str, keys: list[str]) -> None:
+        """Let these pairs, and no others, have the same term in a unique index."""
+        for key in keys:
+            self._writes.add(base.Delete(base.SYSTEM_NAMESPACE, sharing(storage, definition, term, key)), 0)
+
     async def _share(self, storage: str, definition: Definition, term: str, keys: list[str]) -> bool:
-        """Return whether these pairs have this term already in a committed index (see ``engines.unique``)."""
+        """Return whether these pairs have this term already in a committed index, or may get it again (see
+        ``engines.unique``)."""
+        if all(self._writes.write(base.SYSTEM_NAMESPACE, sharing(storage, definition, term, key)) for key in keys):
+            return True
         index = self._engine.indexes.named(storage).get(definition.name)
         if index is None or not index.is_kept or storage in self._writes.cleared:
             return False

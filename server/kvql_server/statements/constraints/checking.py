@@ -262,6 +262,7 @@ class _Checker:
         transaction, turn, columns = self._transaction, self._turn, key.parent_columns
         due: MutableMapping[str, tuple[str, Values | None]] = {}
         vanished: MutableMapping[str, tuple[Values, bool, str]] = {}
+        spellings = await parent.former_spellings(transaction, columns, changes, turn)
         for name, (old, new) in changes.items():
             await turn()
             before, after = values_of([old or {}, new or {}], columns)
@@ -279,7 +280,7 @@ class _Checker:
                 vanished = scratch.lightened(transaction.writes, vanished)
             if action != NO_ACTION:
                 found = await child.referring(transaction, key, before, turn)
-                for twin in await parent.twins(transaction, columns, before, changes, turn) if found else ():
+                for twin in await parent.twins(transaction, columns, before, changes, spellings, turn) if found else ():
                     found = await child.not_spelt_as(transaction, found, key.columns, twin)
                 if found and action == RESTRICT:
                     raise violations.referenced(child.name, key, before if self._shows(parent, name) else None)
@@ -350,6 +351,8 @@ class _Checker:
         has_columns = len(columns) == len(index.paths)
         found = self._transaction.indexes.duplicates(table.storage, known, pairs, self._turn, are_all=are_all)
         async for given, holders in found:
+            if await self._readmits(table, index, holders):
+                continue
             key = given if given in holders else holders[0]
             entry: Any = (await self._transaction.reading.look_up(table.name, [key]))[0]
             if not self._defers(table, table.constraints.get(index.name), (key, entry.value.text)):
@@ -361,6 +364,13 @@ class _Checker:
                 if is_shown and not has_columns:
                     error.hint = f"a row with {known.shown(entry.value)} already exists"
                 raise error
+
+    async def _readmits(self, table: Table, index: Index, keys: list[str]) -> bool:
+        if self._checks.restored is None:
+            return False
+        from kvql_server.statements.constraints.earlier_duplicates import readmit
+
+        return await readmit(self._transaction, table, index, keys, self._checks.restored, self._turn)
 
     async def _parents(self, table: Table, key: Constraint, rows: dict[str, Row], seen: set[Values]) -> None:
         """Check that some rows have their parents. ``seen`` has values that were checked already."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Container, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, MutableMapping, Sequence
 from functools import lru_cache
 from typing import Any, TypeAlias
 
@@ -17,7 +17,7 @@ from kvql_server.sql.expressions.index_terms import definition
 from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.library.ordering import json_python, narrow_decoder
 from kvql_server.sql.reading.row_keys import keys_of
-from kvql_server.transaction import Transaction
+from kvql_server.transaction import Transaction, scratch
 from kvql_server.transaction.guards import Parent
 
 Turn: TypeAlias = Callable[[], Awaitable[None]]
@@ -110,10 +110,39 @@ class Table:
         same = set(await self._spelt_as(transaction, keys, row_of(columns, values), columns))
         return [key for key in keys if key not in same]
 
+    async def former_spellings(
+        self,
+        transaction: Transaction,
+        columns: Sequence[str],
+        changes: Mapping[str, tuple[Row | None, Any]],
+        turn: Turn,
+    ) -> Mapping[str, list[Values]]:
+        """Return the values that changed rows had in some unique columns, by their terms. ``twins`` needs them."""
+        if len(changes) < 2 or self._normal.isdisjoint(columns) or (index := self.record.unique_index(columns)) is None:
+            return {}
+        found: MutableMapping[str, list[Values]] = {}
+        for old, _ in changes.values():
+            await turn()
+            [values] = values_of([old or {}], columns)
+            if None not in values:
+                term = self._term(index, columns, values)
+                found[term] = [*found.get(term, ()), values]
+                found = scratch.lightened(transaction.writes, found)
+        return found
+
+    def _term(self, index: Index, columns: Sequence[str], values: Values) -> str:
+        return self.definitions[index.name].term("", row_of(columns, values)) or ""
+
     async def twins(
-        self, transaction: Transaction, columns: Sequence[str], values: Values, changed: Container[str], turn: Turn
+        self,
+        transaction: Transaction,
+        columns: Sequence[str],
+        values: Values,
+        changed: Container[str],
+        former: Mapping[str, list[Values]],
+        turn: Turn,
     ) -> list[Values]:
-        """Return the other spellings of these unique values in unchanged rows. An earlier release took such rows for
+        """Return the other spellings of these unique values before a change. An earlier release took such rows for
         different parents, so each keeps its own children."""
         if self._normal.isdisjoint(columns) or (index := self.record.unique_index(columns)) is None:
             return []
@@ -121,7 +150,8 @@ class Table:
         with transaction.names.unrestricted():
             entries = await transaction.get_many(self.name, [key for key in keys if key not in changed])
         rows = self.rows([entry and entry.value for entry in entries])
-        return [one for one in values_of([row for row in rows if row], columns) if one != values]
+        unchanged = values_of([row for row in rows if row], columns)
+        return [one for one in (*unchanged, *former.get(self._term(index, columns, values), ())) if one != values]
 
     async def lacking_for(
         self, transaction: Transaction, child: Table, key: Constraint, wanted: Sequence[Values], turn: Turn

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from kvql.names import short
 from kvql_server.catalog.auth import rights_on
 from kvql_server.catalog.records import Constraint, Index
+from kvql_server.statements.constraints.earlier_duplicates import readmit
 from kvql_server.statements.constraints.rows import Table, Values, row_of, table_of, values_of
 from kvql_server.statements.undoing import cells
 from kvql_server.statements.undoing.commits import Commits
@@ -94,6 +95,9 @@ class Dependencies:
         async for key, holders in self._transaction.indexes.duplicates(table.storage, known, pairs, self._turn):
             old, new, _ = self._own.written[key]
             if old is None or known.term(key, old) != known.term(key, new):
+                moment = self._own.identities.moment(key, [path[0] for path in index.paths if path])
+                if await readmit(self._transaction, table, index, holders, moment.revision, self._turn):
+                    continue
                 other = await self._other(self._own, next(one for one in holders if one != key))
                 self._withdraw(key, f"{other.title} now has its value in the unique index {index.name}", other.revision)
 

@@ -106,6 +106,8 @@ async def restore(transaction: Transaction, call: Call, some: batches.Batches | 
         stages = restoring.stages(before) if call.request.mode else []
         if call.request.mode == pb.MODE_EXPLAIN:
             return explained(stages)
+        if transaction.has_checks:
+            transaction.checks.restored = before.revision
         started = time.perf_counter()
         await restoring.count_erased(before.revision)
         if command.keys:

@@ -2,6 +2,7 @@
 
 import pytest
 from kvql_server.sql.expressions.library.types import network, texts
+from kvql_server.transaction import bulk_writes, write_set
 
 import kvql
 from tests.server.statements.constraints.test_corrected_meanings import forget_definitions
@@ -51,13 +52,64 @@ def test_the_rows_are_found_written_restored_and_named(earlier):
             con.execute(accident)
             con.execute(undo)
             assert con.execute("SELECT * FROM t").fetchall() == before, accident
-        # a deleted duplicate comes back only without the constraint
-        con.execute("DELETE FROM t")
+        for accident in (
+            "DELETE FROM t WHERE id = 0",
+            "DELETE FROM t",
+            "TRUNCATE t",
+            "UPDATE t SET v = '::1' WHERE id = 1",
+        ):
+            for undo in ("RESTORE REVISION {last}", "BEGIN; RESTORE FROM t AS OF REVISION {first}; COMMIT"):
+                con.execute(accident)
+                con.executescript(undo.format(last=last_revision(con), first=revision))
+                assert con.execute("SELECT * FROM t").fetchall() == before, (accident, undo)
         with pytest.raises(kvql.Error, match="duplicate key"):
-            con.execute(f"RESTORE FROM t AS OF REVISION {revision}")
-        con.execute("ALTER TABLE t DROP CONSTRAINT once")
-        con.execute(f"RESTORE FROM t AS OF REVISION {revision}")
-        assert con.execute("SELECT * FROM t").fetchall() == before
+            con.execute("INSERT INTO t VALUES (9, ?, 0)", [spellings[0]])
+    with kvql.connect(folder) as con:
+        assert con.execute("SELECT count(*) FROM t").fetchall() == [(3,)]
+
+
+def last_revision(con):
+    return con.execute("SHOW HISTORY LIMIT 1").fetchone()[0]
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        ("CREATE UNIQUE INDEX ON t (v)", "INSERT INTO t VALUES (2, 'a ')"),
+        ("INSERT INTO t VALUES (2, 'a ')", "CREATE UNIQUE INDEX ON t (v)"),
+    ],
+    ids=["a later row", "a later index"],
+)
+def test_restore_makes_no_new_duplicate(steps):
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.executescript("CREATE TABLE t (id int PRIMARY KEY, v char(4)); INSERT INTO t VALUES (1, 'a')")
+        con.execute(steps[0])
+        con.execute("DELETE FROM t WHERE id = 1")
+        deleted = last_revision(con)
+        con.execute(steps[1])
+        for undo in (f"RESTORE REVISION {deleted}", f"RESTORE FROM t WHERE id = 1 AS OF REVISION {deleted - 1}"):
+            with pytest.raises(kvql.Error, match="unique"):
+                con.execute(undo)
+
+
+def test_a_bulk_commit_restores_equal_rows(tmp_path, monkeypatch):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(texts.Padded, "normal", None)
+        forget_definitions()
+        with kvql.connect(tmp_path, autocommit=True) as con:
+            con.executescript("""
+                CREATE TABLE t (id int PRIMARY KEY, v char(4) UNIQUE);
+                INSERT INTO t VALUES (0, '1 '), (-1, '2 ');
+                INSERT INTO t SELECT g, g::text FROM generate_series(1, 60) g""")
+    forget_definitions()
+    monkeypatch.setattr(write_set, "SPILL_BYTES", 1)
+    monkeypatch.setattr(bulk_writes, "SMALL_WRITES", 0)
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        for undo in ("RESTORE REVISION {1}", "RESTORE FROM t AS OF REVISION {0}"):
+            con.execute("DELETE FROM t WHERE id <> 0")
+            deleted = last_revision(con)
+            con.execute(undo.format(deleted - 1, deleted))
+            assert con.execute("SELECT count(*) FROM t").fetchall() == [(62,)]
 
 
 @pytest.mark.parametrize("constraint", ["PRIMARY KEY", "UNIQUE"])
@@ -72,11 +124,26 @@ def test_a_corrected_parent_takes_only_its_own_children(tmp_path, constraint):
                 INSERT INTO t VALUES (1, 'a'), (2, 'a '); INSERT INTO child SELECT * FROM t""")
     forget_definitions()
     with kvql.connect(tmp_path, autocommit=True) as con:
+        for both, expected in (("'x' || id", ["x1", "x2"]), ("CASE id WHEN 1 THEN 'x' ELSE v END", ["x", "a "])):
+            con.execute(f"UPDATE t SET v = {both}")
+            assert [v for (v,) in con.execute("SELECT v FROM child ORDER BY id")] == expected
+            con.execute(f"RESTORE REVISION {last_revision(con)}")
+            assert con.execute("SELECT * FROM child ORDER BY id").fetchall() == [(1, "a"), (2, "a ")]
         con.execute("UPDATE t SET v = 'b' WHERE id = 2")
         assert con.execute("SELECT * FROM child ORDER BY id").fetchall() == [(1, "a"), (2, "b")]
         con.execute("INSERT INTO child VALUES (3, 'a  ')")
         con.execute("UPDATE t SET v = 'c' WHERE id = 1")
         assert con.execute("SELECT * FROM child ORDER BY id").fetchall() == [(1, "c"), (2, "b"), (3, "c")]
+
+
+@pytest.mark.parametrize("earlier", [("char(4)", "PRIMARY KEY"), ("inet", "UNIQUE")], indirect=True, ids=" ".join)
+def test_a_backup_and_a_copy_have_all_rows(earlier, tmp_path):
+    folder, _ = earlier
+    assert run("backup", folder, tmp_path / "backup").exit_code == 0
+    assert run("copy", "--from", folder, "--to", tmp_path / "copy").exit_code == 0
+    for name in ("backup", "copy"):
+        with kvql.connect(tmp_path / name) as con:
+            assert con.execute("SELECT id FROM t ORDER BY id").fetchall() == [(0,), (1,), (2,)]
 
 
 def test_an_export_can_be_imported(earlier, tmp_path):

@@ -149,9 +149,13 @@ class BulkLayer:
         if not self._is_finished:
             self.writer.abandon()
 
+    def removed(self) -> set[str]:
+        """Return the system keys that the commit deletes."""
+        return {write.key for write in self.bulk.transaction.writes if type(write) is Delete}
+
     def indexes_of(self, writes: SortedWrites) -> list[Index]:
         """Return the indexes whose entries the layer gets. Others are built when a query needs them."""
-        removed = {write.key for write in self.bulk.transaction.writes if type(write) is Delete}
+        removed = self.removed()
         chosen: dict[str, Index] = {}
         # a program that has opened the store again no longer lists the new indexes
         built = [index for index in self.bulk.built if index.namespace == writes.namespace]
@@ -180,7 +184,9 @@ class _Namespace:
             # the stored entries of a new unique index are those of a plain one, so they may have duplicates
             is_whole = writes.is_cleared or (index.unique and index in layer.bulk.built)
             sorter = Sorter(layer.temporary)
-            self._indexes.append(IndexChanges(index, stack, sorter, layer.meta.time, is_whole=is_whole))
+            self._indexes.append(
+                IndexChanges(index, stack, sorter, layer.meta.time, layer.removed(), is_whole=is_whole)
+            )
 
     def write(self) -> list[Section]:
         layer = self._layer

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from itertools import compress
 from operator import ne
 from typing import Any, Final
@@ -25,6 +25,7 @@ from kvql_server.engines.index_entries import (
     term_of,
     unescaped,
 )
+from kvql_server.engines.index_guards import sharing
 from kvql_server.engines.member_columns import member_columns
 
 _PRESENT: Final = Entry(None, 1, GONE.meta)
@@ -43,7 +44,10 @@ class Twins(Exception):
 class IndexChanges:
     """The entries that the writes add to an index, and those that they remove."""
 
-    def __init__(self, index: Index, stack: Stack, sorter: Sorter, now: int, *, is_whole: bool) -> None:
+    def __init__(
+        self, index: Index, stack: Stack, sorter: Sorter, now: int, removed: Container[str], *, is_whole: bool
+    ) -> None:
+        """``removed`` has the system keys that the commit deletes."""
         name = section_name(index)
         self.index = index
         self.is_whole = is_whole or name not in stack.sections
@@ -54,6 +58,7 @@ class IndexChanges:
         self._stack = stack
         self._sorter = sorter
         self._now = now
+        self._removed = removed
 
     def add(self, keys: Sequence[str], olds: Sequence[Any], entries: Sequence[Any]) -> None:
         """Record changes of pairs. None stands for a missing one."""
@@ -120,7 +125,7 @@ class IndexChanges:
         added = texts if _are_plain(texts) else [text for text in texts if not text.endswith((_REMOVED, _EXPIRED))]
         new = {text.partition(END)[0]: text for text in added}
         for text in added if len(new) < len(added) else ():
-            if new[term := term_of(text)] == text or is_null(term):
+            if new[term := term_of(text)] == text or is_null(term) or self._may_share(new[term], text):
                 continue
             if not (self._may_have_twins and self._was_stored(text) and self._was_stored(new[term])):
                 raise self._twins(new[term], text)
@@ -130,8 +135,13 @@ class IndexChanges:
         for text in self._stored([term for term in new if not is_null(term)]):
             if (term := term_of(text)) in new and text + _REMOVED not in changed and not is_null(term):
                 holder = look_up(self._stack.parts(self.index.namespace), unescaped(key_of(text)))
-                if holder is not None and not self._has_expired(holder):
+                if holder is not None and not self._has_expired(holder) and not self._may_share(new[term], text):
                     raise self._twins(new[term], text)
+
+    def _may_share(self, *texts: str) -> bool:
+        index = self.index
+        entries = [(unescaped(term_of(text)), unescaped(key_of(text))) for text in texts]
+        return all(sharing(index.namespace, index.definition, term, key) in self._removed for term, key in entries)
 
     def _was_stored(self, text: str) -> bool:
         """Return whether the pair of an entry had this term before the commit."""
