@@ -31,29 +31,10 @@ def weight(value: Any) -> int:
     return 40
 
 
-class RowSize:
-    """Counts the bytes of one row at a time, cell by cell, and raises 54001 above ``bytes_max``."""
-
-    def __init__(self, bytes_max: int) -> None:
-        self._max = bytes_max
-        self._left = bytes_max
-
-    def begin(self) -> None:
-        self._left = self._max
-
-    def cell(self, value: Any) -> Any:
-        """Count a value, or a tuple of them, and return it."""
-        self._left -= weight(value)
-        if self._left < 0:
-            hint = "select fewer columns at a time"
-            raise errors.error(errors.TOO_COMPLEX, f"a row has at most {self._max:,} bytes", hint=hint)
-        return value
-
-
-def wide_row_size(query_bytes_max: int) -> RowSize:
-    """Return the counter for rows with more than ``WIDE_CELLS`` cells. A row is copied several times until it is sent,
-    so it gets only a part of the query's memory."""
-    return RowSize(query_bytes_max // 4)
+def row_bytes_max(query_bytes_max: int) -> int:
+    """Return the limit for one row. A row is copied several times until it is sent, so it gets only a part of the
+    query's memory."""
+    return query_bytes_max // 4
 
 
 class Memory:

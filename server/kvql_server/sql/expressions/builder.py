@@ -58,6 +58,7 @@ from kvql_server.sql.expressions.library.operand_types import (
 )
 from kvql_server.sql.expressions.library.readings import OF_FIELD
 from kvql_server.sql.expressions.library.types import class_of
+from kvql_server.sql.expressions.metering import ROW_BYTES_MAX, Operands
 from kvql_server.sql.expressions.scope import ARRAY, Columns, Found, Scope, source_of
 from kvql_server.sql.expressions.trees import (
     QUERIES,
@@ -90,6 +91,8 @@ _FOLDED_BYTES_MAX: Final = 16 * 1024 * 1024
 computed only once, before any row is read."""
 _PREPARED_BYTES_MAX: Final = 16 * 1024
 """The same for a statement that is being prepared, which no thread does."""
+_DECODERS_MAX: Final = 16
+"""A decoder keeps its last JSON value. So all further values of a statement share one."""
 _PATH_MAX: Final = NESTING_MAX
 """The maximum number of names and indexes in the path to a JSON field. JSON that is nested more deeply cannot be
 stored."""
@@ -131,6 +134,7 @@ class Builder(CodeWriter):
             shared.builders.append(self)
         self.skipped: operators.Skipped = self.variables.setdefault("skipped", operators.Skipped())
         self._foldable = _FOLDED_BYTES_MAX if shared is None else _PREPARED_BYTES_MAX
+        self._constant_bytes = 0
         self.step = 0
         """The position of the operator or operand that is being translated, counted from 1 over the whole statement. It
         is 0 if errors do not refer to positions."""
@@ -316,8 +320,12 @@ class Builder(CodeWriter):
     def translate(self, root: Node, keys: Slot | None = None, items: dict[Node, Item] | None = None) -> Item:
         """Translate a tree without aggregates to Python code. The result knows for which values of the slot ``keys`` it
         can be TRUE. ``items`` gets the code of each node."""
+        operands = Operands(self)
 
         def item_of(node: Node, children: list[Item]) -> Item:
+            if len(children) > 1 and node.op not in WILDCARDS:  # these know their operands by their code
+                continues_chain = bool(children[0].parts) and node.op in values.ARITHMETIC
+                children = operands.counted(children, continues_chain=continues_chain)
             self.step, self.steps = node.at, self.steps + 1
             self.is_negated, self.is_new_value = node.is_negated, node in self._new_values
             try:
@@ -330,9 +338,10 @@ class Builder(CodeWriter):
                 self._remember(item, node.at)
             if items is not None:
                 items[node] = item
+            operands.add(node, item)
             return item
 
-        item = reduced(root, item_of)
+        item = reduced(root, item_of, operands.enter)
         if item.is_star or item.rows:
             raise malformed("* is not a value")
         self.settle(item)
@@ -379,7 +388,9 @@ class Builder(CodeWriter):
         item.needs_rows = self.needs_rows
         if op == pb.OP_CAST:
             item.is_cast_text = item.type.only is Type.TEXT and Type.TEXT in children[0].types
-        if not item.is_constant:
+        if item.is_constant:
+            self._count_constant(item, children)
+        else:
             made = min(len(self.functions) - before, 2)
             item.calls = max(item.calls, max([child.calls for child in children], default=0) + made)
             if item.calls > CALLS_MAX:
@@ -393,6 +404,14 @@ class Builder(CodeWriter):
             hint = "compute its value with a statement of its own"
             raise errors.error(errors.NOT_SUPPORTED, f"a subquery is not supported in {self.clause}", hint=hint)
         return copy(self.given[step.op, step.argument])
+
+    def _count_constant(self, item: Item, children: Sequence[Item]) -> None:
+        """Count a constant that an operator has made. Conversions make these even where ``folded`` does not."""
+        size = long(item)
+        if size and not any(child.kind is item.kind and long(child) == size for child in children):
+            self._constant_bytes += size
+            if self._constant_bytes > ROW_BYTES_MAX:
+                raise _constants_too_long()
 
     def _with_operands(self, node: Node, children: list[Item]) -> Item:
         step, op = node.step, node.op
@@ -470,11 +489,7 @@ class Builder(CodeWriter):
             if self._check is not None:
                 # do not compute the operand in advance, because there is only one row
                 return item
-            raise errors.error(
-                errors.TOO_COMPLEX,
-                "the constants of the expression are too long",
-                hint="pass the result as a parameter",
-            )
+            raise _constants_too_long()
         try:
             value = self.compiled(item.raw or item.code)(None, None)
         except Error:
@@ -605,7 +620,8 @@ class Builder(CodeWriter):
         path = self.paths.get((value, steps))
         if path is None:
             looks = len(self.paths) < _PATHS_LOOKED_AROUND
-            decode = self._decode.get(value) or self._decode.setdefault(value, Decoder())
+            owner = value if value in self._decode or len(self._decode) < _DECODERS_MAX else ""
+            decode = self._decode.get(owner) or self._decode.setdefault(owner, Decoder())
             path = self.paths[value, steps] = kind(steps, decode, looks=looks)
             path.name = self.bind(path)
         return path
@@ -641,6 +657,11 @@ class Builder(CodeWriter):
         item = calls.call(self, name, arguments)
         self.has_volatile_call |= function.volatility is Volatility.VOLATILE
         return self.folded(item, children) if children and function.volatility is not Volatility.VOLATILE else item
+
+
+def _constants_too_long() -> Error:
+    message = "the constants of the expression are too long"
+    return errors.error(errors.TOO_COMPLEX, message, hint="pass the result as a parameter")
 
 
 def _names_objects(type_name: str) -> bool:

@@ -20,6 +20,7 @@ from kvql.names import quoted, short
 from kvql.values import INTEGER_MAX, INTEGER_MIN, Json, check_decimal, display
 from kvql.values.intervals import stored_text
 from kvql.values.times import is_infinite
+from kvql_server.sql.expressions.library.lengths import JSON_BYTES_MAX, check_length, total_length
 from kvql_server.sql.expressions.library.ordering import json_python, narrow_decoder
 
 NAMES_KEPT_MAX: Final = 200
@@ -290,6 +291,7 @@ def _not_set(path: Sequence[str | int], depth: int, why: str) -> Error:
 def json_object(pairs: Iterable[Any]) -> Json:
     """Return a JSON object from a flat sequence of names and values: name, value, name, value …"""
     flat = list(pairs)
+    check_length(total_length(flat), JSON_BYTES_MAX)
     return Json.dump({name: plain(value) for name, value in zip(flat[::2], flat[1::2], strict=True)})
 
 
@@ -305,4 +307,6 @@ def _as_stored(value: Any) -> Any:
 
 
 def json_array(items: Iterable[Any]) -> Json:
-    return Json.dump([plain(item) for item in items])
+    values = list(items)
+    check_length(total_length(values), JSON_BYTES_MAX)
+    return Json.dump([plain(value) for value in values])

@@ -11,10 +11,11 @@ from kvql.result import Notice, WarningNotice
 from kvql.values import Type
 from kvql.values.texts import shorten
 from kvql_server.engines.base import Page
-from kvql_server.request.memory import WIDE_CELLS, RowSize, wide_row_size
+from kvql_server.request.memory import WIDE_CELLS, row_bytes_max
 from kvql_server.sql.expressions.builder import Builder
 from kvql_server.sql.expressions.fields import FieldPath, shown
 from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.metering import Meter, may_be_long
 from kvql_server.sql.expressions.scope import Scope, nearest_column
 
 Row: TypeAlias = tuple[Any, ...]
@@ -29,18 +30,23 @@ def cells(builder: Builder, items: Iterable[Item]) -> str:
     return f"({builder.spread([item.code for item in items])})"
 
 
-def counted_cells(builder: Builder, items: Iterable[Item], size: RowSize) -> str:
-    """Return the same as ``cells``, for a row that fails as soon as it has become too large."""
-    cell = builder.bind(builder.checked(size.cell))
-    counted = [Item(f"{cell}({item.code})") for item in items]
-    return f"({builder.bind(size.begin)}() or {cells(builder, counted)})"
+def counted(builder: Builder, items: Sequence[Item], meter: Meter, places: Iterable[int]) -> list[Item]:
+    """Return the cells of a row. ``meter`` counts those at these places."""
+    hold = builder.bind(builder.checked(meter.hold))
+    out = list(items)
+    for place in places:
+        out[place] = Item(f"{hold}({items[place].code}, {place})")
+    return out
 
 
 def row_cells(builder: Builder, items: Sequence[Item], *, is_heavy: bool) -> str:
     """Return the same as ``cells``, for a whole row. ``is_heavy`` says that its expressions can make long values."""
     if not is_heavy or len(items) <= WIDE_CELLS or builder.call is None:
         return cells(builder, items)
-    return counted_cells(builder, items, wide_row_size(builder.call.settings.query_bytes_max))
+    meter = Meter(row_bytes_max(builder.call.settings.query_bytes_max))
+    return cells(
+        builder, counted(builder, items, meter, [at for at, item in enumerate(items) if may_be_long(item.type)])
+    )
 
 
 def page_function(builder: Builder, row: str, condition: str = "") -> PageFunction:

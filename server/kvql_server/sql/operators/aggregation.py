@@ -14,6 +14,7 @@ from kvql_server.request.context import PIECE_ROWS
 from kvql_server.request.memory import Memory, Overflow
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.accumulators import Accumulator
+from kvql_server.sql.expressions.metering import may_be_long
 from kvql_server.sql.expressions.trees import Node, Slot, blamed
 from kvql_server.sql.operators.base import Batches, Operator, columnar, peeked
 from kvql_server.sql.operators.batches import Batch
@@ -60,13 +61,14 @@ class Call(NamedTuple):
             return batch[self.arguments[0]]
         return batch.rows(self.arguments) if self.arguments else [True] * batch.size
 
-    def add(self, accumulator: Accumulator, values: list[Any], memory: Memory) -> None:
-        before = accumulator.held_bytes
+    def add(self, accumulator: Accumulator, values: list[Any], memory: Memory, *, with_shared: bool = False) -> None:
+        """Add values, and count their memory. ``with_shared`` is for long values that nobody else has counted."""
+        before = accumulator.held_bytes + (accumulator.shared_bytes if with_shared else 0)
         try:
             accumulator.add_many(values)
         except Error as e:
             raise blamed(e, self.node) from None
-        if grown := accumulator.held_bytes - before:
+        if grown := accumulator.held_bytes + (accumulator.shared_bytes if with_shared else 0) - before:
             memory.take(grown)
 
     def result_of(self, accumulator: Accumulator) -> Any:
@@ -78,7 +80,7 @@ class Call(NamedTuple):
 
 def _only_counts_different(call: Call) -> bool:
     """Return whether a call keeps values only to recognize them."""
-    return call.is_distinct and not call.order and call.name in ("count", "sum", "avg")
+    return call.is_distinct and not call.order and call.name in ("count", "sum", "avg", "min", "max")
 
 
 async def first_error(owner: Operator, calls: Sequence[Call], error: Error) -> Error:
@@ -267,13 +269,14 @@ class Aggregate(Operator):
             if call.order:
                 values = list(zip(sort_keys(batch, call.order, False), values, strict=True))
                 self.memory.hold(values)
+            with_shared = any(may_be_long(slot.type) for slot in call.arguments)
             for state, rows in groups:
                 is_all = passes is None and len(rows) == batch.size
                 some = list(values) if is_all else [values[at] for at in rows if passes is None or passes[at]]
                 if call.order:
                     state[place] += some
                 else:
-                    call.add(state[place], some, self.memory)
+                    call.add(state[place], some, self.memory, with_shared=with_shared)
 
     async def _result(self, call: Call, state: Any) -> Any:
         if not call.order:

@@ -19,6 +19,8 @@ VECTOR_ROWS = 32
 """For fewer rows, lists are faster than vectors."""
 _PIECE_CHARACTERS: Final = 32_768
 _SAMPLE: Final = 16
+WEIGHED_ROWS: Final = _SAMPLE - 1
+"""Up to this number of rows, the weight of a batch is exact."""
 _SHORT: Final = ({Type.INTEGER}, {Type.BOOLEAN})
 _OWN_KEYS: Final = frozenset({int, str, type(None)})
 

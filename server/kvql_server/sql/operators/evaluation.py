@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
@@ -12,20 +12,21 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.base import Page
 from kvql_server.request import time_slices
 from kvql_server.request.context import PIECE_ROWS
-from kvql_server.request.memory import RowSize, weight
+from kvql_server.request.memory import WIDE_CELLS, row_bytes_max, weight
 from kvql_server.sql.expressions import Item
-from kvql_server.sql.expressions.generated import counted_cells, row_cells
+from kvql_server.sql.expressions.generated import cells, counted
 from kvql_server.sql.expressions.library.readings import Quoted
+from kvql_server.sql.expressions.metering import BATCH_BYTES, ROW_BYTES_MAX, Meter, may_be_long, row_too_large
 from kvql_server.sql.expressions.trees import EFFECT, Node, Slot
 from kvql_server.sql.operators import batches
 from kvql_server.sql.operators.base import Context, columnar
-from kvql_server.sql.operators.batches import BATCH_ROWS, Batch
+from kvql_server.sql.operators.batches import BATCH_ROWS, WEIGHED_ROWS, Batch
 
 if TYPE_CHECKING:
     from kvql_server.sql.operators.columnar.evaluation import Terms
 
-_BYTES_MAX: Final = 4 * 1024 * 1024
-"""The estimated size of computed values after which a batch is cut, so that long values need little memory."""
+_MISSED_BYTES_MAX: Final = 128 * 1024
+"""The size of long values that the estimated weight of a batch may always miss."""
 WHOLE: Final = "the whole expression"
 _STEPS_FEW: Final = 16
 
@@ -68,6 +69,7 @@ class Evaluator:
         self.codes: Sequence[str] = ()
         """The Python code for one row: of the test, or of each value that is used."""
         self._function: Callable[[Page], list[Any]] = list
+        self._meter: Meter | None = None
         self._terms: Terms | None = None
         self._most: int | None = None
         """The number of results after which the code for single rows stops."""
@@ -83,14 +85,23 @@ class Evaluator:
         items, self._nodes = [self.items[at] for at in used], [self.nodes[at] for at in used]
         self.slots = frozenset[Slot]().union(*[node.slots for node in self._nodes])
         self.codes = [item.code for item in items]
-        if self._context.row_bytes_max:
-            row = counted_cells(self._builder, items, RowSize(self._context.row_bytes_max))
-            row += "[0]" if len(items) == 1 else ""
-        elif len(items) == 1:
-            row = items[0].code
-        else:
-            row = row_cells(self._builder, items, is_heavy=self.heavy)
-        self._compile(f"[{row} for e in page.entries]")
+        builder = self._builder
+        bytes_max = self._context.row_bytes_max
+        if not bytes_max and self.heavy and len(items) > WIDE_CELLS:
+            bytes_max = row_bytes_max(self._context.settings.query_bytes_max)
+        # a few plain fields are no longer than their pairs, by whose lengths the pieces are cut
+        places = [
+            at
+            for at, node in enumerate(self._nodes)
+            if may_be_long(items[at].type) and (bytes_max or not node.reference)
+        ]
+        entries = "page.entries"
+        self._meter = Meter(bytes_max or ROW_BYTES_MAX) if places else None
+        if self._meter is not None:
+            items = counted(builder, items, self._meter, places)
+            entries = f"{builder.bind(self._meter.rows)}({entries})"
+        row = items[0].code if len(items) == 1 else cells(builder, items)
+        self._compile(f"[{row} for e in {entries}]")
 
     def _compile(self, rows: str) -> None:
         source = f"def rows(page):\n return {rows}\n"
@@ -168,21 +179,44 @@ class Evaluator:
             raise error
 
     async def _by_rows(self, batch: Batch) -> AsyncIterator[tuple[Batch, Sequence[Sequence[Any]]]]:
-        start, size, rows = 0, 0, list[Any]()
+        start = size = made = 0
+        rows: list[Any] = []
         error = None
         try:
             async for _, done, some in self._results(batch):
                 rows += some
                 size += weight(some[-1]) * len(some)
-                if size > _BYTES_MAX or len(rows) >= 2 * BATCH_ROWS:
-                    yield batch.part(start, done), self._columns(rows)
-                    start, size, rows = done, 0, []
+                made += 0 if self._meter is None else self._meter.made
+                if max(size, made) > BATCH_BYTES or len(rows) >= 2 * BATCH_ROWS:
+                    full, rows = rows, []
+                    for both in self._parts(batch.part(start, done), full, made):
+                        yield both
+                    start = done
+                    size = made = 0
         except Error as e:
             error = e
-        if rows:
-            yield batch.part(start, start + len(rows)), self._columns(rows)
+        for both in self._parts(batch.part(start, start + len(rows)), rows, made) if rows else ():
+            yield both
         if error is not None:
             raise error
+
+    def _parts(self, batch: Batch, rows: list[Any], made: int) -> Iterator[tuple[Batch, Sequence[Sequence[Any]]]]:
+        """Yield a batch with its results, whose long values have ``made`` bytes. Later operators weigh only a sample
+        of each batch. So it is split if the sample would miss these values."""
+        step = len(rows)
+        if made > _MISSED_BYTES_MAX:
+            self._check_row(batch, rows[-1])
+            slot = Slot("")
+            if 2 * Batch({slot: rows}, len(rows)).weight([slot]) < made:
+                step = WEIGHED_ROWS
+        for at in range(0, len(rows), step):
+            yield batch.part(at, at + step), self._columns(rows[at : at + step])
+
+    def _check_row(self, batch: Batch, results: Any) -> None:
+        """Raise 54001 if the last row is too large together with the columns that earlier operators have added."""
+        bytes_max = max(ROW_BYTES_MAX, row_bytes_max(self._context.settings.query_bytes_max))
+        if batch.part(batch.size - 1, batch.size).weight(batch.columns) + weight(results) > bytes_max:
+            raise row_too_large(bytes_max)
 
     def _columns(self, rows: list[Any]) -> Sequence[Sequence[Any]]:
         return [rows] if len(self._nodes) == 1 else [*zip(*rows, strict=True)]
@@ -197,18 +231,22 @@ class Evaluator:
             pages = time_slices.single(Page(lengths, range(batch.size)))
             async for page in time_slices.in_turns(pages, work, self, weighs=work.yields):
                 rows: Any = page.entries
-                counts = builder.skipped.types.copy()
-                try:
-                    found = await self._computed(batch, page)
-                except Error:
-                    if len(page) == 1:
-                        raise
-                    builder.skipped.types = counts
-                    for row in rows:
+                while rows:
+                    counts = builder.skipped.types.copy()
+                    try:
+                        found = await self._computed(batch, page if rows is page.entries else Page((), rows))
+                    except Error:
+                        if len(rows) == 1:
+                            raise
+                        builder.skipped.types = counts
+                        for row in rows:
+                            await work.turn()
+                            yield start, start + row + 1, await self._computed(batch, time_slices.ShortPage((), [row]))
+                        break
+                    done = len(rows) if self._meter is None else len(found)  # the meter can end a piece early
+                    yield start, start + rows[done - 1] + 1, found
+                    if rows := rows[done:]:
                         await work.turn()
-                        yield start, start + row + 1, await self._computed(batch, time_slices.ShortPage((), [row]))
-                else:
-                    yield start, start + rows[-1] + 1, found
         for slot in self.slots:
             builder.variables[slot.variable] = None
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Sequence
 from typing import Any, Final, TypeAlias
 
@@ -16,6 +17,7 @@ from kvql_server.request.context import PIECE_ROWS, Work
 from kvql_server.request.memory import weight
 from kvql_server.sql.expressions import Builder, Item, Scope
 from kvql_server.sql.expressions.constants import EVERYWHERE
+from kvql_server.sql.expressions.metering import BATCH_BYTES, Meter, may_be_long
 from kvql_server.sql.expressions.runtime import length_of
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.concatenation import GrowingVector
@@ -36,7 +38,7 @@ KEPT_BYTES_MAX: Final = 256 * 1024 * 1024
 _FAILED: Final = object()
 _SOURCE: Final = """def rows(page):
  out = []
- for e in page.entries:
+ for e in {}:
   try:
    v = {}
   except (Error, TypeError, AttributeError):  # a dictionary may have objects that are no values
@@ -55,11 +57,14 @@ class TooLong(Exception):
 
 class Spent:
     """The memory of the results that one statement has computed: for the current batch, and for dictionaries. With
-    ``only_own_rows``, it must not compute anything for the other values of a dictionary."""
+    ``only_own_rows``, it must not compute anything for the other values of a dictionary. ``room`` is the memory
+    that the user has left."""
 
-    def __init__(self, user: str, *, only_own_rows: bool) -> None:
+    def __init__(self, user: str, *, only_own_rows: bool, room: float = math.inf) -> None:
         self.user, self.only_own_rows = user, only_own_rows
         self.batch = self.kept = 0
+        self.batch_max = min(BATCH_BYTES_MAX, room)
+        self.kept_max = min(KEPT_BYTES_MAX, room)
 
 
 def operands(builder: Builder, items: Sequence[Item]) -> list[Item]:
@@ -154,6 +159,7 @@ class ByRows:
         self._make, self._items, self._key, self._now, self._work = make, items, key, now, work
         self._builder: Builder | None = None
         self._function: Any = None
+        self._meter = Meter()
         self._known: tuple[Hashable, Different] | None = None
         self._grown = 0
         """The memory that this statement has added to ``_known``."""
@@ -170,7 +176,10 @@ class ByRows:
                 builder.settle(item)
                 builder.notes.clear()
                 builder.variables |= {"Error": Error, "FAILED": _FAILED, "notes": builder.notes, "k": None}
-                return builder.run(_SOURCE.format(item.code), "rows")
+                if not may_be_long(item.type):
+                    return builder.run(_SOURCE.format("page.entries", item.code), "rows")
+                rows = f"{builder.bind(self._meter.rows)}(page.entries)"
+                return builder.run(_SOURCE.format(rows, f"{builder.bind(self._meter.hold)}({item.code}, 0)"), "rows")
 
             self._function = await time_slices.aside(self._work, len(self._items), compile_rows)
             self._builder, builder.steps, builder.heavy = builder, 4 + len(self._items), True
@@ -185,9 +194,11 @@ class ByRows:
         if work.yields and given:
             lengths = list(map(sum, zip(*[map(length_of, one) for one in given.values()], strict=True)))
         pages = time_slices.single(Page(lengths, range(size)))
+        made = 0
         async for page in time_slices.in_turns(pages, work, builder, weighs=work.yields):
             out += await time_slices.computed(work, self._function, page)
-            if max(map(weight, out[-len(page) :: 1 + len(page) // 4])) > _WEIGHT_MAX:
+            made += self._meter.made
+            if made > BATCH_BYTES or max(map(weight, out[-len(page) :: 1 + len(page) // 4])) > _WEIGHT_MAX:
                 raise TooLong
         failed = None
         if id(_FAILED) in map(id, out):
@@ -210,7 +221,7 @@ class ByRows:
             before = results.nbytes
             results.add(*await self._computed(columns, min(step, size - start), results.values.dictionary))
             self._spent.batch += results.nbytes - before
-            if self._spent.batch > BATCH_BYTES_MAX:
+            if self._spent.batch > self._spent.batch_max:
                 raise TooLong
         return results
 
@@ -229,7 +240,7 @@ class ByRows:
             results = self._own[1]
 
         async def compute(values: list[Any], dictionary: Dictionary) -> Found:
-            if self._spent.kept > KEPT_BYTES_MAX:
+            if self._spent.kept > self._spent.kept_max:
                 raise TooLong
             columns = [values if one is vector else [v] * len(values) for one, v in zip(inputs, given, strict=True)]
             before = dictionary.nbytes
@@ -237,7 +248,7 @@ class ByRows:
             self._spent.kept += dictionary.nbytes - before + 10 * len(values)
             return found
 
-        if self._spent.kept > KEPT_BYTES_MAX // 2 and results.failed.size < len(vector.dictionary):
+        if self._spent.kept > self._spent.kept_max // 2 and results.failed.size < len(vector.dictionary):
             return None
 
         return await for_dictionary(vector, results, compute, PIECE_ROWS if self._work.yields else STEP)
@@ -282,7 +293,7 @@ class ByRows:
         known = None if home is None else home.columns.pop(key, None)
         if known is None and self._known is not None and self._known[0] == (key, home):
             known = self._known[1] if self._known[1].numbering.count <= _REMEMBERED_MAX else None
-        if isinstance(known, Different) and not known.is_busy and self._spent.kept <= KEPT_BYTES_MAX // 2:
+        if isinstance(known, Different) and not known.is_busy and self._spent.kept <= self._spent.kept_max // 2:
             return known
         self._spent.kept -= self._grown
         self._grown = 0

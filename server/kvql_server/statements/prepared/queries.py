@@ -23,6 +23,8 @@ from kvql_server.sql.expressions.library.operators import divide_decimal
 from kvql_server.sql.expressions.library.ordering import Descending, group_key, order_key
 from kvql_server.sql.expressions.library.spellings import is_other_date
 from kvql_server.sql.expressions.library.types import class_of
+from kvql_server.sql.expressions.metering import may_be_long
+from kvql_server.sql.expressions.runtime import length_of
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.aggregation import Aggregate
 from kvql_server.sql.operators.base import Operator
@@ -42,6 +44,8 @@ from kvql_server.transaction.direct import Pairs, Reader, TooMany
 
 _AFTER_ALL: Final = ((AFTER_NULL, None),)
 _LINES_MAX, _ROUND_BYTES_MAX = 500, 16_384
+_COMPUTED_BYTES_MAX: Final = 16_384
+"""A function keeps all its rows, and counts no memory. So it leaves longer computed values to the operators."""
 _INTEGERS: Final = frozenset({int})
 _OF_INTEGERS: Final[dict[str, Callable[[list[int]], Any]]] = {
     "count": len, "min": min, "max": max, "sum": lambda values: Decimal(sum(values)),
@@ -107,6 +111,8 @@ class Loops:
                 slots = self.each(operator.inputs[0])
                 for slot, value in zip(operator.computed, operator.evaluator.codes, strict=True):
                     code.add(f"{slot.variable} = {value}")
+                    if may_be_long(slot.type) and operator.nodes[operator.added.index(slot)].children:
+                        code.unless(f"{code.bind(length_of)}({slot.variable}) > {_COMPUTED_BYTES_MAX}")
                 return [*slots, *operator.computed]
             case Distinct():
                 code.add(f"{(seen := code.name('r'))} = set()")

@@ -35,6 +35,7 @@ from kvql_server.sql.expressions.constants import Constants
 from kvql_server.sql.expressions.fields import Decoder, FieldPath
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.spellings import Dates
+from kvql_server.sql.expressions.metering import Meter
 from kvql_server.sql.expressions.restrictions import Condition
 from kvql_server.sql.expressions.trees import SUBQUERY, Node, walk
 from kvql_server.sql.operators.listings import Listing
@@ -45,7 +46,7 @@ from kvql_server.system.accounts import Held
 from kvql_server.transaction import Transaction
 
 _PACKAGES: Final = ("kvql_server.sql.operators.", "kvql_server.sql.reading.")
-_WITH_STATE: Final = (Memory, Builder, Constants, Skipped, FieldPath, Decoder, Dates)
+_WITH_STATE: Final = (Memory, Builder, Constants, Skipped, FieldPath, Decoder, Dates, Meter)
 _OF_REQUEST: Final = (Work, Transaction, Held, Listing, Lane)
 _OF_CONSTANTS: Final = (Lookup, Search, Path, Condition, Pushed)
 _VALUES: Final = (

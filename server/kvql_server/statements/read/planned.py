@@ -14,8 +14,9 @@ from kvql_server.catalog.records import Namespace
 from kvql_server.engines.errors import Unusual
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
-from kvql_server.request.memory import WIDE_CELLS, wide_row_size
+from kvql_server.request.memory import WIDE_CELLS, row_bytes_max, weight
 from kvql_server.sql.costing import costs, steps_of
+from kvql_server.sql.expressions.metering import row_too_large
 from kvql_server.sql.operators.base import columnar, peeked
 from kvql_server.sql.operators.rows import Limit, Pass
 from kvql_server.sql.operators.sorting import Sort
@@ -148,10 +149,9 @@ class Last(list[tuple[Any, ...]]):
 
 
 def _check_sizes(rows: list[tuple[Any, ...]], query_bytes_max: int) -> None:
-    size = wide_row_size(query_bytes_max)
-    for row in rows:
-        size.begin()
-        size.cell(row)
+    bytes_max = row_bytes_max(query_bytes_max)
+    if any(weight(row) > bytes_max for row in rows):
+        raise row_too_large(bytes_max)
 
 
 async def rows_of(plan: Plan) -> AsyncIterator[list[tuple[Any, ...]]]:

@@ -10,7 +10,7 @@ from typing import Any, ClassVar, Final
 from kvql.errors import Error
 from kvql.values import Json
 from kvql_server.sql.expressions.library import arrays
-from kvql_server.sql.expressions.library.lengths import check_length, text_length
+from kvql_server.sql.expressions.library.lengths import check_length, text_length, total_length
 from kvql_server.sql.expressions.library.ordering import group_key, order_key
 from kvql_server.sql.expressions.library.signatures import no_function
 
@@ -41,6 +41,12 @@ class Accumulator(ABC):
     @property
     def held_bytes(self) -> int:
         """The estimated memory, in bytes, of the values that the aggregate must keep until its result is computed."""
+        return 0
+
+    @property
+    def shared_bytes(self) -> int:
+        """The length of further values that it keeps as they were added. They cost nothing while their rows are
+        kept."""
         return 0
 
     def _no_function(self, *arguments: Any) -> Error:
@@ -96,6 +102,10 @@ class Extreme(Accumulator):
             best = self._pick(values) if _compare_alike(values, kinds) else self._pick(values, key=order_key)
             self._best = best if self._best is None else self._pick(self._best, best, key=order_key)
 
+    @property
+    def shared_bytes(self) -> int:
+        return total_length([self._best])
+
     def result(self) -> Any:
         return self._best
 
@@ -119,6 +129,10 @@ class First(Accumulator):
     def add_many(self, values: list[Any]) -> None:
         if self._value is None:
             self._value = next((value for value in values if value is not None), None)
+
+    @property
+    def shared_bytes(self) -> int:
+        return total_length([self._value])
 
     def result(self) -> Any:
         return self._value
@@ -268,7 +282,7 @@ class Distinct(Accumulator):
     """Removes duplicate values, and gives the others to another object that computes the aggregate, as for
     ``count(DISTINCT value)``."""
 
-    __slots__ = ("_inner", "_key", "_seen")
+    __slots__ = ("_inner", "_key", "_length", "_seen")
 
     def __init__(
         self, name: str, inner: Accumulator, takes_pairs: bool, equal_form: Callable[[Any], Any] | None = None
@@ -279,6 +293,7 @@ class Distinct(Accumulator):
         if equal_form is not None:
             self._key = lambda value: None if value is None else group_key(equal_form(value))
         self._seen: set[Hashable] = set()
+        self._length = 0
 
     def add_many(self, values: list[Any]) -> None:
         kinds = set(map(type, values))
@@ -287,7 +302,13 @@ class Distinct(Accumulator):
             self._seen.update(fresh)
         else:
             fresh = self._fresh(values)
+        if kinds != {int}:
+            self._length += total_length(fresh)
         self._inner.add_many(fresh)
+
+    @property
+    def shared_bytes(self) -> int:
+        return self._length
 
     def _fresh(self, values: list[Any]) -> list[Any]:
         fresh = []

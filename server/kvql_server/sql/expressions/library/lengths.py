@@ -2,23 +2,39 @@
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Iterable
+from typing import Any, Final
 
 from kvql import errors
+from kvql.values import Json
 
 TEXT_BYTES_MAX: Final = 4 * 1024 * 1024
 """The maximum length, in bytes, of a text that is computed in an expression. Values that are stored can have only 1
 MiB."""
+JSON_BYTES_MAX: Final = 4 * TEXT_BYTES_MAX
+"""The same for the items of a JSON array or object in brackets. It can be a whole row with several long values."""
 
 
-def check_length(length: int) -> None:
+def check_length(length: int, bytes_max: int = TEXT_BYTES_MAX) -> None:
     """Raise error 53400 if a text of this length, in bytes, is not allowed. Call it before creating the text."""
-    if length > TEXT_BYTES_MAX:
+    if length > bytes_max:
         raise errors.error(
             errors.LIMIT,
-            f"a text of {length:,} bytes is too long for an expression; the limit is {TEXT_BYTES_MAX:,}",
+            f"a text of {length:,} bytes is too long for an expression; the limit is {bytes_max:,}",
             hint="split the value over several keys",
         )
+
+
+def total_length(values: Iterable[Any]) -> int:
+    """Return the length of all texts, bytes and JSON among some values."""
+    total = 0
+    for value in values:
+        kind = type(value)
+        if kind is str or kind is bytes:
+            total += len(value)
+        elif kind is Json:
+            total += len(value.text)
+    return total
 
 
 def text_length(text: str) -> int:

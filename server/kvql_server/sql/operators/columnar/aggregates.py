@@ -16,14 +16,16 @@ from kvql_server.engines.columns.growing import Array, Growing
 from kvql_server.request.context import Work
 from kvql_server.request.memory import Memory
 from kvql_server.sql.expressions.library.accumulators import Accumulator, Truth
+from kvql_server.sql.expressions.library.lengths import total_length
 from kvql_server.sql.expressions.library.statistics import Covariance, Discrete, Spread
 from kvql_server.sql.expressions.library.sums import Sum
+from kvql_server.sql.expressions.metering import BATCH_BYTES
 from kvql_server.sql.operators.aggregation import Call
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.operators.columnar.batches import Gathering
 from kvql_server.sql.operators.columnar.totals import Grouped, Sums, too_far
 from kvql_server.sql.vectors import documents
-from kvql_server.sql.vectors.base import Constant
+from kvql_server.sql.vectors.base import Constant, Vector
 from kvql_server.sql.vectors.concatenation import patched
 from kvql_server.sql.vectors.dictionary import TRUE
 from kvql_server.sql.vectors.kernels import numbers
@@ -235,10 +237,17 @@ class Best(Totals):
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         self._values: list[Sequence[Any]] = []
+        self._counted = 0
+        """The bytes of the texts that were left when the others were last dropped."""
+        self._added = 0
+        """The bytes of the texts that have come in lists since then. Long computed values come in this way."""
         self._groups = Growing(np.intp)
 
     async def add(self, grouped: Grouped, batch: Batch) -> None:
-        vector = await documents.opened(batch[self.call.arguments[0]], self.work)
+        column = batch[self.call.arguments[0]]
+        if not isinstance(column, Vector):
+            self._added += total_length(column)
+        vector = await documents.opened(column, self.work)
         if self.call.aggregate.accumulator is Truth:
             await self.add_by_rows(grouped, batch, truth_of(await documents.plain(vector, self.work))[1])
         if (nulls := await documents.nulls(vector, self.work)) is not None:
@@ -249,10 +258,21 @@ class Best(Totals):
             vector, grouped = vector.take(best[best >= 0]), grouped.take(best[best >= 0])
         self._values.append(vector)
         self._groups.add(grouped.groups)
-        if self._groups.size > 100_000 + 8 * grouped.count:
+        has_long = self._added > BATCH_BYTES + self._counted
+        if has_long or self._groups.size > 100_000 + 8 * grouped.count:
             vector, best = await self._all(grouped.count)
             self._values = [vector.take(best[best >= 0])]
             self._groups.replace(np.flatnonzero(best >= 0))
+        if has_long:
+            await self._count_texts()
+
+    async def _count_texts(self) -> None:
+        values = list(self._values[0])
+        size = total_length(values)
+        self.memory.take(size - self._counted)
+        self._counted = size
+        self._added = 0
+        self._values = [await documents.encoded(values, self.work)]  # the old dictionary also has the dropped texts
 
     async def _best(self, vector: Sequence[Any], groups: Array, count: int) -> Array:
         descending = self.descending

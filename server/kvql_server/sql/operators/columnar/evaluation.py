@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any, cast
@@ -33,8 +34,9 @@ class Terms:
 
     def __init__(self, context: Context, nodes: Sequence[Node], items: Mapping[Node, Item], slow: Counter[str]) -> None:
         self._work, self._nodes, self._slow = context.work, nodes, slow
+        room = math.inf if context.work.held is None else context.work.held.left
         self._spent = context.spent = context.spent or Spent(
-            context.transaction.user, only_own_rows=context.hides_pairs
+            context.transaction.user, only_own_rows=context.hides_pairs, room=room
         )
         self._program, self._size = Program(items, context.builder, context.work, self._spent), len(items)
         self._terms: list[Term] | None = None
