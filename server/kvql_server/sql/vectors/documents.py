@@ -362,6 +362,11 @@ class Documents(Vector):
     def tolist(self) -> list[Any]:
         if len(self.path) == 1 or not len(self):
             return self.source.objects(self.path[0], self.rows) if len(self) else []
+        if not isinstance(self.rows, range) and 2 * len(set(self.rows.tolist())) <= len(self):
+            # a join has repeated rows; they share their values, which can be long
+            _, firsts, places = np.unique(self.rows, return_index=True, return_inverse=True)
+            values = self.take(firsts).tolist()
+            return [values[at] for at in places.tolist()]
         pieces = self.source.pieces(self.path, self.rows)
         return [None if piece is NO_PIECE else decoding.field_of(piece) for piece in pieces]
 

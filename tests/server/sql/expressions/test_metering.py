@@ -1,0 +1,72 @@
+"""Long computed values take little memory: a statement gets smaller batches, spills, or is refused."""
+
+import pytest
+from kvql_server.sql.expressions.metering import BATCH_BYTES, Meter
+from kvql_server.system.settings import Settings
+
+import kvql
+from kvql import errors
+from tests.memory import memory_below
+from tests.server.busy import BusyStore
+
+
+def many(template: str, count: int = 100, between: str = ", ") -> str:
+    return between.join(template.format(4_000 - number) for number in range(count))
+
+
+@pytest.fixture
+def store() -> BusyStore:
+    made = BusyStore(Settings(query_bytes_max=32_000_000, statement_bytes_max=32_000_000))
+    made.run("CREATE TABLE texts (id int PRIMARY KEY, s text)")
+    made.run("INSERT INTO texts SELECT g, repeat('a', 1000) FROM generate_series(1, 100) g")
+    return made
+
+
+def test_a_value_releases_those_from_its_place_on():
+    meter = Meter(10_000)
+    for place in (0, 1, 1, 0, 2):
+        meter.hold("a" * 4_000, place)
+    with pytest.raises(kvql.Error, match="at most 10,000 bytes"):
+        meter.hold(b"a" * 4_000, 3)
+    meter.hold(None, 0)
+    assert len(meter.hold("a" * 9_000, 3)) == 9_000
+
+
+def test_a_batch_ends_when_it_is_full():
+    meter = Meter()
+    half = "a" * (BATCH_BYTES // 2)
+    assert [row for row in meter.rows(range(9)) if meter.hold(half, 0)] == [0, 1, 2]
+
+
+@pytest.mark.long
+@pytest.mark.alone
+def test_operands_that_wait_are_limited(store):
+    for expression in (
+        f"ARRAY[{many('repeat(s, {})')}]",
+        f"s IN ({many('repeat(s, {})')})",
+        many("repeat(s, {})", between=" || "),
+        many("(repeat(s, {})", 50, " || ") + ")" * 50,
+    ):
+        with memory_below(120_000_000):
+            error = store.refused(f"SELECT {expression} FROM texts WHERE id = 1")
+        assert error.message == "a row has at most 67,108,864 bytes"
+
+
+@pytest.mark.long
+def test_values_that_do_not_wait_are_not_limited(store):
+    total = many("length(repeat(s, {}) || s)", 30, " + ")
+    assert store.rows(f"SELECT {total} FROM texts WHERE id = 1") == [(1000 * sum(range(3_972, 4_002)),)]
+    branches = " ".join(f"WHEN {number} THEN repeat(s, 4000)" for number in range(30))
+    assert store.rows(f"SELECT count(CASE id {branches} END) FROM texts") == [(29,)]
+
+
+@pytest.mark.long
+@pytest.mark.alone
+def test_long_values_come_in_small_batches_and_spill(store):
+    for query in (
+        "SELECT count(repeat(s, 3000)) FROM texts",
+        "SELECT count(DISTINCT repeat(s, 700) || id) FROM texts",
+        "SELECT count(m) FROM (SELECT max(repeat(s, 700)) AS m FROM texts GROUP BY id) AS groups",
+    ):
+        with memory_below(55_000_000):
+            assert store.run(query).rows == [(100,)]
