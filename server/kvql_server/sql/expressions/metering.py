@@ -53,6 +53,16 @@ def may_be_long(operand: OperandType) -> bool:
     return not _LONG_TYPES.isdisjoint(operand.stored)
 
 
+def _length(value: Any) -> int:
+    """Return the length of a value, or of a tuple with the values of a write's clause."""
+    kind = type(value)
+    if isinstance(value, tuple):
+        return sum(map(_length, value))
+    if kind is Json:
+        return len(value.text)
+    return len(value) if kind is bytes or isinstance(value, str) else 0
+
+
 class _Held(NamedTuple):
     """A long value that waits. ``total`` is its length with those of all values ``below`` it."""
 
@@ -74,10 +84,7 @@ class Meter:
 
     def hold(self, value: Any, place: int) -> Any:
         """Count a value and return it. Raise 54001 if the values that wait are too long together."""
-        if isinstance(value, str) or type(value) is bytes:
-            size = len(value)
-        else:
-            size = len(value.text) if type(value) is Json else 0
+        size = len(value) if type(value) is str else _length(value)
         top = self._top
         if top is None and size <= SHORT:
             return value

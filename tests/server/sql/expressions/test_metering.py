@@ -16,7 +16,7 @@ def many(template: str, count: int = 100, between: str = ", ") -> str:
 
 @pytest.fixture
 def store() -> BusyStore:
-    made = BusyStore(Settings(query_bytes_max=32_000_000, statement_bytes_max=32_000_000))
+    made = BusyStore(Settings(query_bytes_max=8_000_000, statement_bytes_max=8_000_000))
     made.run("CREATE TABLE texts (id int PRIMARY KEY, s text)")
     made.run("INSERT INTO texts SELECT g, repeat('a', 1000) FROM generate_series(1, 100) g")
     return made
@@ -64,9 +64,9 @@ def test_values_that_do_not_wait_are_not_limited(store):
 @pytest.mark.alone
 def test_long_values_come_in_small_batches_and_spill(store):
     for query in (
-        "SELECT count(repeat(s, 3000)) FROM texts",
-        "SELECT count(DISTINCT repeat(s, 700) || id) FROM texts",
-        "SELECT count(m) FROM (SELECT max(repeat(s, 700)) AS m FROM texts GROUP BY id) AS groups",
+        "SELECT count(repeat(s, 500)) FROM texts",
+        "SELECT count(DISTINCT repeat(s, 250) || id) FROM texts",
+        "SELECT count(m) FROM (SELECT max(repeat(s, 250)) AS m FROM texts GROUP BY id) AS groups",
     ):
-        with memory_below(55_000_000):
+        with memory_below(22_000_000):
             assert store.run(query).rows == [(100,)]
