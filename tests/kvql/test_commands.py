@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import get_args
 
 import pytest
-from kvql_server.executor.executor import STATEMENTS, function_of
+from kvql_server.executor.handlers import HANDLERS, function_of
 
 from kvql import ast, errors
 from kvql.commands import COMMANDS
@@ -36,8 +36,8 @@ def test_the_table_has_the_commands_of_the_protocol() -> None:
 
 
 def test_each_command_is_carried_out() -> None:
-    assert set(STATEMENTS) == set(COMMANDS) - {"transaction", "text"}
-    assert all(callable(function_of(command)) for command in STATEMENTS)
+    assert set(HANDLERS) == set(COMMANDS) - {"transaction", "text"}
+    assert all(callable(function_of(command)) for command in HANDLERS)
 
 
 def test_each_statement_is_named_beside_its_command() -> None:

@@ -12,7 +12,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.executor.executor import STATEMENTS as STATEMENTS_OF_SERVER
+from kvql_server.executor import on_demand
+from kvql_server.executor.handlers import HANDLERS
 
 import kvql
 from tests.servers import WAIT_S
@@ -260,7 +261,8 @@ def test_loading_all_covers_the_imports_inside_functions_and_no_large_package() 
     """If this fails, look at the exceptions in ``kvql.imports``."""
     loaded = set(run(LOADED).stdout.split())
     assert not {"numpy", "grpc", "lark", "cryptography", "duckdb", "pyarrow", "pandas", "sqlalchemy", "re2"} & loaded
-    wanted = {f"kvql_server.statements.{module}" for module, _ in STATEMENTS_OF_SERVER.values()}
+    wanted = {f"kvql_server.statements.{handler.module}" for handler in HANDLERS.values()}
+    wanted |= {f"{package}.{name}" for name, package in on_demand.PACKAGES.items()}
     for name in loaded:
         if name.startswith("kvql") and not name.startswith(("kvql_server.engines", "kvql_server.frontends.local")):
             tree = ast.parse(Path(find_spec(name).origin).read_text())

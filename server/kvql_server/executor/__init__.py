@@ -1,15 +1,32 @@
 """Carry out requests from all kinds of clients, on any storage engine.
 
-``Executor.execute`` takes a request, the user, and the lane of the request (requests of one lane run in order). It
-finds the function in ``statements`` that carries out this kind of request. If the lane has an open transaction, the
-function uses it. Otherwise it gets a new transaction, and is called again after a conflict with another commit. Before
-the caller sends the answer, it must wait until all commits that the answer shows are durable.
+Read the modules in this order:
 
-No frontend commits. A repeated statement can do without a request (``direct``, ``repeated``), and short commands can
-form a chain (``chains``), but their writes also pass through this package.
+- ``executor`` takes a request, resolves its names, chooses a *scope* for it, and counts it in the metrics.
+- ``handlers`` has one record for each command: its function in ``statements``, and the steps that it needs.
+- ``lifecycle`` is the life of every statement: begin, run, check and count, lock, commit.
+- The scope carries out the steps that differ: ``autocommit`` outside BEGIN … COMMIT, and ``in_block`` inside.
+- ``retry_policy`` decides from plain values when a statement is repeated, blocks other writers, or runs alone.
+
+A statement runs first and locks afterwards (``locking``), because only then are its rows known. Suppose that a server
+gets ``UPDATE shop SET n = n + 1 WHERE key = 'a'``, while an open transaction has changed ``n`` from 1 to 5:
+
+1. The lane has no transaction, and the command writes. So the scope is ``Autocommit``, which begins a transaction.
+2. The statement reads 1 from its snapshot, and writes 2. ``finish_write`` checks the constraints, and counts one row.
+3. ``Autocommit.lock`` asks for row ``a``, and waits until the other transaction has committed.
+4. The commit fails, because its guard on ``a`` no longer holds. For a short statement, the policy answers ``REPEAT``.
+5. The second attempt still has the lock. It reads 5, and commits 6. Then the scope releases the lock.
+
+Inside BEGIN … COMMIT, step 3 tests the guards itself. Only this statement is undone and repeated, on a newer snapshot
+(``blocks``), and the lock stays until the transaction ends (``transactions``).
+
+Three fast paths write without ``lifecycle``: prepared statements without a request (``direct``, ``repeated``), runs
+(``write_roads``) and ``chains``. The docstring of ``lifecycle.finish_write`` lists the writes that they accept.
+No frontend commits. Modules that only some statements need are loaded through ``on_demand``.
 """
 
-from kvql_server.executor.executor import Executor, Steps
+from kvql_server.executor.executor import Executor
+from kvql_server.executor.handlers import Steps
 from kvql_server.request.context import Lane, Pages, Work, step
 from kvql_server.request.errors import engine_error
 

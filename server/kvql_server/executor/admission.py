@@ -21,6 +21,7 @@ from typing import Any
 from kvql.errors import Error
 from kvql_server.engines.base import Clear, Put, PutRun, Write
 from kvql_server.engines.management import ManagedEngine, file_reading
+from kvql_server.executor import on_demand
 from kvql_server.executor.space import Space
 from kvql_server.executor.write_block import Hold
 from kvql_server.request.context import Call
@@ -56,7 +57,7 @@ class Admission:
         has no locks, and gets ``NotAdmitted`` instead of any wait or refusal.
         """
         await self._fetch(writes)
-        locks = None if has_locks or call.lane.account is None else self._sessions.locks
+        locks = None if has_locks or not call.is_served else self._sessions.locks
         if locks is not None:
             assert not isinstance(writes, WriteSet)  # only transactions are large
             if self._must_wait(call, writes):
@@ -101,12 +102,10 @@ class Admission:
 
     def _unique_terms(self, storage: str, pairs: Sequence[tuple[str, Any]]) -> Iterator[tuple[str, str, Any]]:
         """Yield the names of the locks on the unique values of some pairs."""
-        from kvql_server.request.lock_modes import term_lock
-
         for index in self._engine.indexes.named(storage).values():
             for key, value in pairs if index.unique else ():
                 if term := index.definition.term(key, value):
-                    yield term_lock(storage, index, term)
+                    yield on_demand.lock_modes.term_lock(storage, index, term)
 
     async def _check_space(self, writes: Sequence[Write] | PutRun, has_locks: bool) -> None:
         try:

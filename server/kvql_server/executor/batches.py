@@ -16,30 +16,22 @@ from typing import TYPE_CHECKING
 from kvql import errors
 from kvql.errors import Error
 from kvql.result import Result
-from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines import base, peers
 from kvql_server.request import idempotency
 from kvql_server.request.context import Call, Changed
 from kvql_server.request.errors import engine_error
 from kvql_server.request.idempotency import BatchStep, Key, Overtaken
 from kvql_server.sql.expressions.execution import placed
+from kvql_server.statements.write.batches import Batches
 
 if TYPE_CHECKING:
     from kvql_server.executor.executor import Executor
-    from kvql_server.statements.write.batches import Batches
 
 Statement = Callable[..., Awaitable[Result]]
 
 
-def are_asked(request: pb.Request, command: str) -> bool:
-    """Return whether the request is to be carried out with BATCHES."""
-    return command in ("update_rows", "delete_rows", "restore") and getattr(request, command).HasField("batch_size")
-
-
 async def carry_out(executor: Executor, call: Call, statement: Statement, command: str) -> Result:
     """Carry out ``statement`` in many commits. If the request was interrupted before, continue after the last one."""
-    from kvql_server.statements.write.batches import Batches
-
     key = Key.of(call)
     while True:
         batches, index = Batches(getattr(call.request, command).batch_size), 0

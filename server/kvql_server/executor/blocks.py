@@ -7,8 +7,8 @@ on a newer snapshot. The two levels of isolation differ in when the snapshot may
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Collection
-from typing import Any, Final, NamedTuple
+from collections.abc import Callable, Collection
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -18,32 +18,38 @@ from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE
 from kvql_server.engines.base import SYSTEM_NAMESPACE, IndexUnchanged, NoDuplicates, RangeUnchanged, Unchanged
-from kvql_server.executor import renewing
-from kvql_server.executor.locking import MANY_ROWS, Locking, Obstacles, Written, obstacles_of
+from kvql_server.executor import lifecycle, on_demand, renewing, retry_policy
+from kvql_server.executor.handlers import handler_of
+from kvql_server.executor.lifecycle import Repeat
+from kvql_server.executor.locking import MANY_ROWS, Locking, Obstacles, Written, obstacles_of, with_all_rows
+from kvql_server.executor.retry_policy import Next
 from kvql_server.request import lock_modes
-from kvql_server.request.context import Call, Lane, Statement, Work
-from kvql_server.request.errors import Restart
-from kvql_server.request.locks import ONE_SERVER, AskedRows, Locker
+from kvql_server.request.context import Call, Statement, Work
+from kvql_server.request.locks import AskedRows, Locker
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.conflicts import changed_error
 from kvql_server.transaction.guards import Parent, Reads
 from kvql_server.transaction.interfaces import SharedSnapshot
 from kvql_server.transaction.write_set import PAGE_WRITES, Mark
 
-Finish = Callable[[Transaction, Call, Result], Awaitable[None]]
-"""Checks the constraints after a statement, and counts its changes."""
-_VAIN_MAX: Final = 3
-"""The number of attempts without a wait or a new lock after which a statement leaves the decision to the commit."""
 
+class Attempts(lifecycle.Scope):
+    """The scope of a statement that writes or locks inside BEGIN … COMMIT. It can undo an attempt, and leaves the steps
+    that depend on the isolation to its block."""
 
-class _Attempts:
-    """The state of one statement, and all that is needed to undo an attempt."""
-
-    def __init__(self, transaction: Transaction, lane: Lane, locker: Locker | None) -> None:
-        self._transaction = transaction
+    def __init__(self, block: Block, call: Call, statement: Statement, *, is_checked: bool) -> None:
+        transaction = block.transaction
+        locker = block.locker
+        lane = call.lane
+        super().__init__(call, with_all_rows(statement, locker) if call.request.locks_rows else statement)
+        self.transaction = transaction
+        self.is_checked = is_checked
+        self._block = block
         self._lane = lane
         self._locker = locker
-        self._waits = 0 if locker is None else locker.waits
+        self._waits_before_statement = block.waits
+        self._waits_before_attempt = 0
+        self._locks_before_attempt = 0
         self._taken = dict(lane.taken)
         self._deferred = transaction.checks.deferred if transaction.has_checks else {}
         self._built = len(transaction.indexes.built)
@@ -51,20 +57,67 @@ class _Attempts:
         self.mark: Mark = transaction.writes.mark()
         self._is_renewed = False
         self.vain = 0
+        """The number of attempts that have ended without a wait or a new lock."""
         self.left: SharedSnapshot | None = None
         """The snapshot with which the statement began, if a serializable transaction has moved."""
 
     @property
     def has_waited(self) -> bool:
-        return self._lane.has_waited if self._locker is None else self._locker.waits != self._waits
+        return self._lane.has_waited if self._locker is None else self._locker.waits != self._waits_before_statement
+
+    @property
+    def has_just_waited(self) -> bool:
+        """Whether the running attempt has waited for a lock."""
+        return self._block.waits != self._waits_before_attempt
+
+    @property
+    def has_locked(self) -> bool:
+        """Whether the statement has waited for a lock, or asks for some. Then its client expects newer rows."""
+        return self.has_waited or self.call.request.locks_rows
 
     @property
     def has_built(self) -> bool:
         """Whether the attempt has built a unique index, which has not seen the later commits."""
-        return any(index.unique for index in self._transaction.indexes.built[self._built :])
+        return any(index.unique for index in self.transaction.indexes.built[self._built :])
 
-    async def undo(self, work: Work) -> None:
-        transaction = self._transaction
+    async def begin(self) -> Transaction:
+        self._locks_before_attempt = 0 if self._locker is None else len(self._locker.taken)
+        self._waits_before_attempt = self._block.waits
+        self.call.work.saw(self.transaction.revision)
+        return self.transaction
+
+    async def run(self) -> Result:
+        result = await self.statement(self.transaction, self.call)
+        await self._block.choose_guards(self.call, self)
+        return result
+
+    async def recover(self, error: Error) -> Result | None:
+        return await self._block.recover(error, self.call, self)
+
+    async def lock(self) -> None:
+        await self._block.lock(self.call, self)
+
+    async def commit(self, result: Result) -> None:
+        """Leave the writes to COMMIT. After a move that the client does not expect, keep the first snapshot."""
+        if self._block.first is None and not self.has_locked:
+            self._block.first = self.left
+            self.left = None
+
+    async def restart(self) -> None:
+        await self._block.catch_up(self, self.call.work)
+
+    async def undo(self) -> None:
+        locker = self._locker
+        if locker is not None:
+            locker.release_tentative(self._locks_before_attempt)
+        if locker is None or (len(locker.taken) == self._locks_before_attempt and not self.has_just_waited):
+            self.vain += 1
+        await self.undo_writes()
+
+    async def undo_writes(self) -> None:
+        """Put the transaction and the session back to their state before the statement. The locks stay."""
+        work = self.call.work
+        transaction = self.transaction
         if None in transaction.writes.keys_since(self.mark).values() and not self._is_renewed:
             self._is_renewed = True
             work.begin_again()
@@ -84,7 +137,7 @@ class _Attempts:
         await work.turn()
 
     def end(self) -> None:
-        self._transaction.writes.forget()
+        self.transaction.writes.forget()
         self._lane.asked_rows = None
         if self.left is not None:
             self.left.release()
@@ -125,54 +178,34 @@ class Block(ABC):
         """Choose the snapshot for the next statement."""
 
     @abstractmethod
-    async def write(self, call: Call, statement: Statement, finish: Finish) -> Result:
-        """Carry out a statement that writes or locks."""
+    async def write(self, call: Call, statement: Statement, *, is_checked: bool = True) -> Result:
+        """Carry out a statement that writes or locks. The steps of a COMMIT pass ``is_checked=False``."""
 
     @abstractmethod
     async def before_commit(self, call: Call) -> None:
         """Give the transaction the guards for its commit."""
 
     @abstractmethod
-    async def _attempt(self, call: Call, statement: Statement, finish: Finish, attempts: _Attempts) -> Result | None:
-        """Run a statement once, and take its locks. Return None if it must be undone and run again."""
+    async def choose_guards(self, call: Call, attempts: Attempts) -> None:
+        """Decide which reads of an attempt stay guarded. The reads for its constraints follow, and always do."""
 
     @abstractmethod
-    async def _catch_up(self, attempts: _Attempts, work: Work) -> None:
+    async def recover(self, error: Error, call: Call, attempts: Attempts) -> Result | None:
+        """See ``Scope.recover``."""
+
+    @abstractmethod
+    async def lock(self, call: Call, attempts: Attempts) -> None:
+        """Take the locks of an attempt. If it must run again, choose its snapshot and raise ``Repeat``."""
+
+    @abstractmethod
+    async def catch_up(self, attempts: Attempts, work: Work) -> None:
         """Choose the snapshot for a statement that has stopped to wait."""
 
     @property
-    def _waits(self) -> int:
+    def waits(self) -> int:
         return 0 if self.locker is None else self.locker.waits
 
-    async def _repeat(self, call: Call, statement: Statement, finish: Finish) -> Result:
-        locker = self.locker
-        attempts = _Attempts(self.transaction, call.lane, locker)
-        if call.request.locks_rows:
-            statement = with_all_rows(statement, locker)
-        try:
-            while True:
-                locks = 0 if locker is None else len(locker.taken)
-                waits = self._waits
-                call.work.saw(self.transaction.revision)
-                try:
-                    result = await self._attempt(call, statement, finish, attempts)
-                except Restart:
-                    result = None
-                    await self._catch_up(attempts, call.work)
-                if result is not None:
-                    if self.first is None and not (attempts.has_waited or call.request.locks_rows):
-                        self.first = attempts.left
-                        attempts.left = None
-                    return result
-                if locker is not None:
-                    locker.release_tentative(locks)
-                if locker is None or (len(locker.taken) == locks and locker.waits == waits):
-                    attempts.vain += 1
-                await attempts.undo(call.work)
-        finally:
-            attempts.end()
-
-    async def _lock(self, call: Call, written: Written, whole: Collection[str] = ()) -> Locking | None:
+    async def _take_locks(self, call: Call, written: Written, whole: Collection[str] = ()) -> Locking | None:
         """Take the locks of an attempt. Raise ``_Taken`` if SKIP LOCKED has chosen a row that is locked by now."""
         if self.locker is None:
             return None
@@ -244,29 +277,6 @@ class _Taken(Exception):
     """Another transaction was faster to lock a row that SKIP LOCKED has chosen."""
 
 
-def with_all_rows(statement: Statement, locker: Locker | None) -> Statement:
-    """Return a statement that records the rows of its locking clauses in ``Lane.asked_rows``."""
-    from kvql_server.statements.write.sequences import whole
-
-    undo_effects: Callable[[], None] | None = None
-
-    async def recording(transaction: Transaction, call: Call) -> Result:
-        nonlocal undo_effects
-        lane = call.lane
-        if undo_effects is not None:  # the statement runs again
-            undo_effects()
-        undo_effects = None if lane.mark_effects is None else lane.mark_effects()
-        asked = lane.asked_rows = AskedRows(locker)
-        result = await whole(await statement(transaction, call), call)
-        if lane.await_wanted is not None and await lane.await_wanted(call.work):
-            raise Restart
-        if asked.keys and not call.engine.abilities.is_only_server:
-            result.notices.append(ONE_SERVER)
-        return result
-
-    return recording
-
-
 class Serializable(Block):
     """Keeps all guards. It moves only while they hold, and only if it could not commit otherwise, or has asked for a
     lock. So a transaction that would succeed without moving has the results of its first snapshot."""
@@ -305,55 +315,47 @@ class Serializable(Block):
         guards.update(dict.fromkeys(moved))
         return transaction.snapshots.move(newer)
 
-    async def write(self, call: Call, statement: Statement, finish: Finish) -> Result:
+    async def write(self, call: Call, statement: Statement, *, is_checked: bool = True) -> Result:
         transaction = self.transaction
         self._kept = transaction.guards.exchange(Reads())
         try:
-            return await self._repeat(call, statement, finish)
+            return await lifecycle.run(Attempts(self, call, statement, is_checked=is_checked))
         finally:  # also after an error, which tells the client something about the data
             self._kept.add(transaction.guards.exchange(self._kept))
             transaction.writing.widen_guards()
             self._kept = Reads()
             self.should_move |= call.request.locks_rows
 
-    async def _attempt(self, call: Call, statement: Statement, finish: Finish, attempts: _Attempts) -> Result | None:
+    async def choose_guards(self, call: Call, attempts: Attempts) -> None:
+        if call.lane.asked_rows is not None:
+            await self._guard_asked(call.lane.asked_rows, attempts, call.work)
+
+    async def lock(self, call: Call, attempts: Attempts) -> None:
         transaction = self.transaction
-        try:
-            result = await statement(transaction, call)
-            if call.lane.asked_rows is not None:
-                await self._guard_asked(call.lane.asked_rows, attempts, call.work)
-            await finish(transaction, call, result)
-        except Error as e:
-            if await self._is_premature(e, call, attempts):
-                return None
-            if self._may_be_new(e, call, attempts) and (old := await self._as_first(call, statement, finish, attempts)):
-                return old
-            raise
         written = transaction.writes.keys_since(attempts.mark)
         ranges = transaction.guards.reads.ranges
         try:  # any other write to a table that the statement has scanned would fail this transaction
-            locking = await self._lock(call, written, [one for one in written if (one, "", None) in ranges])
+            locking = await self._take_locks(call, written, [one for one in written if (one, "", None) in ranges])
         except _Taken:
             attempts.vain = 0
-            return None
+            raise Repeat from None
         if not (transaction.writes or call.lane.asked_rows or (attempts.has_waited and self._obstacles)):
-            return result
+            return
         holds = await transaction.guards.hold(call.work.turn)
         if holds and locking is not None and attempts.has_waited:
             holds = not attempts.has_built and await transaction.guards.hold(call.work.turn, [locking.new_terms])
             self.should_move = True
         if not holds and await self._move_within(attempts, call.work):
-            return None
+            raise Repeat
         if not holds and call.lane.asked_rows is not None:
             await self._check_asked(call.lane.asked_rows, call.work)
-        return result
 
-    async def _catch_up(self, attempts: _Attempts, work: Work) -> None:
+    async def catch_up(self, attempts: Attempts, work: Work) -> None:
         await self._move_within(attempts, work)
 
-    async def _move_within(self, attempts: _Attempts, work: Work) -> bool:
+    async def _move_within(self, attempts: Attempts, work: Work) -> bool:
         """Move in the middle of a statement, whose own reads do not count."""
-        if attempts.vain >= _VAIN_MAX:
+        if not retry_policy.may_move(attempts.vain):
             return False
         own = self.transaction.guards.exchange(self._kept)
         try:
@@ -365,49 +367,46 @@ class Serializable(Block):
         attempts.left = attempts.left or left
         return left is not None
 
-    async def _is_premature(self, error: Error, call: Call, attempts: _Attempts) -> bool:
-        """Return whether a statement that has failed should run again, and choose its snapshot."""
-        has_locked = attempts.has_waited or call.request.locks_rows
-        if attempts.left is None:  # the parent may be newer than the snapshot. Without a lock, programs expect 23503
-            if not has_locked or error.sqlstate != errors.FOREIGN_KEY_VIOLATION:
-                return False
-            return not await self.transaction.guards.hold(call.work.turn) and await self._move_within(
-                attempts, call.work
-            )
-        if has_locked or error.sqlstate in (errors.CANCELLED, errors.LIMIT):
-            return False
-        # Only the move has caused this error. Programs expect 40001 from COMMIT instead, so go back.
-        self.transaction.snapshots.move(attempts.left).release()
-        attempts.left = None
-        attempts.vain = _VAIN_MAX
-        return True
+    async def recover(self, error: Error, call: Call, attempts: Attempts) -> Result | None:
+        code = error.sqlstate
+        has_moved = attempts.left is not None
+        step = retry_policy.after_serializable_error(code, has_locked=attempts.has_locked, has_moved=has_moved)
+        if step is Next.MOVE:
+            is_outdated = not await self.transaction.guards.hold(call.work.turn)
+            if is_outdated and await self._move_within(attempts, call.work):
+                raise Repeat
+        elif step is Next.MOVE_BACK:
+            assert attempts.left is not None
+            self.transaction.snapshots.move(attempts.left).release()
+            attempts.left = None
+            attempts.vain = retry_policy.VAIN_MAX  # so that it does not move again
+            raise Repeat
+        if retry_policy.tries_first_snapshot(code, has_locked=attempts.has_locked) and self._fits_first():
+            return await self._as_first(call, attempts)
+        return None
 
-    def _may_be_new(self, error: Error, call: Call, attempts: _Attempts) -> bool:
-        """Return whether the move of an earlier statement may have caused a wrong value or a broken constraint."""
-        if (
-            self.first is None
-            or error.sqlstate[:2] not in ("22", "23")
-            or attempts.has_waited
-            or call.request.locks_rows
-        ):
+    def _fits_first(self) -> bool:
+        """Return whether the transaction has left its first snapshot, and uses only definitions that exist there."""
+        if self.first is None:
             return False
         reads = self._kept.keys | self.transaction.guards.reads.keys
         records = [
             at for (storage, key), at in reads.items() if storage == SYSTEM_NAMESPACE and key.startswith(NAMESPACE)
         ]
-        return max(records, default=0) <= self.first.snapshot.revision  # otherwise the writes do not fit that snapshot
+        return max(records, default=0) <= self.first.snapshot.revision
 
-    async def _as_first(self, call: Call, statement: Statement, finish: Finish, attempts: _Attempts) -> Result | None:
+    async def _as_first(self, call: Call, attempts: Attempts) -> Result | None:
         """Run a failed statement on the first snapshot. If it succeeds there, programs expect 40001 from COMMIT."""
         assert self.first is not None
         transaction = self.transaction
         reads = transaction.guards.reads
-        await attempts.undo(call.work)
+        await attempts.undo_writes()
         self.first.hold()
         newer = transaction.snapshots.move(self.first)
         try:
-            result = await statement(transaction, call)
-            await finish(transaction, call, result)
+            result = await attempts.statement(transaction, call)
+            if attempts.is_checked:
+                await lifecycle.finish_write(transaction, call, result, checks_unique=True)
         except Error:
             return None
         finally:
@@ -416,7 +415,7 @@ class Serializable(Block):
         self._is_doomed = self.must_fail = True
         return result
 
-    async def _guard_asked(self, asked: AskedRows, attempts: _Attempts, work: Work) -> None:
+    async def _guard_asked(self, asked: AskedRows, attempts: Attempts, work: Work) -> None:
         """SKIP LOCKED asks for any free rows, so the others in its table may change."""
         skipping = {storage for storage, _, wait in asked.keys if wait == pb.RowLock.SKIP_LOCKED}
         self._forget(lambda storage: storage not in skipping)
@@ -478,14 +477,14 @@ class ReadCommitted(Block):
             raise
         transaction.snapshots.move(newer).release()
 
-    async def write(self, call: Call, statement: Statement, finish: Finish) -> Result:
+    async def write(self, call: Call, statement: Statement, *, is_checked: bool = True) -> Result:
         transaction = self.transaction
         transaction.guards.exchange(Reads())
         written = {*transaction.writes.writes, *transaction.writes.cleared}
         locks = 0 if self.locker is None else len(self.locker.taken)
-        waits = self._waits
-        result = await self._repeat(call, statement, finish)
-        if self._waits != waits:
+        waits = self.waits
+        result = await lifecycle.run(Attempts(self, call, statement, is_checked=is_checked))
+        if self.waits != waits:
             await self._release_vanished(locks, call.work)
         reads = transaction.guards.exchange(Reads())
         for (storage, key), revision in reads.keys.items():
@@ -525,40 +524,42 @@ class ReadCommitted(Block):
             self._records[key] = new
             self._kept.keys[SYSTEM_NAMESPACE, key] = new.revision
 
-    async def _attempt(self, call: Call, statement: Statement, finish: Finish, attempts: _Attempts) -> Result | None:
-        transaction = self.transaction
-        work = call.work
-        waits = self._waits
-        try:
-            result = await statement(transaction, call)
-            if not self._relies_on_rows(call, attempts):
-                self._forget(SYSTEM_NAMESPACE.__eq__)
-            await finish(transaction, call, result)
-        except Error as e:
-            if not e.sqlstate.startswith("23") or self.locker is None:
-                raise
-            # the cause may be a row that another transaction is about to change
-            call.lane.asked_rows = None
-            written = transaction.writes.keys_since(attempts.mark)
-            locking = await self._lock(call, written)
-            if self._waits == waits:
-                raise
+    async def choose_guards(self, call: Call, attempts: Attempts) -> None:
+        if not self._relies_on_rows(call, attempts):
             self._forget(SYSTEM_NAMESPACE.__eq__)
-            await self._guard(written, None, work)
-            await self._confirm(locking, work)
-            return await self._again(work)
-        written = transaction.writes.keys_since(attempts.mark)
+
+    async def recover(self, error: Error, call: Call, attempts: Attempts) -> Result | None:
+        if self.locker is None or not retry_policy.waits_after_error(error.sqlstate):
+            return None
+        call.lane.asked_rows = None
+        written = self.transaction.writes.keys_since(attempts.mark)
+        locking = await self._take_locks(call, written)
+        if not attempts.has_just_waited:
+            return None
+        self._forget(SYSTEM_NAMESPACE.__eq__)
+        await self._guard(written, None, call.work)
+        await self._confirm(locking, call.work)
+        await self.refresh(call.work)
+        raise Repeat
+
+    async def lock(self, call: Call, attempts: Attempts) -> None:
+        work = call.work
+        written = self.transaction.writes.keys_since(attempts.mark)
         try:
-            locking = await self._lock(call, written)
+            locking = await self._take_locks(call, written)
         except _Taken:
-            return await self._again(work)
+            await self.refresh(work)
+            raise Repeat from None
         await self._guard(written, call.lane.asked_rows, work)
-        holds = await self._confirm(locking, work)
-        if self._waits != waits and not _only_inserts(call.request):
-            return await self._again(work)
-        if holds or (attempts.vain >= _VAIN_MAX and call.lane.asked_rows is None):
-            return result
-        return await self._again(work)
+        guards_hold = await self._confirm(locking, work)
+        if retry_policy.repeats_read_committed(
+            attempts.vain,
+            guards_hold=guards_hold,
+            waited_after_reads=attempts.has_just_waited and not _only_inserts(call.request),
+            asks_for_rows=call.lane.asked_rows is not None,
+        ):
+            await self.refresh(work)
+            raise Repeat
 
     async def _confirm(self, locking: Locking | None, work: Work) -> bool:
         """Return whether the rows and unique values of an attempt are unchanged. If so, keep all its locks.
@@ -571,20 +572,16 @@ class ReadCommitted(Block):
             self.locker.tentative.clear()
         return holds
 
-    async def _again(self, work: Work) -> Result | None:
-        await self.refresh(work)
-        return None
-
-    async def _catch_up(self, attempts: _Attempts, work: Work) -> None:
+    async def catch_up(self, attempts: Attempts, work: Work) -> None:
         await self.refresh(work)
 
-    def _relies_on_rows(self, call: Call, attempts: _Attempts) -> bool:
+    def _relies_on_rows(self, call: Call, attempts: Attempts) -> bool:
         """Return whether a statement checks rows itself, so that all its reads must stay guarded."""
-        command = call.request.WhichOneof("command")
-        if command in ("set_constraints", "transaction", "restore_revision"):
+        handler = handler_of(call.request)
+        if handler.checks_rows or call.request.HasField("transaction"):  # COMMIT checks deferred constraints
             return True
         catalog = self.transaction.writes.of(SYSTEM_NAMESPACE)
-        if not catalog or command in ("create_namespace", "create_view", "refresh_view"):
+        if not catalog or handler.copies_rows:
             return False
         keys = self.transaction.writes.keys_since(attempts.mark).get(SYSTEM_NAMESPACE, ())
         return any(key.startswith(NAMESPACE) for key in (catalog if keys is None else keys))
@@ -610,7 +607,7 @@ class ReadCommitted(Block):
         transaction = self.transaction
         if transaction.has_checks and (transaction.checks.deferred or transaction.checks.unvalidated):
             await self.refresh(call.work)
-            await self.write(call, _check_deferred, _nothing)
+            await self.write(call, _check_deferred, is_checked=False)
         if self.locker is not None and self.locker.is_overtaken:
             await self.locker.give_way(call.work)
         transaction.guards.exchange(self._kept)
@@ -642,11 +639,5 @@ def _only_inserts(request: pb.Request) -> bool:
 
 
 async def _check_deferred(transaction: Transaction, call: Call) -> Result:
-    from kvql_server.statements.constraints.checking import check_deferred
-
-    await check_deferred(transaction, call.work.turn)
+    await on_demand.checking.check_deferred(transaction, call.work.turn)
     return Result()
-
-
-async def _nothing(transaction: Transaction, call: Call, result: Result) -> None:
-    """Do nothing, because a check writes no rows."""

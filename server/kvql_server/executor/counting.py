@@ -2,17 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from kvql.changes import Changes
+from kvql_server.executor.handlers import HANDLERS, NO_NEEDS
 from kvql_server.request.context import Call
 from kvql_server.transaction import Transaction
-
-_OF_ROWS: Final = frozenset(
-    {"insert", "update_rows", "delete_rows", "merge", "purge_rows", "restore", "truncate", "writing_select"}
-    | {"delete", "alter_namespace", "restore_namespace", "refresh_view"}
-)
-"""The commands whose messages differ for tables and for namespaces of documents."""
 
 
 async def changes_of(transaction: Transaction, call: Call) -> Changes:
@@ -30,7 +23,7 @@ async def changes_of(transaction: Transaction, call: Call) -> Changes:
 async def are_tables(transaction: Transaction, call: Call, changes: Changes) -> bool:
     """Return whether a write in SQL form has concerned only tables. Call this after the statement."""
     kind = call.request.WhichOneof("command")
-    if kind not in _OF_ROWS:
+    if kind is None or not HANDLERS.get(kind, NO_NEEDS).reports_tables:
         return False
     names = [one.table for one in changes]
     if not names:

@@ -18,6 +18,7 @@ from kvql.values.intervals import with_plain_intervals
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.engines import base, management
 from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.executor import on_demand
 from kvql_server.executor.executor import Executor
 from kvql_server.request.context import Lane, Work
 from kvql_server.request.errors import engine_error
@@ -54,15 +55,13 @@ class Newest:
             return None
         io = self._io
         if io is None or not self._renew(io.direct, now_s):
-            from kvql_server.transaction.direct import Reader
-
             engine = self._executor.engine
             with closing(engine.snapshot()) as snapshot:
                 direct = None if engine.failed else snapshot.direct(shield)
             if direct is None:
                 self._io = None
                 return None
-            io = self._io = (self._kind or Reader)(direct, LOCAL.name, self._executor.clock.now)
+            io = self._io = (self._kind or on_demand.direct.Reader)(direct, LOCAL.name, self._executor.clock.now)
             self._checked_at = -1
         if io.direct.revision != self._checked_at:
             self._check_catalog(io)
@@ -145,9 +144,7 @@ class InProcess(Newest):
         self._has_tried = False
         statement: Statement | None = template.prepared.get(namespace)
         if statement is None:
-            from kvql_server.statements.prepared.kept import Statement
-
-            statement = template.prepared[namespace] = Statement()
+            statement = template.prepared[namespace] = on_demand.kept.Statement()
         if not statement.variants:
             if not has_tried:
                 statement.missed()
@@ -191,10 +188,10 @@ class InProcess(Newest):
         """Return the reader of the statement before, unless the transaction is new or has moved."""
         io = self._inner
         if io is None or transaction is not self._transaction or io.direct.revision != transaction.revision:
-            from kvql_server.transaction.direct import reader_of
-
             self._transaction = None
-            io = self._inner = reader_of(transaction, self._executor.clock.now, shield or NO_SHIELD, weighs=False)
+            io = self._inner = on_demand.direct.reader_of(
+                transaction, self._executor.clock.now, shield or NO_SHIELD, weighs=False
+            )
             self._transaction = transaction
         return io
 
@@ -275,9 +272,7 @@ class InProcess(Newest):
                 return False
         if not table:
             return io.apply(result, shield, "", is_table=statement.last.is_table)
-        from kvql_server.statements.constraints.checking import check
-
-        checked = partial(check, transaction, template.command, base.at_once)
+        checked = partial(on_demand.checking.check, transaction, template.command, base.at_once)
         with shield:
             writes = transaction.statement_writes = StatementWrites()
             try:

@@ -17,7 +17,8 @@ from kvql_server.catalog.auth import LOCAL, Principal
 from kvql_server.catalog.records import NAMESPACE, Namespace, encode
 from kvql_server.engines import base
 from kvql_server.engines.foreign import ForeignStore
-from kvql_server.executor.executor import Executor, Steps
+from kvql_server.executor.executor import Executor
+from kvql_server.executor.handlers import Steps
 from kvql_server.request.context import Lane, Work
 
 _REQUEST: Final = {

@@ -2,6 +2,9 @@
 their parents and tables, and on its sequences and definitions.
 
 Only then is it known on what the statement relies. The caller must check afterwards whether these rows have changed.
+
+The step ``lock`` of ``lifecycle`` gets here, and only on a server. LOCK TABLE, BEGIN IMMEDIATE and advisory locks name
+their locks, so they ask ``request.locks`` themselves.
 """
 
 from __future__ import annotations
@@ -10,26 +13,24 @@ import math
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Final
 
+from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE, SEQUENCES, Namespace, decode, decode_entry
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Guard, IndexUnchanged, Put
 from kvql_server.engines.index_entries import Index, entries_of, is_null
-from kvql_server.executor import definition_locks
+from kvql_server.executor import definition_locks, on_demand, retry_policy
+from kvql_server.executor.handlers import handler_of
+from kvql_server.executor.lifecycle import Repeat
 from kvql_server.request import lock_modes as modes
-from kvql_server.request.context import Call
+from kvql_server.request.context import Call, Statement
+from kvql_server.request.errors import Restart
 from kvql_server.request.lock_modes import ROW, SEQUENCE, TABLE, Name, term_lock
-from kvql_server.request.locks import AskedRows, Locker
+from kvql_server.request.locks import ONE_SERVER, AskedRows, Locker
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.write_set import PAGE_WRITES
 
 MANY_ROWS: Final = 5_000
 """The number of locks above which a transaction locks a table instead of its rows, if nobody else writes to it."""
-_RESTARTS_FREE: Final = 2
-_OF_ROWS: Final = frozenset({"insert", "update_rows", "delete_rows", "purge_rows", "merge"})
-_COUNTING: Final = _OF_ROWS | {"writing_select"}
-"""The commands that take numbers from sequences."""
-_NOT_DEFINING: Final = frozenset({"grant", "comment_on", "drop_user", "drop_role"})
-"""The commands that change the record of a table without waiting for its writers. Nobody may delay a REVOKE."""
 
 Written = Mapping[str, Collection[str] | None]
 """The keys that a statement has written, by storage. None stands for too many to list."""
@@ -124,9 +125,9 @@ class Locking:
     async def written(self, written: Written, whole: Collection[str] = ()) -> None:
         """Lock what the statement has written or relied on. In the storages ``whole``, keep all other writers out."""
         transaction = self._transaction
-        command = self._call.request.WhichOneof("command")
+        handler = handler_of(self._call.request)
         defined: list[str] = []
-        if SYSTEM_NAMESPACE in written and command not in _NOT_DEFINING:
+        if SYSTEM_NAMESPACE in written and not handler.passes_writers:
             defined = sorted(written[SYSTEM_NAMESPACE] or transaction.writes.of(SYSTEM_NAMESPACE))
         for key in defined:
             if key.startswith(NAMESPACE):
@@ -143,7 +144,7 @@ class Locking:
                 await self._table(storage, keys, storage in whole)
         for storage in self._with_deletions:
             await self._children(storage)
-        if command in _COUNTING:
+        if handler.locks_target or handler.has_effects:  # it may have taken numbers
             await self._sequences(transaction.guards.catalog_keys, modes.ROW_EXCLUSIVE)
         else:
             await self._sequences(defined, modes.SHARE_ROW_EXCLUSIVE)
@@ -155,14 +156,14 @@ class Locking:
     def _may_delete(self) -> bool:
         request = self._call.request
         writes = (request, *[query.write for query in request.queries])
-        return any(write.WhichOneof("command") in ("delete_rows", "purge_rows", "merge") for write in writes)
+        return any(handler_of(write).may_delete for write in writes)
 
     def _targets(self) -> Iterator[str]:
         """Yield the storages that the statement names for writing. Even without rows, it waits for LOCK TABLE."""
         request = self._call.request
         for write in (request, *[query.write for query in request.queries]):
             command = write.WhichOneof("command")
-            if command is not None and command in _OF_ROWS:
+            if command is not None and handler_of(write).locks_target:
                 yield self._transaction.storage(self._call.namespace(getattr(write, command).namespace))
 
     async def _definition(self, key: str) -> None:
@@ -273,8 +274,10 @@ class Locking:
                 await self._take(term, modes.WRITE_KEY)
 
 
-async def lock_alone(transaction: Transaction, call: Call, before_wait: Callable[[], None], has_failed: bool) -> bool:
-    """Take the locks of a statement outside BEGIN … COMMIT. Return False if it must run again before it ends.
+async def lock_alone(
+    transaction: Transaction, call: Call, before_wait: Callable[[], None], *, has_failed: bool
+) -> None:
+    """Take the locks of a statement outside BEGIN … COMMIT. Raise ``Repeat`` if it must run again.
 
     In a deadlock, this raises ``Restart``. After a few of them it locks whole tables, so that it gets through."""
     locker = call.sessions.locks.locker(call.lane)
@@ -287,11 +290,33 @@ async def lock_alone(transaction: Transaction, call: Call, before_wait: Callable
     try:
         asked = None if has_failed else call.lane.asked_rows
         if asked is not None and not await locking.asked(asked):
-            return False
+            raise Repeat
         written = transaction.writes.keys_since(None)
-        await locking.written(written, written if call.restarts > _RESTARTS_FREE else ())
+        await locking.written(written, written if retry_policy.locks_tables(call.restarts) else ())
     finally:
         locker.can_restart = False
         locker.before_wait = None
-    checks_guards = bool(transaction.writes) and not has_failed
-    return checks_guards or locker.waits == waits
+    will_commit = bool(transaction.writes) and not has_failed
+    if retry_policy.repeats_after_locks(has_waited=locker.waits != waits, will_commit=will_commit):
+        raise Repeat
+
+
+def with_all_rows(statement: Statement, locker: Locker | None) -> Statement:
+    """Return a statement that records the rows of its locking clauses in ``Lane.asked_rows``."""
+    undo_effects: Callable[[], None] | None = None
+
+    async def recording(transaction: Transaction, call: Call) -> Result:
+        nonlocal undo_effects
+        lane = call.lane
+        if undo_effects is not None:  # the statement runs again
+            undo_effects()
+        undo_effects = None if lane.mark_effects is None else lane.mark_effects()
+        asked = lane.asked_rows = AskedRows(locker)
+        result = await on_demand.sequences.whole(await statement(transaction, call), call)
+        if lane.await_wanted is not None and await lane.await_wanted(call.work):
+            raise Restart
+        if asked.keys and not call.engine.abilities.is_only_server:
+            result.notices.append(ONE_SERVER)
+        return result
+
+    return recording

@@ -15,6 +15,7 @@ from kvql.errors import Error
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NAMESPACE_LENGTH_MAX
+from kvql_server.executor import on_demand
 from kvql_server.request.context import Call, Pages
 from kvql_server.sql.costing import count_steps
 from kvql_server.system.figures import BOUNDS_S, Figures
@@ -39,9 +40,7 @@ class Meter:
 
     def add_up(self) -> None:
         """Keep totals for each shape from now on. A program keeps none, because its statements take microseconds."""
-        from kvql_server.system.statement_totals import Totals
-
-        self._figures.totals = Totals()
+        self._figures.totals = on_demand.statement_totals.Totals()
 
     def log_above(self, slow_s: float) -> None:
         self._slow_s = slow_s or math.inf
@@ -102,9 +101,7 @@ class Meter:
             return
         total = totals.by_key.get((user, key))
         if total is None:
-            from kvql_server.sql.history.texts import shapes
-
-            total = totals.find(user, shapes.of_request(request, kind, in_use), key)
+            total = totals.find(user, on_demand.shapes.of_request(request, kind, in_use), key)
         total.add(took_s, calls)
 
     def ended(self, kind: str, begun_s: float, call: Call, error: Error | None) -> None:
@@ -132,8 +129,6 @@ def _log(kind: str, took_s: float, call: Call, outcome: str) -> None:
 
 def _shape(message: Any, left: list[int]) -> str:
     """Describe a part of a request by its names and operators. ``left`` counts down the parts that are described."""
-    from kvql_server.sql.expressions.text import text
-
     left[0] -= 1
     if left[0] < 0 or (isinstance(message, pb.Expression) and count_steps(message) > _STEPS_MAX):
         return "…"
@@ -141,7 +136,7 @@ def _shape(message: Any, left: list[int]) -> str:
         return "?"
     if isinstance(message, pb.Expression):
         with suppress(Error):
-            return text(message, with_values=False)
+            return on_demand.text.text(message, with_values=False)
         return "…"
     parts = []
     for field, value in message.ListFields():

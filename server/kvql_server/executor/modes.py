@@ -15,14 +15,16 @@ from kvql.result import Notice, Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.auth import READ, WRITE
-from kvql_server.executor.counting import are_tables, changes_of
+from kvql_server.executor import lifecycle, on_demand
+from kvql_server.executor.counting import are_tables
+from kvql_server.executor.handlers import HANDLERS, NO_NEEDS
 from kvql_server.request.context import Call, Pages, Statement
 from kvql_server.sql.describing.writes import WRITES, command_of
 from kvql_server.sql.expressions import access_path
 from kvql_server.sql.expressions.access_path import FULL
 from kvql_server.sql.reading.explain import Stage, described, explained, with_totals
 from kvql_server.sql.reading.sorted_rows import in_order
-from kvql_server.statements import constraints, lists
+from kvql_server.statements import lists
 from kvql_server.statements.write import runs
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.statement_writes import StatementWrites
@@ -31,7 +33,6 @@ CHANGES: Final = (
     ResultColumn("change", Type.TEXT), ResultColumn("key", Type.TEXT), ResultColumn("old_value"),
     ResultColumn("new_value"),
 )  # fmt: skip
-_ALTERING: Final = ("alter", "alter_namespace")
 _MODES: Final = {pb.WRITE_MODE_PUT: "put", pb.WRITE_MODE_UPDATE: "update", pb.WRITE_MODE_UPSERT: "upsert"}
 
 
@@ -41,7 +42,7 @@ def check(mode: int, command: str) -> None:
         raise errors.error(errors.INVALID, f"unknown mode {mode}")
     known = COMMANDS[command]
     if mode == pb.MODE_DRY_RUN:
-        if not (known.explain and known.writes) and command not in _ALTERING:
+        if not (known.explain and known.writes) and not HANDLERS.get(command, NO_NEEDS).has_dry_run:
             raise errors.error(errors.NOT_SUPPORTED, "DRY RUN is for statements that write data")
     elif not known.explain:
         raise errors.error(errors.NOT_SUPPORTED, "EXPLAIN is for statements that read or write data")
@@ -50,7 +51,7 @@ def check(mode: int, command: str) -> None:
 def applied(statement: Statement, mode: int, command: str) -> Statement:
     """Return a function that carries out the statement with EXPLAIN or DRY RUN, instead of running it normally."""
     check(mode, command)
-    if command == "restore_revision":  # its difference has several namespaces, definitions and conflicts
+    if HANDLERS[command].handles_modes:  # its difference has several namespaces, definitions and conflicts
         return statement
     return partial(dry_run, statement) if mode == pb.MODE_DRY_RUN else partial(explain, statement, command=command)
 
@@ -116,12 +117,12 @@ async def dry_run(statement: Statement, transaction: Transaction, call: Call) ->
     # DRY RUN may write in a read-only transaction, because its writes are undone below
     read_only, transaction.read_only = transaction.read_only, False
     rows: list[tuple[Any, ...]] = []
+    totals = Result()
     try:
         with transaction.writes.without_spills():
             result = await statement(transaction, call)
-            if transaction.has_checks:
-                await constraints.finish(transaction, call)
-        tables = await changes_of(transaction, call)
+            await lifecycle.finish_write(transaction, call, totals, checks_unique=False)
+        tables = totals.changes
         namespace = await _behind_view(transaction, call, namespace)
         changes = await transaction.reading.changes(namespace, mark, call.work.turn)
         async for some in in_order(changes, False, call.work):
@@ -156,9 +157,7 @@ async def _behind_view(transaction: Transaction, call: Call, namespace: str) -> 
     record = await call.access.catalog.namespace(transaction, namespace)
     if record is None or record.view is None or call.request.HasField("alter"):
         return namespace
-    from kvql_server.statements.write import through_views
-
-    return (await through_views.table_behind(transaction, call, namespace))[0]
+    return (await on_demand.through_views.table_behind(transaction, call, namespace))[0]
 
 
 def _namespace_of(call: Call) -> str:

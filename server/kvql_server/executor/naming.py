@@ -55,7 +55,7 @@ async def end_block(call: Call) -> None:
     call.principal = lane.path.admitted(call.principal)
     try:
         if lane.path.acts_on_commit:
-            await lane.block.write(call, temporary.act_on_commit, _charge)
+            await lane.open_block.write(call, before_commit, is_checked=False)
         else:
             await _charge(lane.transaction, call)
     except Error:
@@ -63,14 +63,15 @@ async def end_block(call: Call) -> None:
         raise
 
 
-async def before_commit(transaction: Transaction, call: Call) -> None:
+async def before_commit(transaction: Transaction, call: Call) -> Result:
     """Carry out ON COMMIT in a session with temporary tables, and charge their growth to the user."""
     if call.lane.path.acts_on_commit:
         await temporary.act_on_commit(transaction, call)
     await _charge(transaction, call)
+    return Result()
 
 
-async def _charge(transaction: Transaction, call: Call, _: Result | None = None) -> None:
+async def _charge(transaction: Transaction, call: Call) -> None:
     growth = Growth()
     for name in await schemas.names_in(transaction, call.principal.temporary, NAMESPACE):
         async for writes in call.work.pieces(list(transaction.writes.of(transaction.storage(name)).values())):

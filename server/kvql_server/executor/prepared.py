@@ -13,6 +13,7 @@ from kvql.errors import Error
 from kvql.result import Notice, Result
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.errors import Unusual
+from kvql_server.executor import on_demand
 from kvql_server.request import context
 from kvql_server.request.context import Call
 from kvql_server.statements.prepared.kept import (
@@ -126,13 +127,14 @@ async def _by_new_plan(
         kept.trim(user)
     if not is_due:
         return None
-    from kvql_server.statements.prepared.plans import KeptPlan
 
-    def add(plan: KeptPlan) -> None:
+    def add(plan: on_demand.plans.KeptPlan) -> None:
         plans.add(plan)
         kept.trim(user)
 
-    plan = await KeptPlan.of(transaction, call, essence(call.request, call.lane.namespace), values, plans.changing)
+    plan = await on_demand.plans.KeptPlan.of(
+        transaction, call, essence(call.request, call.lane.namespace), values, plans.changing
+    )
     if plan is None:
         return None
     if plan.is_large(is_shared=not call.principal.local):
@@ -220,11 +222,8 @@ async def _fetch_wanted(transaction: Transaction, io: Reader) -> bool:
 async def _has_rights(transaction: Transaction, call: Call, prepared: Prepared) -> bool:
     """Return whether the user of an open transaction still has the rights that its snapshot shows, and
     whether the session accepts that rights hide rows."""
-    if prepared.hides_rows:
-        from kvql_server.sql.session_settings import needs_all_rows
-
-        if needs_all_rows(call):
-            return False
+    if prepared.hides_rows and on_demand.session_settings.needs_all_rows(call):
+        return False
     if call.principal.local or not transaction.is_block:
         return True
     is_newest = transaction.abilities.is_only_server and transaction.snapshot.changed(SYSTEM_NAMESPACE)

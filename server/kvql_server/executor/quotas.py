@@ -17,6 +17,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Catalog, Quota
 from kvql_server.engines.base import Write
 from kvql_server.engines.management import ManagedEngine
+from kvql_server.executor import on_demand
 
 if TYPE_CHECKING:
     from kvql_server.executor.growth import Growth
@@ -72,11 +73,9 @@ class Quotas:
 
     def admits(self, storage: str, pairs: int, size: int) -> bool:
         """Return whether a namespace has space for this number of new pairs and bytes."""
-        from kvql_server.executor.growth import Growth
-
         if storage not in self._catalog.quotas:
             return True
-        growth = Growth()
+        growth = on_demand.growth.Growth()
         growth.pairs[storage], growth.bytes[storage] = pairs, size
         try:
             self.check(growth)

@@ -16,7 +16,8 @@ from kvql_server.engines.base import Entry
 from kvql_server.engines.errors import Unusual
 from kvql_server.executor import prepared
 from kvql_server.executor.direct import Newest, commit
-from kvql_server.executor.executor import Executor, Steps
+from kvql_server.executor.executor import Executor
+from kvql_server.executor.handlers import Steps
 from kvql_server.request.context import Call, Lane
 from kvql_server.sql import resolving
 from kvql_server.statements.prepared.kept import SLOW_S, Statement, shape_of

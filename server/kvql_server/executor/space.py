@@ -22,6 +22,7 @@ from kvql_server.engines import management
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Pause, Put, PutRun, Write
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.sizes import pair_bytes, run_bytes
+from kvql_server.executor import on_demand
 from kvql_server.executor.quotas import Quotas
 from kvql_server.system.logs import logger
 
@@ -68,11 +69,9 @@ class Space:
     async def admit(self, writes: Sequence[Write]) -> None:
         """Raise error 53400 if the store or a namespace has no space for these writes. Call this right before the
         commit."""
-        from kvql_server.executor.growth import Growth
-
         is_near, concerns = self._is_near(_size(writes) if self._max_bytes else 0), self._quotas.concern(writes)
         if is_near or concerns:
-            growth = Growth()
+            growth = on_demand.growth.Growth()
             await growth.add(self._engine, writes)
             if is_near:
                 self._check(growth)
@@ -83,8 +82,6 @@ class Space:
     async def admitted(self, pages: Callable[[], Iterable[Sequence[Write]]], pause: Pause) -> AsyncIterator[None]:
         """Raise error 53400 if there is no space for the writes of a large commit. Make the commit inside the ``with``
         block. Count the writes in small portions, and call ``pause`` in between, so that other requests can run."""
-        from kvql_server.executor.growth import Growth
-
         size, concerns = 0, False
         for page in pages():
             size += _size(page) if self._max_bytes else 0
@@ -93,7 +90,7 @@ class Space:
         if not self._is_near(size) and not concerns:
             yield
             return
-        growth = Growth()
+        growth = on_demand.growth.Growth()
         for page in pages():
             await growth.add(self._engine, page)
             await pause()
@@ -105,13 +102,11 @@ class Space:
     async def admit_run(self, run: PutRun) -> None:
         """Raise error 53400 unless there is space for a run, whichever of its statements succeed. This reads no pair
         if they would all fit as new ones."""
-        from kvql_server.executor.growth import Growth
-
         size = run_bytes(run.keys, run.values)
         is_near = self._is_near(size)
         if not is_near and self._quotas.admits(run.namespace, len(run.keys), size):
             return
-        growth = Growth()
+        growth = on_demand.growth.Growth()
         await growth.add_most(self._engine, run)
         if is_near:
             self._check(growth)
@@ -219,10 +214,8 @@ class Space:
         return await self._remove_early(storage, "max_bytes is reached")
 
     async def _remove_early(self, storage: str, why: str) -> bool:
-        from kvql_server.statements.admin import dropped
-
         key = self._catalog.dropped_storages[storage]
         name = key.removeprefix(DROPPED).partition("/")[0]
         logger("kvql.server").warning("%s: removing dropped namespace %s of %s early", why, name, self._owner(storage))
         heappush(self._catalog.ends, (0, key))
-        return await dropped.remove_due(self._engine, self._catalog)
+        return await on_demand.dropped.remove_due(self._engine, self._catalog)

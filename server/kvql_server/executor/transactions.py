@@ -11,7 +11,9 @@ from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE, Namespace, decode
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Conflict, Guard, Put, Unchanged
-from kvql_server.executor.blocks import Block, ReadCommitted, Serializable
+from kvql_server.executor import on_demand
+from kvql_server.executor.blocks import ReadCommitted, Serializable
+from kvql_server.executor.write_block import Hold
 from kvql_server.model import rules
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
@@ -32,9 +34,26 @@ _SAVEPOINTS: Final[dict[int, str]] = {
 }  # fmt: skip
 
 
-async def act(call: Call) -> Result:
-    """Carry out BEGIN, COMMIT, ROLLBACK or a savepoint statement. Each lane (sequence of requests) has at most one open
-    transaction."""
+async def carry_out(call: Call, hold: Hold) -> Result:
+    """Carry out BEGIN, COMMIT, ROLLBACK or a savepoint statement. A transaction that is still open after an error
+    accepts only ROLLBACK."""
+    lane = call.lane
+    try:
+        if call.request.mode:
+            on_demand.modes.check(call.request.mode, "transaction")
+        if call.request.transaction.action == pb.TransactionCommand.COMMIT:
+            if hold.call is not None and lane.transaction is not None:
+                await hold.passed(call, lane.transaction)
+            if lane.path.temporary:
+                await on_demand.naming.end_block(call)
+        return await _act(call)
+    except errors.Error:
+        if lane.transaction is not None:
+            lane.transaction.failed = True
+        raise
+
+
+async def _act(call: Call) -> Result:
     command = call.request.transaction
     if call.request.idempotency_key and command.action != pb.TransactionCommand.COMMIT:
         rules.check_idempotency_key(call.request.idempotency_key)
@@ -64,13 +83,11 @@ async def _begin(call: Call, command: pb.TransactionCommand) -> Result:
             "there is already a transaction in progress",
             hint="end it with COMMIT or ROLLBACK",
         )
-    locker = None if call.lane.account is None else call.sessions.locks.locker(call.lane)
+    locker = call.sessions.locks.locker(call.lane) if call.is_served else None
     notices: list[Notice] = []
     try:
         if command.immediate and locker is not None and not command.read_only:
-            from kvql_server.statements.admin.table_locks import lock_writable
-
-            notices = await lock_writable(call, locker)
+            notices = await on_demand.table_locks.lock_writable(call, locker)
         transaction = await _open(call, command.read_only)
     except BaseException:
         if locker is not None:
@@ -116,7 +133,7 @@ async def _savepoint(call: Call, action: int, name: str) -> Result:
         raise aborted(transaction)
     rules.check_savepoint(name)
     writes = transaction.writes
-    block: Block = call.lane.block
+    block = call.lane.open_block
     with about(1, pb.PART_NAME):
         if action == pb.TransactionCommand.SAVEPOINT:
             writes.savepoint(name)
@@ -152,14 +169,12 @@ async def _commit(call: Call) -> Result:
     catalog = list(transaction.writes.of(SYSTEM_NAMESPACE).values())
     is_writing = False
     try:
-        if call.lane.block.must_fail:
+        if call.lane.open_block.must_fail:
             raise changed_error("rows that a statement depends on changed", transaction)
         if has_writes:
-            await call.lane.block.before_commit(call)
+            await call.lane.open_block.before_commit(call)
         if transaction.has_checks and (transaction.checks.deferred or transaction.checks.unvalidated):
-            from kvql_server.statements.constraints.checking import check_deferred
-
-            await check_deferred(transaction, call.work.turn)
+            await on_demand.checking.check_deferred(transaction, call.work.turn)
         if catalog or transaction.indexes.built:
             puts = [write for write in catalog if isinstance(write, Put) and write.key.startswith(NAMESPACE)]
             records = {put.key.removeprefix(NAMESPACE): decode(put.value, Namespace) for put in puts}
@@ -186,9 +201,7 @@ async def _commit(call: Call) -> Result:
         raise await _conflict(outcome, transaction, call)
     call.work.saw(outcome)
     if retention.follow(call, catalog):
-        from kvql_server.statements.admin import dropped
-
-        await dropped.finish_purge(call)
+        await on_demand.dropped.finish_purge(call)
     return Result(revision=outcome, committed=outcome if has_writes else 0)
 
 

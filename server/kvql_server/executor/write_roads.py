@@ -11,6 +11,7 @@ from kvql.changes import of_table, summed
 from kvql.errors import Error
 from kvql.handled import ENVELOPE, SETTINGS, Handled
 from kvql.result import Result
+from kvql_server.executor import on_demand
 from kvql_server.request import idempotency
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.idempotency import Key, Overtaken, Progress, Remembered, Step, progress
@@ -39,13 +40,11 @@ async def write(call: Call, autocommit: Autocommit, statement_of: Callable[[str]
     reads = await keys.many(call, len(request.write.values.expressions), runs.reads_old, request.write)
     if reads or request.idempotency_key or not (_AS_RUN.covers(request) and _AS_RUN.covers(request.write)):
         return await _one_by_one(autocommit, call, key)
-    from kvql_server.statements.write import own_commits, run_parts
-
     try:
-        result = await run_parts.write_run(call, key)
-    except own_commits.Constrained:
+        result = await on_demand.run_parts.write_run(call, key)
+    except on_demand.own_commits.Constrained:
         return await _one_by_one(autocommit, call, key)
-    except run_parts.Diverted as diverted:
+    except on_demand.run_parts.Diverted as diverted:
         result = await _one_by_one(autocommit, call, key, diverted.done)
         result.changes = ()  # they lack those of the first parts
     if not result.changes and result.row_count > 0:  # a run has no write set, and no cascades

@@ -33,9 +33,17 @@ from kvql_server.transaction import Transaction
 from kvql_server.transaction.write_set import WriteSet
 
 if TYPE_CHECKING:
+    from kvql_server.executor.blocks import Block
     from kvql_server.request.locks import AskedRows, Locker
     from kvql_server.request.scheduler import Scheduler
     from kvql_server.request.sessions import Sessions
+    from kvql_server.sql.describing import Column
+    from kvql_server.sql.expressions.constants import Constants
+    from kvql_server.sql.planning.opening import Written
+    from kvql_server.sql.schemas.objects import Schema
+    from kvql_server.statements.prepared import kept
+    from kvql_server.statements.watching.running_watches import Watches
+    from kvql_server.statements.write.sequences import Numbers
     from kvql_server.system.temporary import Quota, TemporaryFile
 
 T = TypeVar("T")
@@ -312,8 +320,8 @@ class Lane:
         to limit the number of watches in a session."""
         self.path: SearchPath = getattr(group, "path", NO_SESSION)
         self.transaction: Transaction | None = None
-        self.block: Any = None
-        """The ``executor.blocks.Block`` of the open transaction."""
+        self.block: Block | None = None
+        """The locks and the isolation of the open transaction."""
         self.locker: Locker | None = None
         self.asked_rows: AskedRows | None = None
         self.has_waited = False
@@ -328,12 +336,18 @@ class Lane:
         """Whether ``PRAGMA foreign_keys = OFF`` is in force."""
         self.taken: dict[str, Any] = {}
         """The last number from each sequence; under the empty name, the name of the sequence that gave the last."""
-        self.numbers: Any = None
-        """The ``sequences.Numbers`` of the running statement."""
+        self.numbers: Numbers | None = None
+        """The sequences from which the running statement takes numbers."""
         self.audited = ""
         """The id of the transaction in the audit log, if it has entries there."""
-        self.unprepared: list[Any] = []
+        self.unprepared: list[kept.Statement] = []
         """The records of ``statements.prepared`` that have had no function for the running statement."""
+
+    @property
+    def open_block(self) -> Block:
+        """The block of a lane that has an open transaction."""
+        assert self.block is not None
+        return self.block
 
     @property
     def transaction_state(self) -> int:
@@ -371,30 +385,35 @@ class Call(Struct, eq=False):
     clock: Clock
     access: Access
     settings: Settings
-    watches: Any
+    watches: Watches
     sessions: Sessions
     _admission: Admission
     statement: pb.Request
     """The whole request, even in a copy whose ``request`` is only the SELECT of an INSERT."""
-    constants: Any = None
+    constants: Constants | None = None
     """While the statement is being prepared: what all its builders share."""
     places: dict[str, int] = {}
     """Maps the generated Python source of each operand to the number of the operand in the statement, to find where an
     error happened."""
-    schema: Any = None
+    schema: Schema | None = None
     """The catalog as ``sql.schemas`` has read it for this statement."""
     restarts: int = 0
     """How often the statement has given up its locks to end a deadlock."""
     may_wait: bool = True
     """False inside a group of commits, where a wait for a lock would stop its holder."""
-    written: Any = None
-    """The results of the writes in the statement's WITH: a ``planning.opening.Written``."""
+    written: Written | None = None
+    """The results of the writes in the statement's WITH."""
     shape: bytes | None = None
     """The request without its values, if the search for a prepared function has found that out."""
-    described: Any = None
-    """The ``describing.Column`` of each column of a query for the PostgreSQL port, if its plan has shown them."""
+    described: tuple[Column, ...] | None = None
+    """The columns of a query for the PostgreSQL port, if its plan has shown them."""
     written_keys: list[str] | None = None
     """If this is set, INSERT and UPDATE add the keys of their rows, for the CHECK OPTION of a view."""
+
+    @property
+    def is_served(self) -> bool:
+        """Whether the request comes from a client of a server. Only such a request takes locks."""
+        return self.lane.account is not None
 
     @property
     def dialect(self) -> Dialect:

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from kvql_server.engines.base import Conflict
-from kvql_server.executor.executor import TRIES_FREE
+from kvql_server.executor.retry_policy import TRIES_FREE
 from kvql_server.transaction import Transaction
 
 from kvql.compiler import compile_statement
@@ -24,7 +24,7 @@ PAIRS = 5_000
 @pytest.mark.long
 @pytest.mark.parametrize(("free_s", "expected"), [(0.0, 1), (WAIT_S, TRIES_FREE)])
 async def test_a_mass_update_beside_writers(free_s: float, expected: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("kvql_server.executor.executor.FREE_S", free_s)
+    monkeypatch.setattr("kvql_server.executor.retry_policy.FREE_S", free_s)
     conflicts, commit = 0, Transaction.commit
 
     async def counted(self: Transaction, **options: Any) -> Any:

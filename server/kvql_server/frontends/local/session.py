@@ -30,6 +30,7 @@ from kvql_server.engines import base
 from kvql_server.engines.management import Sharing
 from kvql_server.executor import Lane, Pages, Work, engine_error, step
 from kvql_server.executor.direct import NO_SHIELD, InProcess
+from kvql_server.executor.handlers import handler_of
 from kvql_server.frontends.local.shared import START_NAMESPACE, Shared
 from kvql_server.request.context import Changed
 from kvql_server.request.errors import memory_error
@@ -57,8 +58,6 @@ _PURGED: Final = "the rows were purged, but their values"
 POLL_S: Final = 0.02
 """The interval, in seconds, at which a WATCH looks for commits of other programs."""
 _WRITES: Final = frozenset(name for name, command in COMMANDS.items() if command.writes)
-_MAY_COUNT: Final = frozenset({"insert", "update_rows", "merge", "writing_select", "write", "alter"})
-"""The commands that can take a number from an existing counter."""
 _WRITE_NOTHING: Final = (pb.MODE_EXPLAIN, pb.MODE_DRY_RUN)
 _ENDS: Final = (pb.TransactionCommand.COMMIT, pb.TransactionCommand.ROLLBACK)
 
@@ -214,13 +213,13 @@ class LocalSession:
             or transaction.writes.cleared
             or (template.writes and transaction.read_only)
             or transaction.reads_committed
-            or self._lane.block.should_move
+            or self._lane.open_block.should_move
         ):
             return None
         elif begun_s < self._alone_until_s and shared.turn.lane is self._lane:
             is_quick = True
         else:
-            is_alone = shared.turn.renew(self._lane) and self._lane.block.is_alone
+            is_alone = shared.turn.renew(self._lane) and self._lane.open_block.is_alone
             self._alone_until_s = begun_s + _RENEW_S if is_alone else 0.0
             is_quick = is_alone or not template.writes
         if is_quick and not shared.lock.takers:
@@ -250,7 +249,7 @@ class LocalSession:
                 self._tick_at_s = work.begun_s + TICK_S
                 shared.statements = 0  # this lets the maintenance run
             self._enter(template.request, template.command, work, shield is not None, postpones=self.in_transaction)
-            if template.writes and self.in_transaction and not self._lane.block.is_alone:
+            if template.writes and self.in_transaction and not self._lane.open_block.is_alone:
                 return None  # the executor finds out whether its rows have changed
             result = self._prepared.run(namespace, template, statement, values, shield, work)
             if work.revision:
@@ -348,7 +347,8 @@ class LocalSession:
         try:
             shared.commit_counters()
         except base.StoreFull:  # other requests, such as a DELETE, may still succeed
-            if command in _MAY_COUNT or (had_lock and request.transaction.action == pb.TransactionCommand.COMMIT):
+            is_commit = request.transaction.action == pb.TransactionCommand.COMMIT
+            if handler_of(request).needs_counters or (had_lock and is_commit):
                 raise
         if not had_lock:
             shared.release()
@@ -363,7 +363,7 @@ class LocalSession:
         writes = may_lock and command in _WRITES and transaction is not None
         is_firm = may_lock and (request.locks_rows or (command == "transaction" and request.transaction.immediate))
         is_firm = is_firm or (command == "lock" and may_lock and transaction is not None)
-        is_firm = is_firm or (writes and lane.block.reads_committed)
+        is_firm = is_firm or (writes and lane.open_block.reads_committed)
         begins = command == "transaction" and request.transaction.action == pb.TransactionCommand.BEGIN
         will_write = begins and may_lock and TAKES_TURN.get()
         if not (commits or writes or is_firm or will_write) or (transaction is not None and transaction.failed):
@@ -377,7 +377,7 @@ class LocalSession:
                 shared.release()
         if not has_turn:
             if transaction is not None:
-                lane.block.is_alone = False
+                lane.open_block.is_alone = False
             if not self._await_turn(request, work, waits, needs_write=commits or is_firm):
                 return
             lane.has_waited = shared.turn.take(lane if begins or transaction is not None else None, work)
@@ -388,7 +388,7 @@ class LocalSession:
         if transaction is not None and not commits:
             if not has_turn:
                 shared.release()
-            if not (lane.block.is_alone or transaction.reads_committed):
+            if not (lane.open_block.is_alone or transaction.reads_committed):
                 self._catch_up(work, moves=lane.has_waited or is_firm)
 
     def _await_turn(self, request: pb.Request, work: Work, waits: bool, *, needs_write: bool) -> bool:
@@ -414,7 +414,7 @@ class LocalSession:
 
     def _catch_up(self, work: Work, *, moves: bool) -> None:
         """Find out whether a serializable transaction with the write turn has the newest snapshot."""
-        block = self._lane.block
+        block = self._lane.open_block
         if moves:
             block.should_move = True
             step(block.refresh(work))

@@ -14,7 +14,7 @@ from kvql.names import part
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.executor import Steps
-from kvql_server.executor.executor import function_of
+from kvql_server.executor.handlers import function_of
 from kvql_server.frontends.postgres import values, wire
 from kvql_server.frontends.postgres.copy_filter import RowFilter
 from kvql_server.frontends.postgres.copy_formats import BINARY_END, BINARY_HEAD, Format, Rows

@@ -98,7 +98,7 @@ async def has_own_schema(engine: ManagedEngine, user: str) -> bool:
 async def looking(session: Session, work: Work) -> AsyncIterator[Transaction]:
     """Lend the transaction in which to read the catalog."""
     if session.lane.transaction is not None:
-        await session.lane.block.refresh(work)
+        await session.lane.open_block.refresh(work)
         yield session.lane.transaction
         return
     await session.backend.catch_up()

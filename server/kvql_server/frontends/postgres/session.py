@@ -414,7 +414,7 @@ class Session(LaneSession):
         self.locks.wanted.clear()
         if self.lane.transaction is not None:
             self.lane.transaction.failed = True
-            self.lane.block.back_to_savepoint()
+            self.lane.open_block.back_to_savepoint()
 
     def check_alive(self) -> None:
         """Raise error 25P02 if the transaction has failed."""

@@ -39,7 +39,7 @@ async def lock_tables(transaction: Transaction, call: Call) -> Result:
     if not transaction.is_block:
         message = "LOCK TABLE can only be used in transaction blocks"
         raise errors.error(errors.NO_TRANSACTION, message, hint="start one with BEGIN")
-    block = call.lane.block
+    block = call.lane.open_block
     if (locker := block.locker) is None or is_dump:  # in process, the session has taken the write turn
         return Result()
     for name, lock in locks.items():

@@ -94,7 +94,8 @@ class KeptPlan:
         """``call`` belongs to the plan. ``numbers`` has the index of the parameter for each hole that is one."""
         self._call = call
         self._ready = ready
-        self._constants: Constants = call.constants
+        assert call.constants is not None
+        self._constants = call.constants
         self._fixed = [(at, value) for at, value in enumerate(values) if at not in numbers]
         first = {number: at for at, number in reversed([*numbers.items()])}
         self._holes = [first[number] for number in range(len(first))]

@@ -1,0 +1,108 @@
+"""Load the modules that only some statements need, at their first use (ADR 42).
+
+``on_demand.batches`` is the real module ``executor.batches``. Use such a name only inside a function. To add a module,
+list it twice: for type checkers, and in ``PACKAGES``. A test compares the two lists.
+"""
+
+from __future__ import annotations
+
+from functools import cache
+from types import ModuleType
+from typing import TYPE_CHECKING, Final
+
+from kvql.imports import load
+
+if TYPE_CHECKING:
+    from kvql_server.executor import autocommit as autocommit
+    from kvql_server.executor import batches as batches
+    from kvql_server.executor import counting as counting
+    from kvql_server.executor import growth as growth
+    from kvql_server.executor import in_block as in_block
+    from kvql_server.executor import locking as locking
+    from kvql_server.executor import modes as modes
+    from kvql_server.executor import naming as naming
+    from kvql_server.executor import prepared as prepared
+    from kvql_server.executor import purging as purging
+    from kvql_server.executor import sweeping as sweeping
+    from kvql_server.executor import transactions as transactions
+    from kvql_server.executor import write_roads as write_roads
+    from kvql_server.request import contents as contents
+    from kvql_server.request import idempotency as idempotency
+    from kvql_server.request import lock_modes as lock_modes
+    from kvql_server.request import time_slices as time_slices
+    from kvql_server.sql import resolving as resolving
+    from kvql_server.sql import session_settings as session_settings
+    from kvql_server.sql.expressions import execution as execution
+    from kvql_server.sql.expressions import text as text
+    from kvql_server.sql.history import as_of as as_of
+    from kvql_server.sql.history import texts as texts
+    from kvql_server.sql.history.texts import shapes as shapes
+    from kvql_server.statements import constraints as constraints
+    from kvql_server.statements.admin import dropped as dropped
+    from kvql_server.statements.admin import table_locks as table_locks
+    from kvql_server.statements.constraints import checking as checking
+    from kvql_server.statements.prepared import kept as kept
+    from kvql_server.statements.prepared import plans as plans
+    from kvql_server.statements.write import in_with as in_with
+    from kvql_server.statements.write import own_commits as own_commits
+    from kvql_server.statements.write import run_parts as run_parts
+    from kvql_server.statements.write import sequences as sequences
+    from kvql_server.statements.write import through_views as through_views
+    from kvql_server.system import statement_totals as statement_totals
+    from kvql_server.transaction import direct as direct
+
+PACKAGES: Final = {
+    "autocommit": "kvql_server.executor",
+    "batches": "kvql_server.executor",
+    "counting": "kvql_server.executor",
+    "growth": "kvql_server.executor",
+    "in_block": "kvql_server.executor",
+    "locking": "kvql_server.executor",
+    "modes": "kvql_server.executor",
+    "naming": "kvql_server.executor",
+    "prepared": "kvql_server.executor",
+    "purging": "kvql_server.executor",
+    "sweeping": "kvql_server.executor",
+    "transactions": "kvql_server.executor",
+    "write_roads": "kvql_server.executor",
+    "contents": "kvql_server.request",
+    "idempotency": "kvql_server.request",
+    "lock_modes": "kvql_server.request",
+    "time_slices": "kvql_server.request",
+    "resolving": "kvql_server.sql",
+    "session_settings": "kvql_server.sql",
+    "execution": "kvql_server.sql.expressions",
+    "text": "kvql_server.sql.expressions",
+    "as_of": "kvql_server.sql.history",
+    "texts": "kvql_server.sql.history",
+    "shapes": "kvql_server.sql.history.texts",
+    "constraints": "kvql_server.statements",
+    "dropped": "kvql_server.statements.admin",
+    "table_locks": "kvql_server.statements.admin",
+    "checking": "kvql_server.statements.constraints",
+    "kept": "kvql_server.statements.prepared",
+    "plans": "kvql_server.statements.prepared",
+    "in_with": "kvql_server.statements.write",
+    "own_commits": "kvql_server.statements.write",
+    "run_parts": "kvql_server.statements.write",
+    "sequences": "kvql_server.statements.write",
+    "through_views": "kvql_server.statements.write",
+    "statement_totals": "kvql_server.system",
+    "direct": "kvql_server.transaction",
+}
+
+
+@cache
+def statements(name: str) -> ModuleType:
+    """Return the module of a handler."""
+    return load("kvql_server.statements." + name)
+
+
+if not TYPE_CHECKING:  # a type checker would accept every name
+
+    def __getattr__(name: str) -> ModuleType:
+        if name not in PACKAGES:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        module = load(f"{PACKAGES[name]}.{name}")
+        globals()[name] = module  # later uses do not get here
+        return module
