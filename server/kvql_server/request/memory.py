@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Any, Final, Self
 
 from kvql import errors
 from kvql.values import Json
-from kvql_server.system.accounts import Held
+from kvql_server.system.accounts import Account, Held
 
 _SAMPLE: Final = 16
+_SHORT_BYTES: Final = 1_024
+"""The size of a request bounds the sum of its shorter values."""
 _ROOM_MIN: Final = 16_384
 WIDE_CELLS: Final = 16
 """Up to this number of cells, the limit of a single value bounds a row well enough."""
@@ -35,6 +37,27 @@ def row_bytes_max(query_bytes_max: int) -> int:
     """Return the limit for one row. A row is copied several times until it is sent, so it gets only a part of the
     query's memory."""
     return query_bytes_max // 4
+
+
+class Unwritten:
+    """Counts for a user the values that a write computes before it stores any. Use it in a ``with`` block, after which
+    the transaction counts them. It also serves short requests, which count nothing else."""
+
+    def __init__(self, account: Account | None) -> None:
+        self._held = None if account is None else Held(account)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        if self._held is not None:
+            self._held.free()
+
+    def add(self, value: Any) -> Any:
+        """Count a value, and return it. Raise 53400 beyond the user's limit."""
+        if self._held is not None and (size := weight(value)) > _SHORT_BYTES:
+            self._held.take(size)
+        return value
 
 
 class Memory:

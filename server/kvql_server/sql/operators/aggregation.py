@@ -14,6 +14,7 @@ from kvql_server.request.context import PIECE_ROWS
 from kvql_server.request.memory import Memory, Overflow
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.accumulators import Accumulator
+from kvql_server.sql.expressions.library.lengths import total_length
 from kvql_server.sql.expressions.metering import may_be_long
 from kvql_server.sql.expressions.trees import Node, Slot, blamed
 from kvql_server.sql.operators.base import Batches, Operator, columnar, peeked
@@ -145,6 +146,8 @@ class Aggregate(Operator):
         self.summed: Sequence[str] = ()
         """If the engine sums up pairs: for each call the field that it adds, or "" for ``count(*)``."""
         self._summaries: list[Summary] = []
+        self._has_long_values = False
+        """Whether the fixed estimates are too low for the values that the aggregates keep."""
 
     def summarize(self, summaries: list[Summary]) -> None:
         """Add pairs that the engine leaves out. It returns another pair of each of their groups."""
@@ -269,14 +272,15 @@ class Aggregate(Operator):
             if call.order:
                 values = list(zip(sort_keys(batch, call.order, False), values, strict=True))
                 self.memory.hold(values)
-            with_shared = any(may_be_long(slot.type) for slot in call.arguments)
+            elif not self._has_long_values and any(may_be_long(slot.type) for slot in call.arguments):
+                self._has_long_values = total_length(values) > _GROUP_BYTES * batch.size
             for state, rows in groups:
                 is_all = passes is None and len(rows) == batch.size
                 some = list(values) if is_all else [values[at] for at in rows if passes is None or passes[at]]
                 if call.order:
                     state[place] += some
                 else:
-                    call.add(state[place], some, self.memory, with_shared=with_shared)
+                    call.add(state[place], some, self.memory, with_shared=self._has_long_values)
 
     async def _result(self, call: Call, state: Any) -> Any:
         if not call.order:

@@ -23,7 +23,7 @@ from kvql_server.catalog.records import ALWAYS, ON_NULL, Field, Namespace
 from kvql_server.engines.sizes import run_bytes
 from kvql_server.model.rules import values_are_valid
 from kvql_server.request.context import PIECE_ROWS, Call, Pages, pages_of
-from kvql_server.request.memory import Memory
+from kvql_server.request.memory import Memory, Unwritten, weight
 from kvql_server.request.time_slices import aside
 from kvql_server.sql import expressions
 from kvql_server.sql.costing import costs, count_steps, expressions_of, steps_of, uses
@@ -34,6 +34,7 @@ from kvql_server.sql.expressions.fields import plain
 from kvql_server.sql.expressions.library.assigning import of_member
 from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.sql.expressions.library.ordering import json_python
+from kvql_server.sql.expressions.metering import BATCH_BYTES
 from kvql_server.sql.expressions.scope import nearest_column, retired, retired_names
 from kvql_server.sql.expressions.trees import QUERIES, Slot, of_slot
 from kvql_server.sql.reading.explain import Stage
@@ -142,6 +143,7 @@ class Converter:
         ]
         self.primary_key = record.primary_key if record.keyed else None
         self._rules = rules_of(call.statement)
+        self._piece_rows = 2 * _MANY
         given = [field for field in record.fields if field.name in self.named]
         self._ignored = [f.name for f in given if f.identity and command.overriding == "USER"]
         self.reserved = [f for f in given if f.generated or (f.identity == ALWAYS and not command.overriding)]
@@ -159,6 +161,19 @@ class Converter:
 
     async def rows(self, transaction: Transaction, call: Call, rows: Sequence[Any], step: int = 0) -> list[Proposed]:
         """Convert rows with the ``named`` columns. With ``step`` 1, errors count them."""
+        out: list[Proposed] = []
+        with Unwritten(call.lane.account) as unwritten:
+            async for page in self.pages(transaction, call, rows, step):
+                for row in page if out else ():  # one page is small
+                    unwritten.add(row)
+                out += page
+        return out
+
+    async def pages(
+        self, transaction: Transaction, call: Call, rows: Sequence[Any], step: int = 0
+    ) -> AsyncIterator[list[Proposed]]:
+        """Yield the result of ``rows`` in pages of limited size. Each row copies its defaults and any shared values,
+        so only converted rows show how many fit."""
         for field in self.reserved:
             if any(row[self.named.index(field.name)] is not defaults.DEFAULT for row in rows):
                 from kvql_server.statements.constraints.violations import only_default
@@ -167,12 +182,21 @@ class Converter:
         if self.counted and rows:
             rows = await self._numbered(transaction, call, rows)
         out: list[Proposed] = []
-        async for some in call.work.pieces(list(rows), PIECE_ROWS if call.work.yields else 4096):
+        start = size = 0
+        while some := rows[start : start + self._piece_rows]:
+            await call.work.turn()
             out += (done := self._plain_rows(some))
-            for row in some[len(done) :]:
+            for number, row in enumerate(some[len(done) :], start + len(done)):
                 await call.work.turn()
-                out.append(self.row(1 + step * len(out), row, *self.times))
-        return out
+                out.append(self.row(1 + step * number, row, *self.times))
+            start += len(some)
+            row_bytes = weight(out[-1][1])
+            self._piece_rows = min(PIECE_ROWS if call.work.yields else 4096, 1 + BATCH_BYTES // row_bytes)
+            size += row_bytes * len(some)
+            if size > BATCH_BYTES or start == len(rows):
+                yield out
+                out = []
+                size = 0
 
     async def members(self, transaction: Transaction, call: Call, columns: Sequence[Members]) -> list[Proposed]:
         """Do the same as ``rows`` for the ``named`` columns of a COPY, whose values are converted already."""
@@ -510,7 +534,7 @@ class Selected:
             setting = "statement_bytes_max" if call.lane.transaction is None else "transaction_bytes_max"
             memory = Memory(transaction.writes.bytes_max, call.work.held, setting)
             cast = row_caster(call, transaction.time, slots, convert.fields) or list
-            made = cls(call, result, stages, lambda page: convert.rows(transaction, call, cast(page)), memory)
+            made = cls(call, result, stages, lambda page: convert.pages(transaction, call, cast(page)), memory)
             made._new_file = transaction.writes.new_file
             made._reads_target = reads_target
             if any(slot.type.has_written_times for slot in slots):
@@ -524,7 +548,8 @@ class Selected:
 
     async def _converted(self) -> AsyncIterator[list[Proposed]]:
         async for page in pages_of(self._result):
-            yield await self._convert(page)
+            async for converted in self._convert(page):
+                yield converted
         self.notices[:0] = self._result.notices
 
     async def read(self) -> None:

@@ -5,7 +5,6 @@ from kvql_server.sql.expressions.metering import BATCH_BYTES, Meter
 from kvql_server.system.settings import Settings
 
 import kvql
-from kvql import errors
 from tests.memory import memory_below
 from tests.server.busy import BusyStore
 

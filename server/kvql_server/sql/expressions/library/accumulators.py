@@ -300,9 +300,10 @@ class Distinct(Accumulator):
         if kinds <= _THEIR_OWN_KEYS and self._key is group_key:
             fresh = [value for value in dict.fromkeys(values) if value not in self._seen]
             self._seen.update(fresh)
+            if str in kinds:
+                self._length += total_length(fresh)
         else:
             fresh = self._fresh(values)
-        if kinds != {int}:
             self._length += total_length(fresh)
         self._inner.add_many(fresh)
 
