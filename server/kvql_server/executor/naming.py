@@ -10,9 +10,9 @@ from kvql.result import Result
 from kvql_server.catalog import schemas
 from kvql_server.catalog.records import NAMESPACE
 from kvql_server.executor.growth import Growth
+from kvql_server.request.contents import WRITES, command_of
 from kvql_server.request.context import Call, Statement
 from kvql_server.sql import resolving
-from kvql_server.sql.describing.writes import WRITES, command_of
 from kvql_server.statements.admin.schemas import temporary
 from kvql_server.transaction import Transaction
 

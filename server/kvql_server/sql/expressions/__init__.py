@@ -14,7 +14,7 @@ it, which process many pairs at once. These functions call those in ``runtime`` 
 
 from kvql_server.sql.expressions.builder import Builder
 from kvql_server.sql.expressions.conditions import condition_of, like_path
-from kvql_server.sql.expressions.generated import change_function, notices, page_function, test_function
+from kvql_server.sql.expressions.generated import notices, page_function, test_function
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.runtime import compiled_like
 from kvql_server.sql.expressions.scope import Scope
@@ -23,7 +23,6 @@ __all__ = [
     "Builder",
     "Item",
     "Scope",
-    "change_function",
     "compiled_like",
     "condition_of",
     "like_path",

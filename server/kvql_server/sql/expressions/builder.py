@@ -7,14 +7,14 @@ The generated code contains no text of a request: names are looked up in fixed t
 and the rest comes from templates. So expressions of the same form have the same code, which Python compiles only once
 (see ``execution``).
 
-In the generated code, ``k`` is the key of a pair, and ``e`` is its entry (its value and metadata). Some statements read
-two entries of a pair, such as OLD and NEW. They are ``e`` and ``o``; ``Scope.qualifiers`` says which is which.
+In the generated code, ``k`` is the key of a pair, and ``e`` is its entry (its value and metadata). In a plan, ``e`` is
+the number of a row instead: see ``trees``.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Sequence
-from copy import copy
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
@@ -73,7 +73,6 @@ from kvql_server.sql.expressions.trees import (
 )
 from kvql_server.sql.expressions.weights import COMPARISONS, is_heavy, long
 from kvql_server.sql.expressions.writer import CodeWriter
-from kvql_server.sql.expressions.written_rows import with_rows
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.wildcards import Wildcards
@@ -188,11 +187,8 @@ class Builder(CodeWriter):
         self.extra = 0
         """The estimated time for each row that slow operators need, such as the search for a long pattern. The unit is
         the time of a simple operator."""
-        self.given: dict[Hashable, Item] = {}
-        """Operands that a plan computes: subqueries, by their operator and index, and columns of other sources, by
-        their names."""
-        self.seen: dict[tuple[str, ...], OperandType | None] = {}
-        """For SET under PostgreSQL's rules: the types of the fields in the documents, by their paths."""
+        self.proposed = ""
+        """In ON CONFLICT: the code of the value that the INSERT proposes."""
         self.literal_types: dict[Known[Any], SqlType] = {}
         """The types to which literals were cast under PostgreSQL's rules."""
         self._decode: dict[str, Decoder] = {}
@@ -200,10 +196,6 @@ class Builder(CodeWriter):
         self._steps_left = steps_max
 
     # ── names and constants ───────────────────────────────────────────────────────────────────────────────────
-
-    @property
-    def has_two_entries(self) -> bool:
-        return bool(self.scope.qualifiers)
 
     @property
     def is_costly(self) -> bool:
@@ -272,17 +264,28 @@ class Builder(CodeWriter):
 
     # ── programs ──────────────────────────────────────────────────────────────────────────────────────────────
 
-    def new_value(self, expression: pb.Expression, base: int, *, converts: Field | bool | None = None) -> Item:
+    @contextmanager
+    def only_reading(self, clause: str) -> Iterator[None]:
+        """Translate a clause of a write that does not search for the pairs to change."""
+        before = self.clause, self.writes
+        self.clause = clause
+        self.writes = False
+        try:
+            yield
+        finally:
+            self.clause, self.writes = before
+
+    def new_value(self, root: Node, *, converts: Field | bool | None = None) -> Item:
         """Translate the right side of an assignment. Its result can be ``Glued``. ``converts`` is the declared
         field, which reads a text as its own type."""
-        root, items = self._tree(expression, base), dict[Node, Item]()
+        items: dict[Node, Item] = {}
         results = _results(root)
         self._new_values, self.has_glue = set(results), False
         try:
             item = self._whole(root, items)
         finally:
             self._new_values, self.is_new_value = set(), False
-        texts = [items[node] for node in results if _is_written_text(items[node])]
+        texts = [items[node] for node in results if _is_written_text(items[node], self.proposed)]
         if isinstance(converts, Field):
             item = self.for_field(item, converts)
         item = traps.stored(self, item)
@@ -300,16 +303,17 @@ class Builder(CodeWriter):
         """Translate an expression to Python code, and return this code. Raise error 22023 if the expression is
         malformed, and 54001 if it is too long. ``base`` is the number of operators and operands before it in the
         statement, or None if errors do not refer to positions."""
-        return self._whole(self._tree(expression, base))
+        return self._whole(self.tree(expression, base))
 
-    def _tree(self, expression: pb.Expression, base: int | None) -> Node:
+    def tree(self, expression: pb.Expression, base: int | None) -> Node:
+        """Return the tree of an expression that no planner binds. ``scope`` gives its names their meaning."""
         self._steps_left -= count_steps(expression)
         if self._steps_left < 0:
             raise errors.error(errors.TOO_COMPLEX, "the expression is too long", hint="split the statement")
         nodes = nodes_of(expression, base)
         if self.writes or self.clause in ("SET", "ON CONFLICT"):
             self.constants.is_reusable &= not mark_negated(nodes)
-        return with_rows(nodes, self.scope, self.given) if self.scope.is_written else nodes[-1]
+        return nodes[-1]
 
     def _whole(self, root: Node, items: dict[Node, Item] | None = None) -> Item:
         item = self.translate(root, items=items)
@@ -382,7 +386,10 @@ class Builder(CodeWriter):
         for position, child in enumerate(children):
             if not child.code and not child.is_star and (position or op not in values.ARITHMETIC):
                 self.settle(child)
-        item = self._subquery(step) if op in QUERIES else self._with_operands(node, children)
+        if op in QUERIES:  # a planner would have replaced it
+            hint = "compute its value with a statement of its own"
+            raise errors.error(errors.NOT_SUPPORTED, f"a subquery is not supported in {self.clause}", hint=hint)
+        item = self._with_operands(node, children)
         self.heavy = self.heavy or is_heavy(op, item, children)
         item = self.shallow(item)
         item.needs_rows = self.needs_rows
@@ -398,12 +405,6 @@ class Builder(CodeWriter):
                     errors.TOO_COMPLEX, "the expression is nested too deeply", hint="compute it in several steps"
                 )
         return item
-
-    def _subquery(self, step: pb.Step) -> Item:
-        if (step.op, step.argument) not in self.given:
-            hint = "compute its value with a statement of its own"
-            raise errors.error(errors.NOT_SUPPORTED, f"a subquery is not supported in {self.clause}", hint=hint)
-        return copy(self.given[step.op, step.argument])
 
     def _count_constant(self, item: Item, children: Sequence[Item]) -> None:
         """Count a constant that an operator has made. Conversions make these even where ``folded`` does not."""
@@ -535,11 +536,7 @@ class Builder(CodeWriter):
             raise
 
     def _column(self, parts: Sequence[str]) -> Item:
-        if self.given and (given := self.given.get(tuple(parts))) is not None:
-            return copy(given)
         found = self.scope.find(parts)
-        if self.seen and found.column == "value" and found.entry == "e":
-            found = found._replace(seen=self.seen.get(found.path))
         return self.column(found, self.scope.columns, is_bare=len(parts) == 1)
 
     def _array_field(self, word: Sequence[str]) -> Item | None:
@@ -547,11 +544,7 @@ class Builder(CodeWriter):
         scope = self.scope
         if scope.declares(word[0]):
             return self._column(word)
-        if (
-            scope.fields
-            or not self.rules.dialect.fields_hide_keywords
-            or (scope.namespace is None and not scope.qualifiers)
-        ):
+        if scope.fields or not self.rules.dialect.fields_hide_keywords or scope.namespace is None:
             return None
         return self.column(scope.find(word)._replace(clock=ARRAY), scope.columns, is_bare=False)
 
@@ -688,9 +681,9 @@ def _results(root: Node) -> list[Node]:
     return found
 
 
-def _is_written_text(item: Item) -> bool:
+def _is_written_text(item: Item, proposed: str) -> bool:
     """Return whether an operand is a text constant, or a value of the row that INSERT proposes."""
-    is_proposed = (item.code if item.location is None else item.location[0]) == "o.value"
+    is_proposed = bool(proposed) and (item.code if item.location is None else item.location[0]) == proposed
     return is_proposed or (item.is_given and item.kind is str)
 
 

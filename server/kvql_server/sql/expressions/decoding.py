@@ -105,6 +105,12 @@ def lone(expression: pb.Expression, ops: Container[int], base: int | None = None
     return tree_of(expression, base) if len(steps) == 1 and steps[0].op in ops else None
 
 
+def is_default(expression: pb.Expression) -> bool:
+    """Return whether an expression is only the word DEFAULT, which clients send as the name of a column."""
+    column = lone(expression, (pb.OP_COLUMN,))
+    return column is not None and [part.lower() for part in column.parts] == ["default"]
+
+
 def calls_without_window(expression: pb.Expression) -> Iterator[str]:
     """Yield the name of each function that is called without OVER."""
     for node in nodes_with(expression, (pb.OP_CALL,), 0):

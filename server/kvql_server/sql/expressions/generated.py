@@ -63,15 +63,6 @@ def test_function(builder: Builder, condition: str) -> Callable[[Page], list[boo
     return page_function(builder, f"True if {condition} else False")
 
 
-def change_function(builder: Builder, row: str) -> Callable[[Iterable[tuple[str, Any, Any]]], Rows]:
-    """Create a function that computes a result for each pair that a statement has changed, for RETURNING and ON
-    CONFLICT. It takes the key of each pair, and two entries (value and metadata): ``e`` and ``o`` in the generated
-    code. ``row`` is the Python code of the result."""
-    source = f"def rows(changes):\n return [{row} for k, e, o in changes]\n"
-    made: Callable[[Iterable[tuple[str, Any, Any]]], Rows] = builder.run(source, "rows")
-    return made
-
-
 # ── notices ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
 _ABSENT_TOLD_MAX: Final = 20

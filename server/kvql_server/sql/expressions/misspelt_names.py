@@ -10,7 +10,7 @@ out which of the results TRUE, FALSE and NULL would have an effect.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
 from kvql.v1 import kvql_pb2 as pb
@@ -37,6 +37,8 @@ class Program(NamedTuple):
     expression: pb.Expression
     base: int
     wanted: int
+    names: Mapping[int, Node] | None = None
+    """The meaning of each name by the index of its step, if a planner has bound the expression."""
 
 
 class Mention(NamedTuple):

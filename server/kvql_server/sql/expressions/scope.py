@@ -1,7 +1,7 @@
 """Find out what a name in a statement means: the key, the value, metadata such as ``key.ttl``, a declared field, or a
 field of a JSON value.
 
-A name can mean several things. These are tried in order: a qualifier (``old``, ``new``, ``excluded``); ``key``, its
+A name can mean several things. These are tried in order: ``key``, its
 metadata or ``value``, in upper or lower case; the name of the namespace as a qualifier; a declared field. If the
 namespace declares no fields, any other name is a field of the JSON value, and upper and lower case differ. Declared
 fields called ``key`` and ``value`` hide those of the pair, which are always ``key.key`` and ``key.value``.
@@ -131,9 +131,6 @@ class Scope:
 
     namespace: str | None = None
     fields: Sequence[Field] = ()
-    qualifiers: Mapping[str, tuple[str, bool]] = field(default_factory=dict)
-    """For each qualifier, such as ``old`` in ``old.value``: the variable in the generated Python code that holds this
-    state of the pair, and whether the pair may not exist in this state."""
     strangers: frozenset[str] = frozenset()
     """Qualifiers such as ``excluded`` that are allowed only in other clauses of a statement. In this expression they
     cause an error, even if a field has the same name."""
@@ -145,8 +142,6 @@ class Scope:
     ``key.event``."""
     renamed: Mapping[str, str] = field(default_factory=dict)
     """The namespaces that have another name in the statement (``FROM orders AS o``), each with this name."""
-    is_written: bool = False
-    """Whether the statement changes the namespace. Its name and the ``qualifiers`` then stand for whole rows."""
     has_clocks: bool = True
     """Whether names such as ``current_date`` can mean the current time."""
     elsewhere: dict[str, str] = field(default_factory=dict)
@@ -187,21 +182,18 @@ class Scope:
         entry, nullable = "e", self.nullable
         clock = parts[0].lower() if len(parts) == 1 and parts[0].lower() in CLOCKS else ""
         if clock and self.has_clocks and not self._field(parts[0]):
-            if self.fields or (self.namespace is None and not self.qualifiers):
+            if self.fields or self.namespace is None:
                 return Found(clock, entry, nullable, clock=clock)
             return Found("value", entry, nullable, (parts[0],), clock=clock)
-        if self.namespace is None and not self.qualifiers:
+        if self.namespace is None:
             raise errors.error(errors.UNKNOWN_COLUMN, f"column {shown} does not exist", hint=self.hint)
         if len(parts) > 3:
             parts = without_database(parts, lambda name: name == self.namespace)
         if len(parts) > 2 and self.is_called(".".join(parts[:2])):
             parts = parts[2:]
         elif len(parts) > 1:
-            qualifier = self.qualifiers.get(parts[0].lower())
             if self.dialect.prefers_sources and self.is_called(parts[0]) and self.has_column(parts[1]):
                 parts = parts[1:]
-            elif qualifier is not None:
-                (entry, nullable), parts = qualifier, parts[1:]
             elif parts[0].lower() in RESERVED:
                 pass  # ``key`` and ``value`` always mean the columns, even if the namespace has one of these names
             elif self.is_called(parts[0]):
@@ -276,32 +268,9 @@ class Scope:
         """Return whether the namespace has a declared field of this name."""
         return self._field(name) is not None
 
-    def has_row(self, name: str) -> bool:
-        """Return whether ``name.*`` is a row of the table that the statement changes."""
-        is_known = name.lower() in self.qualifiers or self.is_called(names.exact(name))
-        return is_known and self.is_written and bool(self.fields)
-
-    def is_whole_row(self, parts: Sequence[str]) -> bool:
-        """Return whether a name means such a row, and not a column."""
-        if len(parts) != 1 or not self.has_row(parts[0]):
-            return False
-        name = names.exact(parts[0])
-        if self.dialect.prefers_exact_case and self.is_called(name):
-            return name not in CLOCKS and not any(one.name == name for one in self.fields)
-        return not self.declares(name) and name.lower() not in RESERVED and name.lower() not in CLOCKS
-
     def has_column(self, part: str) -> bool:
         """Return whether this is a table, and a name means one of its columns or a part of its pairs."""
         return bool(self.fields) and (part.lower() in RESERVED or self.declares(names.exact(part)))
-
-    def star(self, qualifier: str = "") -> list[tuple[str, list[str]]]:
-        """Return the columns that ``*`` stands for, or ``orders.*`` if ``qualifier`` is ``orders``. Each has its name
-        in a result, and the parts of its name in a statement. Raise 42P01 if this namespace is not read."""
-        if qualifier.lower() in self.qualifiers:
-            return _columns(self.fields, qualifier)
-        if qualifier and not self.is_called(names.exact(qualifier)):
-            raise self.unread(qualifier, [self.namespace or ""])
-        return _columns(self.fields)
 
     def unread(self, qualifier: str, known: Sequence[str]) -> Error:
         """Return the error 42P01 for ``qualifier.*``. ``known`` are the namespaces that the statement reads."""
@@ -353,12 +322,6 @@ def source_of(columns: Columns, found: Found) -> tuple[str, Type | None]:
         template, kind = COLUMNS[found.column]
     code = template.format(found.entry, key=found.key)
     return (f"({code} if {found.entry} is not None else None)" if found.nullable else code), kind
-
-
-def _columns(fields: Sequence[Field], qualifier: str = "") -> list[tuple[str, list[str]]]:
-    shown = [(one.name, names.part(one.name)) for one in fields] or [("key", "key"), ("value", "value")]
-    before = [qualifier] if qualifier else []
-    return [(name, [*before, part]) for name, part in shown]
 
 
 def without(columns: Sequence[tuple[str, T]], excluded: Sequence[str]) -> Sequence[tuple[str, T]]:

@@ -195,7 +195,7 @@ def declared(builder: Builder, item: Item, field: Field) -> Item:
     if target in (Type.NULL, Type.TEXT, Type.INTEGER, Type.BOOLEAN, Type.JSON):
         return replace(item, type=own)
     convert = builder.bind(casts.reader(target) if target is Type.FLOAT else casts.caster(field.type, ()))
-    path = None if item.location is None or item.location[0] != "e.value" else item.location[1]
+    path = None if item.location is None or not builder.scope.fields else item.location[1]
     return Item(f"{convert}({item.code})", item.depth + 1, own, raw=item.raw, declared=path)
 
 

@@ -44,11 +44,6 @@ class CodeWriter:
         self.steps = 0
         """The number of operators and operands translated so far."""
 
-    @property
-    def has_two_entries(self) -> bool:
-        """Whether the code reads a second entry of each pair, such as OLD beside NEW."""
-        return False
-
     def name(self, letter: str) -> str:
         return f"{letter}{next(self.constants.numbers)}"
 
@@ -73,8 +68,8 @@ class CodeWriter:
         """Add a function to the generated Python code, and return the code that calls it. ``body`` has the indented
         lines of the function."""
         name = self.name("f")
-        self.functions.append(f"def {name}(k, e, o=None):\n{body}\n")
-        return f"{name}(k, e, o)" if self.has_two_entries else f"{name}(k, e)"
+        self.functions.append(f"def {name}(k, e):\n{body}\n")
+        return f"{name}(k, e)"
 
     def spread(self, codes: Sequence[str]) -> str:
         """Join the Python code of several values with commas, so that brackets around it make a tuple. A long list is
@@ -112,7 +107,7 @@ class CodeWriter:
 
     def compiled(self, code: str) -> Callable[[Any, Any], Any]:
         """Return a function that computes the Python code of an operand from the key and the entry of a pair."""
-        function: Callable[[Any, Any], Any] = self.run(f"def value(k, e, o=None):\n return {code}\n", "value")
+        function: Callable[[Any, Any], Any] = self.run(f"def value(k, e):\n return {code}\n", "value")
         return function
 
     def run(self, source: str, name: str) -> Any:

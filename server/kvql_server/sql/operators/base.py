@@ -107,6 +107,8 @@ class Context:
         self.call = call
         self.results: dict[int, Slot] = {}
         """The slots of aggregates, window functions and functions that return rows, by the identities of the calls."""
+        self.changed = ""
+        """The namespace that the statement may have written to when the next planned subqueries run."""
         self.describes = False
         """Whether the plan is made only for its types."""
         self.made_of: dict[Slot, list[Node]] = {}

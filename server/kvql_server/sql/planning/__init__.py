@@ -11,4 +11,7 @@
 5. ``leading`` and ``stopping`` let a page and a subquery stop early. ``tracing`` follows their columns to the scans,
    ``numbered`` finds the page in ``row_number``, and ``variants`` plans IN and EXISTS in the other direction.
 6. ``flow`` adds operators one after the other, and turns subqueries into joins.
+
+A write takes the same way: ``writes`` binds its clauses, ``targets`` reads the left sides of SET, and ``write_plans``
+lists the phases.
 """

@@ -83,6 +83,9 @@ class Binder:
         self._nodes, self._check, self._plan = context.nodes, context.work.check, plan
         self._steps_left, self._builder = steps_max, context.builder
         self._takes_numbers = context.call.lane.numbers is not None
+        self._steps_max = steps_max
+        self.marks_negations = False
+        """Whether negations matter although the builder translates no search of a write, as in ON CONFLICT."""
         self.is_negated = False
         """Whether the query that is being bound stands under a negation in a write."""
         self.volatile = 0
@@ -100,6 +103,10 @@ class Binder:
         self.parameter: Callable[[Node], Node | None] | None = None
         """While a statement is described: returns the node for a constant that stands for a parameter."""
 
+    def begin_clause(self) -> None:
+        """Count the steps anew. In a write, the limit applies to each clause."""
+        self._steps_left = self._steps_max
+
     def count(self, steps: int) -> None:
         """Raise 54001 if the statement is too long. An alias or a query of WITH counts each time that it is bound."""
         self._check()
@@ -110,7 +117,7 @@ class Binder:
     def bind(
         self,
         expression: pb.Expression,
-        base: int,
+        base: int | None,
         names: Names,
         aliases: Aliases | None = None,
         *,
@@ -120,7 +127,7 @@ class Binder:
         ``groups``, it refers to groups, except inside aggregates."""
         self.count(count_steps(expression))
         nodes, outside = nodes_of(expression, base), self.is_negated
-        if self._builder.writes:
+        if self._builder.writes or self.marks_negations:
             self._builder.constants.is_reusable &= not mark_negated(nodes)
         inside: set[Node] = set()
         for node in reversed(nodes) if groups else ():
@@ -128,7 +135,7 @@ class Binder:
                 inside.update(node.children)
         rows = {one for node in nodes if (own := _function(node)) and own.takes_source for one in node.children}
         trees: dict[Node, Node] = {}
-        self.bound.append(bound := Bound(expression, base, {}))
+        self.bound.append(bound := Bound(expression, base or 0, {}))
         for at, node in enumerate(nodes):
             self.is_negated = node.is_negated = outside != node.is_negated  # it also holds inside a subquery
             try:
@@ -188,7 +195,7 @@ class Binder:
         planned.subquery.variants = None  # they would be planned later, under the rules of the statement
         return planned._replace(imports=[self._nodes.in_view(one, node.view_rules) for one in planned.imports])
 
-    def subquery(self, node: Node, names: Names) -> Node:
+    def _subquery(self, node: Node, names: Names) -> Node:
         subquery, imports, own = self._planned(node, names)
         kind = SUBQUERY
         if subquery.outer.has_effects:
@@ -210,7 +217,7 @@ class Binder:
             if step.arity and not (known := self._builder.constants.given(step.arity, node.value)).is_fixed:
                 node.let_change(known)
         elif step.op in QUERIES:
-            return self.subquery(node, names)
+            return self._subquery(node, names)
         elif step.op == pb.OP_ANY and len(children) == 2 and children[1].op == pb.OP_ROWS:
             self._note_sought(step, *node.children)
         elif step.op == pb.OP_IN and self.parameter is not None:

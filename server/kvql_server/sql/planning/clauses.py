@@ -129,8 +129,6 @@ class ClauseBinder:
             query = query._replace(sources=())
         self._bases = _Bases.of(query)
         self._group, self._names = From(queries, index, query, self._bases.sources, nest, outer).bound()
-        if queries.on_sources is not None:
-            queries.on_sources(index, self._names)
         self._is_grouped = _has_groups(command) or _has_aggregate([*_listed(command), command.qualify])
         self._items: list[Named] = []
         self._volatile: list[tuple[pb.Expression, Node]] = []

@@ -49,6 +49,18 @@ class Flow:
             return root
         return self._lowered(root, guards_in(self.context.nodes, root, self.known))
 
+    def with_subqueries(self, root: Node) -> Node:
+        """Do the same as ``lowered``, but only for the subqueries. A write needs the other parts as they are."""
+        if not root.contains & SUBQUERY:
+            return root
+        nodes = self.context.nodes
+        guards = guards_in(nodes, root, ())
+
+        def change(node: Node) -> Node:
+            return nodes.of_slot(self._applied(node, guards), node.at) if node.kind & SUBQUERY else node
+
+        return rebuilt(root, lambda node: node.contains & SUBQUERY and not node.kind & SUBQUERY, change)
+
     def _lowered(self, root: Node, guards: Mapping[Node, Node | None]) -> Node:
         known, nodes = self.known, self.context.nodes
 

@@ -5,6 +5,7 @@ The rules are in ``docs/reference``, "Names in queries with several sources".
 
 from __future__ import annotations
 
+import dataclasses
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
@@ -75,7 +76,6 @@ class Member(ABC):
 
     has_documents = False
     """Whether any name can be one of its fields."""
-    other_names: Collection[str] = ()
     origins: Sequence[tuple[Table, Slot]] = ()
     """The namespaces whose present pairs its rows are, each with the slot of their keys. FOR UPDATE locks these."""
     presence: Slot | None = None
@@ -192,7 +192,9 @@ class Pairs(Member):
         return parts[0].lower() in self.scope.retired and (len(parts) == 1 or parts[0].lower() == names.VALUE)
 
     def column(self, parts: Sequence[str], written: Sequence[str]) -> Node:
-        found = self.scope.find(parts)
+        # after the name of its source, ``old`` is a field like any other
+        is_field = len(written) > len(parts) and parts[0].lower() in self.scope.strangers
+        found = (replace(self.scope, strangers=frozenset()) if is_field else self.scope).find(parts)
         is_in_column = len(found.path) > 1 and not self.has_documents and found.path[0] == written[0]
         if is_in_column and self._context.dialect.prefers_sources and not can_have_fields(self.type_of(written[0])):
             raise missing_source(written[0])
@@ -398,6 +400,10 @@ class Names:
     """The columns that ``*`` stands for."""
     unavailable: Sequence[str] = ()
     """The names of the sources of the same FROM clause that the expression must not use."""
+    states: Mapping[str, Member] = dataclasses.field(default_factory=dict)
+    """In a write: the versions of the changed row, such as ``old``. Their columns always need this name before them."""
+    hint: str = ""
+    """For a clause without sources: what to write instead of a column."""
 
     @property
     def has_sources(self) -> bool:
@@ -455,6 +461,11 @@ class Names:
             items = [one for one in level.members if isinstance(one, Rows) and one.item is not None]
             if len(items) == 1 and not any(isinstance(one, Pairs) for one in self.members):
                 return self.nest.imported(level.nest, items[0].column(parts, parts))
+        if self.hint:
+            raise errors.error(errors.UNKNOWN_COLUMN, f"column {short('.'.join(parts))} does not exist", hint=self.hint)
+        for member in self.members:
+            if isinstance(member, Pairs) and first.lower() in member.scope.strangers:
+                return member.column(parts, parts)  # it has the error for a state that belongs to another clause
         if len(parts) > 1 and self._dialect.types_documents:
             raise missing_source(exact(first))
         if len(self.members) == 1 and isinstance(self.members[0], Pairs):
@@ -618,8 +629,9 @@ class Names:
         return not self._dialect.prefers_sources and any(Type.JSON in one.type_of(name).stored for one in owners)
 
     def member(self, name: str) -> Member | None:
+        if self.states and name.lower() in self.states:
+            return self.states[name.lower()]
         found = [one for one in self.members if one.name == exact(name)]
-        found = found or [one for one in self.members if name.lower() in one.other_names]
         if not found:
             found = [one for one in self.members if own_name(one.name) == exact(name)]
             if len(found) > 1:

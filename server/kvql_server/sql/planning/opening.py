@@ -152,7 +152,7 @@ async def opened(
             )
             out[index] = query._replace(command=reader, sources=[pb.Source(name="WITH")])
             continue
-        await _load_if_needed(transaction, call, expressions_of(one))
+        await load_if_needed(transaction, call, expressions_of(one))
         for at, source in enumerate(query.sources):
             if source.kind == pb.Source.FUNCTION and any(
                 "_populate_record" in name for e in source.expressions for name in e.names
@@ -200,7 +200,7 @@ async def opened(
     return out
 
 
-async def _load_if_needed(transaction: Transaction, call: Call, expressions: Iterable[pb.Expression]) -> None:
+async def load_if_needed(transaction: Transaction, call: Call, expressions: Iterable[pb.Expression]) -> None:
     """Read the catalog if a function or a cast needs it."""
     if any(_reads_catalog(node) for one in expressions for node in nodes_with(one, (pb.OP_CALL, pb.OP_CAST))):
         await load_catalog(transaction, call)

@@ -57,9 +57,8 @@ class Planner:
     """Plans one statement. ``queries`` come from ``opening.opened``."""
 
     def __init__(self, transaction: Transaction, call: Call, queries: dict[int, Query], *, asks_engine: bool) -> None:
-        self.context = Context(
-            transaction, call, has_one_row=len(queries) == 1 and not queries[STATEMENT].sources, asks_engine=asks_engine
-        )
+        has_one_row = len(queries) == 1 and not queries[STATEMENT].sources and not call.request.HasField("insert")
+        self.context = Context(transaction, call, has_one_row=has_one_row, asks_engine=asks_engine)
         # without a cycle of references, the plan and its rows are freed as soon as the statement ends
         plan = partial(Planner._subquery, weakref.proxy(self))
         self.binder = Binder(self.context, call.settings.expression_steps_max, plan)
@@ -71,13 +70,14 @@ class Planner:
         """The fields that stars stand for, as far as they are known. See ``stars``."""
         self.summarized: set[int] = set()
         """The indexes of the queries after SUMMARIZE."""
-        self.on_sources: Callable[[int, Names], None] | None = None
-        """Is called with the index and the sources of each query, before its expressions are bound."""
+        self.writes: dict[int, Callable[[Nest], Plan]] = {}
+        """While a statement is described: the function that plans each of its writes, by the index of its query."""
         self.fields_first = False
         """Whether a field hides an alias of the same name, as in PostgreSQL."""
         self._definitions: dict[int, _Definition] = {}
         self._bound: ClauseBinder | None = None
-        self._planned: set[int] = set()
+        self.planned: set[int] = set()
+        """The indexes of the queries that have a plan."""
         self._shapes: dict[int, int] = {}
         self._texts: dict[bytes, int] = {}
         self._depth = 0
@@ -101,6 +101,8 @@ class Planner:
         return Nest(self.context, parent)
 
     def plan(self, index: int, nest: Nest, outer: Names | None) -> Plan:
+        if index in self.writes:
+            return self.writes[index](nest)
         volatile, effects = self.binder.volatile, self.binder.effects
         clauses = self._bind(index, nest, outer).clauses()
         nest.outer.is_volatile |= volatile != self.binder.volatile
@@ -129,7 +131,7 @@ class Planner:
             nest.variants = Variants.of(clauses, nest.use)
         plan = selects.plan(clauses, is_ordered=not nest.imports, is_stable=not self.binder.volatile)
         self._depth -= 1
-        self._planned.add(index)
+        self.planned.add(index)
         return plan
 
     def _subquery(self, step: pb.Step, at: int, names: Names) -> Planned:
@@ -157,7 +159,7 @@ class Planner:
         if index not in self._shapes:
             command, text = pb.SelectCommand(), index.to_bytes(4)
             self._shapes[index] = 0  # in a damaged request, a query can name itself
-            if index in self._planned and self._may_share(self.queries[index].command):
+            if index in self.planned and self._may_share(self.queries[index].command):
                 command.CopyFrom(self.queries[index].command)
                 encoding.renumber_subqueries(command, self._shape)
                 for source in [one for one in command.sources if one.kind in (pb.Source.QUERY, pb.Source.LATERAL)]:

@@ -18,7 +18,6 @@ from kvql_server.sql.costing import count_steps, uses
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.constants import Constants
-from kvql_server.sql.expressions.decoding import lone
 from kvql_server.sql.expressions.library.environment import Rules, stored_rules
 from kvql_server.sql.expressions.partial import decoded
 
@@ -26,12 +25,6 @@ DEFAULT: Final = object()
 """Stands for the word DEFAULT among the values of INSERT and SET."""
 _STEPS_MAX: Final = 100
 _BYTES_MAX: Final = 10_000
-
-
-def is_word(expression: pb.Expression) -> bool:
-    """Return whether an expression is only the word DEFAULT, which clients send as the name of a column."""
-    column = lone(expression, (pb.OP_COLUMN,))
-    return column is not None and [part.lower() for part in column.parts] == ["default"]
 
 
 def encoded(expression: pb.Expression, now: int, field: Field, zone: str, *, has_zone: bool) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import ExitStack
 from functools import partial
 from typing import Any, Final
@@ -18,12 +19,15 @@ from kvql_server.request.context import step
 from kvql_server.request.memory import weight
 from kvql_server.sql.costing import count_steps, steps_of
 from kvql_server.sql.expressions import Builder, Scope
-from kvql_server.sql.expressions.decoding import nodes_with
+from kvql_server.sql.expressions.decoding import is_default, nodes_with
+from kvql_server.sql.expressions.fields import FieldPath
 from kvql_server.sql.expressions.index_terms import definition
 from kvql_server.sql.expressions.library.assigning import assigned, storer
 from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.sql.expressions.library.glue import Glued
 from kvql_server.sql.expressions.partial import decoded
+from kvql_server.sql.operators.subqueries import Apply
+from kvql_server.sql.planning.names import Pairs
 from kvql_server.sql.planning.sources import Plan
 from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements.constraints import defaults
@@ -31,13 +35,15 @@ from kvql_server.statements.prepared.by_keys import KEYS_MAX, ByKeys, Ending
 from kvql_server.statements.prepared.code import need
 from kvql_server.statements.prepared.queries import Loops
 from kvql_server.statements.read import planned
-from kvql_server.statements.write import insert, insert_rows
-from kvql_server.statements.write.assignments import Assignments, value_code
-from kvql_server.statements.write.insert import Conflicts
+from kvql_server.statements.write import insert_rows
+from kvql_server.statements.write.assignments import Assignments
+from kvql_server.statements.write.conflicts import Conflicts
+from kvql_server.statements.write.generated_keys import GENERATED_DIGITS
 from kvql_server.statements.write.insert_rows import Converter
+from kvql_server.statements.write.pair_values import value_code
+from kvql_server.statements.write.planning import plan_insert
 from kvql_server.statements.write.returning import Returning
 from kvql_server.statements.write.runs import DEFAULT_TTL
-from kvql_server.statements.write.search import Search
 from kvql_server.statements.write.update_delete import Change
 from kvql_server.transaction.direct import Reader
 
@@ -58,7 +64,7 @@ class Statements(ByKeys):
         if scope.namespace is not None:
             code.unless("v is None and (e is None or e.value is None)")
         if builder.paths:
-            code.unless(f"type(v) is not Json or not {_all_found(builder)}")
+            code.unless(f"type(v) is not Json or not {_all_found(builder.paths.values(), record)}")
 
     def select(self, command: pb.SelectCommand) -> Ending:
         rows, plan = self._query(command)
@@ -82,31 +88,32 @@ class Statements(ByKeys):
         code, _ = self._code, self._open(command.namespace)
         code.translate()
         with ExitStack() as closing:
-            search = step(Search.of(self._transaction, self._call, command, closing))
-            change = Change(search, command)
-            need(not search.planner.context.if_field)
-            if change.assignments is not None and _spares_keys(change.assignments, search.record):
+            change = step(Change.of(self._transaction, self._call, command, closing))
+            plan, returning = change.plan, change.applier.returning
+            need(not change.planner.context.if_field)
+            if change.assignments is not None and _spares_keys(change.assignments, change.record):
                 self.table = ""  # no execution needs a check
             code.add("rows = []")
-            made = self._assigning(change.assignments, search.builder)
+            made = self._assigning(change.assignments, change.builder)
+            loops = Loops(code, self._pairs_max)
             with code.block():
-                Loops(code, self._pairs_max).each(search.plan.last)
-                code.add(f"k, e = {search.target.keys.variable}, {search.target.entries.variable}")
-                if operands := "".join([f"{slot.variable}, " for slot in search.plan.slots.values()]):
-                    code.add(*[f"{name} = {{k: ({operands})}}" for name in search.variables])
+                loops.each(plan.last)
+                code.add(f"k, e = {_variables(plan.target)}")
                 if change.assignments is None:
-                    code.add(f"writes.append(Delete({self._storage}, k))", "o = None")
+                    code.add(f"writes.append(Delete({self._storage}, k))")
                 else:
-                    code.add(f"v, ends = {made}.apply(k, e, {change.assignments.row})")
+                    code.add(f"v, ends = {made}.apply(k, e, {change.assignments.projection.code})")
                     code.add(f"writes.append(Put({self._storage}, k, v, ends))")
-                self._returning(change.returning, "e" if change.assignments else "")
+                if returning is not None:
+                    self._returning(returning, loops, deletes=change.assignments is None)
         # the executor searches the namespace for a field that these pairs lack
-        code.unless(f"{'writes and ' * (search.path.keys is not None)}not {_all_found(search.builder)}")
+        all_found = _all_found(change.deciding, change.record)
+        code.unless(f"{'writes and ' * (plan.scan.path.keys is not None)}not {all_found}")
         if change.assignments is None:
             self._count(deleted="len(writes)")
         else:
             self._count(updated="len(writes)")
-        return self._ending(change.returning, made)
+        return self._ending(returning, made)
 
     delete_rows = update_rows
 
@@ -118,34 +125,47 @@ class Statements(ByKeys):
         self._code.add(*["ttl_of = ttl_at(start)"] * ("key.ttl" in builder.columns))
         return made
 
-    def _returning(self, returning: Returning, old: str) -> None:
-        """Add the row for a changed pair. ``old`` is its entry before the write, if ``v`` and ``ends`` replace it."""
-        if returning.wanted:
-            has_ttl = "key.ttl" in returning.builder.columns
-            self._code.add(*[f"e, o = io.pending(v, ends, {old}), {old}"] * bool(old))
-            self._code.add(*["later, ttl_of = ttl_of, ttl_at(now)"] * has_ttl, f"rows.append({returning.row})")
-            self._code.add(*["ttl_of = later"] * has_ttl)
+    def _returning(self, returning: Returning, loops: Loops, *, deletes: bool = False) -> None:
+        """Add the row for the pair ``k``. Unless it is deleted, ``v`` and ``ends`` replace its entry ``e``."""
+        code, feed = self._code, returning.plan.feed
+        # these lines run for each row, but a subquery without outer values must run only once
+        need(all(one.outer for one in feed.last.stream() if isinstance(one, Apply)))
+        key = "k" if returning.key_in is None else f"{code.bind(returning.key_in)}(v)"
+        new = "None, None" if deletes else f"{key}, io.pending(v, ends, e)"
+        code.add(f"{_variables(returning.plan.new)} = {new}")
+        has_ttl = "key.ttl" in feed.first.context.builder.columns
+        if has_ttl:
+            code.add("later, ttl_of = ttl_of, ttl_at(now)")
+        loops.each(feed.last)
+        code.add(f"rows.append({returning.projection.code})")
+        if has_ttl:
+            code.add("ttl_of = later")
 
-    def _ending(self, returning: Returning, assignments: str, count: str = "len(writes)") -> Ending:
+    def _ending(self, returning: Returning | None, assignments: str, count: str = "len(writes)") -> Ending:
         code = self._code
         if assignments:
             code.unless(f"{assignments}.new_fields.missing and {assignments}.new_fields.notices()")
-        if returning.wanted:
-            code.unless(f"{code.bind(weight)}(tuple(rows)) > {_RETURNED_BYTES_MAX}")
-            code.columns = returning.columns
-        return "rows" if returning.wanted else "()", count, 0
+        if returning is None:
+            return "()", count, 0
+        code.unless(f"{code.bind(weight)}(tuple(rows)) > {_RETURNED_BYTES_MAX}")
+        code.columns = returning.columns
+        return "rows", count, 0
 
     def insert(self, command: pb.InsertCommand) -> Ending:
         code, call, transaction = self._code, self._call, self._transaction
         namespace, record = self._open(command.namespace)
         code.translate()
-        conflicts = Conflicts(transaction, call, namespace, record, 0, transaction.time)
         convert, rows, is_one = self._given(command, namespace, record)
+        with ExitStack() as closing:
+            planner, plan = step(plan_insert(transaction, call, namespace, record, closing))
+        conflicts = Conflicts(transaction, call, namespace, record, transaction.time, plan.conflict)
+        deciding = [] if planner is None else list(planner.context.builder.paths.values())
         need(is_one or not conflicts.indexes)
         need(all(one.not_null or one.identity != ON_NULL for one in convert.counted))
-        returning = insert.returning_of(transaction, call, namespace, record, 0)
+        returning = None if plan.returning is None else Returning(plan.returning)
+        need(plan.returning is None or plan.returning.feed.is_direct)
         code.add("rows, count, start = [], 0, io.start()", "replaced = 0", *["seen = set()"] * (not is_one))
-        made = self._assigning(conflicts.updates, conflicts.builder) if conflicts.updates else ""
+        made = "" if planner is None else self._assigning(conflicts.updates, planner.context.builder)
         code.add(f"default = {self._expiry(command, 'start', record.options.get(DEFAULT_TTL, 0))}")
         with code.block(f"for row in {rows}:"):
             if convert.columns == [insert_rows.KEY, insert_rows.VALUE] and not record.keyed:
@@ -158,22 +178,28 @@ class Statements(ByKeys):
                 self._generated_key(namespace)
             code.unless("k is None" if is_one else "k is None or k in seen or seen.add(k)")
             code.add(f"e = io.get({self._storage}, k)")
+            if plan.conflict is not None:
+                code.add(f"{plan.conflict.excluded.keys.variable} = k")
             if conflicts.indexes:
                 self._rival(namespace, conflicts)
             with code.block(f"if e is None or {conflicts.replaces}:"):
                 code.unless("ends is not None and ends <= now")
             with code.block("else:"):
                 skip = f"io.add_obstacle({self._storage}, k, {conflicts.lock_mode}); continue"
-                if conflicts.updates is None:
+                if conflicts.updates is None or plan.conflict is None:
                     code.add(skip if conflicts.ignores else "raise Unusual")
                 else:
-                    code.add(f"o = {code.bind(WholeEntry)}(v, 0, 1, now, now, io.user, '', ends)")
-                    code.add(f"if (row := {conflicts.row}) is None: {skip}")
-                    code.unless(f"not {_all_found(conflicts.builder)}")
+                    proposed = f"{code.bind(WholeEntry)}(v, 0, 1, now, now, io.user, '', ends)"
+                    code.add(f"{plan.conflict.excluded.entries.variable} = {proposed}")
+                    code.add(f"{_variables(plan.conflict.setting.old)} = k, e")
+                    code.add(f"if (row := {conflicts.updates.projection.code}) is None: {skip}")
+                    code.unless(f"not {_all_found(deciding, record)}")
                     code.add(f"v, ends = {made}.apply(k, e, row)")
             code.add(f"writes.append(Put({self._storage}, k, v, ends))", "count += 1")
             code.add("if e is not None: replaced += 1")
-            self._returning(returning, "e")
+            if returning is not None:
+                code.add(f"{_variables(returning.plan.old)} = None if e is None else k, e")
+                self._returning(returning, Loops(code, self._pairs_max))
         self._count(inserted="count - replaced", updated="replaced")
         return self._ending(returning, made, "count")
 
@@ -194,7 +220,7 @@ class Statements(ByKeys):
         rows: list[dict[str, str]] = [{} for _ in values[::width]]
         for field in [one for one in convert.counted if one.name in convert.columns]:
             at = convert.columns.index(field.name)
-            if at >= width or all(type(one) is pb.Expression and defaults.is_word(one) for one in values[at::width]):
+            if at >= width or all(type(one) is pb.Expression and is_default(one) for one in values[at::width]):
                 numbers = self._numbers(namespace, record, field, len(rows))
                 for place, row in enumerate(rows):
                     row[field.name] = f"{numbers}[{place}]"
@@ -256,7 +282,7 @@ class Statements(ByKeys):
             hole = self._code.hole(command, "values", at)
             adapt = insert_rows.hole_step(self._call, field)
             return hole if adapt is None else f"{self._code.bind(adapt)}({hole}, now)"
-        if record.fields and defaults.is_word(value):
+        if record.fields and is_default(value):
             self._has_default = True
             return self._code.bind(defaults.DEFAULT)
         return insert_rows.translated(self._call, self._transaction.time, value, 0, field)[1]
@@ -277,7 +303,7 @@ class Statements(ByKeys):
         return numbers
 
     def _generated_key(self, namespace: str) -> None:
-        """Give a row without a key the next number, as ``insert._keys`` does."""
+        """Give a row without a key the next number, as ``generated_keys.keys_for`` does."""
         code, transaction, system = self._code, self._transaction, self._code.bind(SYSTEM_NAMESPACE)
         need(transaction.reach(namespace) is None)
         place, record = code.bind(SEQUENCE + transaction.storage(namespace)), code.bind(NAMESPACE + namespace)
@@ -285,7 +311,7 @@ class Statements(ByKeys):
         # either the definition is still the newest, or the transaction has written both it and the counter
         found = f"io.direct.newest().get({system}, {record})" if entry.revision else f"io.look_up({system}, {place})"
         code.unless(f"io.is_block and ((e := {found}) is None or e.revision != {entry.revision})")
-        code.add(f"k = str(io.advance({place}, lambda last: last + 1, writes)).zfill({insert.GENERATED_DIGITS})")
+        code.add(f"k = str(io.advance({place}, lambda last: last + 1, writes)).zfill({GENERATED_DIGITS})")
         code.unless(f"io.get({self._storage}, k) is not None")
 
 
@@ -311,8 +337,12 @@ def _spares_keys(assignments: Assignments, record: Namespace) -> bool:
     return all(target.path and target.path[:1] not in used for target in assignments.targets)
 
 
-def _all_found(builder: Builder) -> str:
-    """Return the code that tests whether some pair has had each field that the expressions name."""
-    declared = {(field.name,) for field in builder.scope.fields}
-    found = [f"{path.name}.found" for path in builder.paths.values() if path.steps not in declared]
+def _variables(source: Pairs) -> str:
+    return f"{source.keys.variable}, {source.entries.variable}"
+
+
+def _all_found(paths: Iterable[FieldPath], record: Namespace) -> str:
+    """Return the code that tests whether some pair has had each of these fields."""
+    declared = {(field.name,) for field in record.fields}
+    found = [f"{path.name}.found" for path in paths if path.steps not in declared]
     return f"({' and '.join(['True', *found])})"

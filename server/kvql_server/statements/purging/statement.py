@@ -29,8 +29,7 @@ from kvql_server.statements.constraints.rows import Table, table_of
 from kvql_server.statements.purging import outcomes, references
 from kvql_server.statements.purging.lives import NOW, Life, Past
 from kvql_server.statements.purging.plan import Plan
-from kvql_server.statements.write import update_delete
-from kvql_server.statements.write.search import Search
+from kvql_server.statements.write.update_delete import Change
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.statement_writes import DELETED
 
@@ -77,8 +76,8 @@ def _engine(transaction: Transaction, call: Call) -> management.Erasing:
 
 
 class _Purge:
-    _present: update_delete.Change
-    _former: Search
+    _present: Change
+    _former: Change
 
     def __init__(self, transaction: Transaction, call: Call, name: str, engine: management.Erasing) -> None:
         self._transaction = transaction
@@ -91,19 +90,18 @@ class _Purge:
         """Plan the search among the present rows, and that among the deleted ones."""
         transaction, call = self._transaction, self._call
         command = pb.DeleteRowsCommand(namespace=self._name, where=call.request.purge_rows.where)
-        search = await Search.of(transaction, call, command, closing)
-        self._present = update_delete.Change(search, command)
-        self._former = await Search.of(transaction, call, command, closing, of_history=True)
-        return [*search.plan.last.stages(), Stage("purge", f"from namespace {self._name}, and from its history")]
+        self._present = await Change.of(transaction, call, command, closing)
+        self._former = await Change.of(transaction, call, command, closing, of_history=True)
+        return [*self._present.plan.last.stages(), Stage("purge", f"from namespace {self._name}, and from its history")]
 
     async def run(self) -> Result:
         transaction, call = self._transaction, self._call
         plan = await self._plan(self._name)
         deleted = await self._deleted_rows(plan.past)
         if deleted:  # they may have had the only fields with these names
-            await self._present.write(None)
+            await self._present.write()
         else:
-            await update_delete.write_checked(self._present, None)
+            await self._present.write_checked()
         if transaction.has_checks:
             await constraints.finish(transaction, call)
         await self._follow(deleted)
@@ -125,7 +123,7 @@ class _Purge:
     async def _plan(self, name: str) -> Plan:
         if name not in self._plans:
             table = await self._table(name)
-            record = self._present.search.record if name == self._name or table is None else table.record
+            record = self._present.record if name == self._name or table is None else table.record
             known = await layouts.of(self._transaction, record)
             self._plans[name] = Plan(Past(self._transaction, self._call, self._engine, name, record, known))
         return self._plans[name]
@@ -141,16 +139,15 @@ class _Purge:
 
     async def _deleted_rows(self, past: Past) -> list[Life]:
         """Return the lives that have ended, and whose last state matches."""
-        search = self._former
+        plan = self._former.plan
         keep_us, _ = retention.of(past.record, self._call.engine.history_defaults)
         conversion = past.layouts.conversion_of_history(self._transaction.time - keep_us)
         matches: set[tuple[str, int]] = set()
-        async for page in past.former(search.path):
+        async for page in past.former(plan.scan.path):
             states = [(step.key, conversion.state(step.previous)) for step in _maybe_last(list(page.entries))]
             async for piece in past.work.pieces(states):
-                search.scan.given = Page.of(piece)
-                async for found in search.pages():
-                    matches.update([(key, entry.revision) for key, entry in found])
+                async for found in self._former.found(Page.of(piece)):
+                    matches.update([(key, entry.revision) for key, entry in found.rows(plan.target.slots)])
         keys = sorted({key for key, _ in matches})
         await past.load(keys)
         lives = [life for key in keys for life in past.lives(key)]
@@ -215,7 +212,7 @@ class _Purge:
 
     async def _notices(self, plans: list[Plan]) -> list[Notice]:
         transaction, call = self._transaction, self._call
-        notices = expressions.notices(self._present.search.builder) if not plans[0].rows else []
+        notices = expressions.notices(self._present.builder) if not plans[0].rows else []
         is_dry = call.request.mode == pb.MODE_DRY_RUN
         for plan in plans:
             name = plan.past.name

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable
 from contextlib import ExitStack
-from dataclasses import replace
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 from kvql import errors
@@ -19,9 +18,13 @@ from kvql_server.sql.expressions import Builder, Scope, notices
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE
 from kvql_server.sql.expressions.subquery_results import single
-from kvql_server.sql.expressions.trees import Slot, of_slot
-from kvql_server.sql.planning.given import Clause, operands
-from kvql_server.sql.planning.opening import queries_of
+from kvql_server.sql.expressions.trees import SUBQUERY, Node, Slot, walk
+from kvql_server.sql.operators.base import Operator
+from kvql_server.sql.operators.sources import OneRow
+from kvql_server.sql.planning.flow import Flow
+from kvql_server.sql.planning.names import Names
+from kvql_server.sql.planning.opening import load_if_needed, queries_of
+from kvql_server.sql.planning.queries import Planner
 from kvql_server.statements.read.planned import planned
 from kvql_server.transaction import Transaction
 
@@ -32,7 +35,7 @@ _SHOWN_LENGTH_MAX: Final = 60
 class Answers(NamedTuple):
     """The results of the subqueries of a condition, and their notices."""
 
-    values: dict[Hashable, tuple[Slot, Any]]
+    values: list[tuple[Slot, Any]]
     notices: list[Notice]
 
 
@@ -40,18 +43,18 @@ async def check(transaction: Transaction, call: Call) -> Result:
     """Carry out an ASSERT statement. Raise P0004 if its condition is FALSE or NULL."""
     command = call.request.assertion
     rules.check_assertion(command.message)
-    answers = await _answers(transaction, call, command.condition)
-    scope = Scope(hint="a subquery reads pairs: (SELECT value FROM ns WHERE key = 'k')")
-    builder = Builder.of(call, scope, transaction.time, is_checked=True)
-    builder.clause = "ASSERT"
-    for name, (slot, value) in answers.values.items():
-        item = of_slot(builder, slot, builder.bind(value)) if slot.columns else builder.constant(value, slot.type.only)
-        if slot.type.only is None and not slot.columns:
-            # a field converts no constant, whatever type it has in this pair
-            item = replace(item, type=ANY_TYPE.with_actual(item.type.only))
-        builder.given[name] = item
     steps = count_steps(command.condition)
-    value = await time_slices.aside(call.work, costs([command.condition]), lambda: _value(builder, command.condition))
+    with ExitStack() as closing:
+        planning = partial(_plan, command.condition)
+        planner, (last, condition, slots) = await planned(
+            transaction, call, pb.SelectCommand(), range(steps), closing, planning
+        )
+        await load_if_needed(transaction, call, [command.condition])
+        [row] = [batch async for batch in last.batches()]
+    answers = Answers([(slot, single(row[slot][0])) for slot in slots], notices(planner.context.builder))
+    builder = Builder.of(call, Scope(), transaction.time, is_checked=True)
+    builder.clause = "ASSERT"
+    value = await time_slices.aside(call.work, costs([command.condition]), lambda: _value(builder, condition, answers))
     answers.notices.extend(builder.notes)
     if value is not True:
         raise errors.error(
@@ -64,22 +67,27 @@ async def check(transaction: Transaction, call: Call) -> Result:
     return Result(notices=answers.notices)
 
 
-async def _answers(transaction: Transaction, call: Call, condition: pb.Expression) -> Answers:
-    """Carry out all subqueries, even those that the condition would not need."""
-    if not queries_of(call.request):
-        return Answers({}, [])
-    clauses, steps = [Clause(condition, 0)], range(count_steps(condition))
-    with ExitStack() as closing:
-        planner, plan = await planned(
-            transaction, call, pb.SelectCommand(), steps, closing, lambda p: operands(p, clauses)
-        )
-        [row] = [batch async for batch in plan.last.batches()]
-    values = {name: (slot, single(row[slot][0])) for name, slot in plan.slots.items()}
-    return Answers(values, notices(planner.context.builder))
+def _plan(expression: pb.Expression, planner: Planner) -> tuple[Operator, Node, list[Slot]]:
+    """Return a plan with one row, the condition on this row, and the slots of the subqueries. All of them run, even
+    those that the condition would not need, because a hint shows their values."""
+    names = Names(planner.top, hint="a subquery reads pairs: (SELECT value FROM ns WHERE key = 'k')")
+    condition = planner.binder.bind(expression, 0, names)
+    flow = Flow(OneRow(planner.context, []))
+    subqueries = [node for node in walk([condition], lambda node: node.contains & SUBQUERY) if node.kind & SUBQUERY]
+    slots = [slot for node in subqueries for slot in flow.lowered(node).slots]
+    flow.last.need(frozenset(slots))
+    return flow.last, flow.lowered(condition), slots
 
 
-def _value(builder: Builder, condition: pb.Expression) -> Any:
-    return builder.compiled(builder.program(condition, 0).logical)(None, None)
+def _value(builder: Builder, condition: Node, answers: Answers) -> Any:
+    """Compute the condition. The results of subqueries are known by now, so a notice can name their types."""
+    for slot, value in answers.values:
+        builder.variables[slot.variable] = [value]
+        if not slot.columns:
+            actual = builder.constant(value, slot.type.only).type
+            # a field converts no constant, whatever type it has in this pair
+            slot.type = ANY_TYPE.with_actual(actual.only) if slot.type.only is None else actual
+    return builder.compiled(builder.translate(condition).logical)(None, 0)
 
 
 def _why(value: Any, answers: Answers) -> str | None:
@@ -88,7 +96,7 @@ def _why(value: Any, answers: Answers) -> str | None:
     if answers.notices:
         notice = answers.notices[0]
         return notice.message + (f"; {notice.hint}" if notice.hint else "")
-    values = [given for slot, given in answers.values.values() if not slot.columns]
+    values = [given for slot, given in answers.values if not slot.columns]
     shown = [_shown(given) for given in values[:_SHOWN_MAX]]
     if shown:
         what = "the subquery is" if len(values) == 1 else "the subqueries are"

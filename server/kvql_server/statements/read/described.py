@@ -6,9 +6,8 @@ from collections import Counter
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from copy import copy
-from dataclasses import replace
 from datetime import timedelta
-from functools import partial
+from functools import cache, partial
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from kvql import ast, compiler, values
@@ -20,21 +19,23 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType, named
 from kvql_server.request import time_slices
+from kvql_server.request.contents import WRITES, command_of
 from kvql_server.request.context import Call
-from kvql_server.sql.costing import steps_of, uses
-from kvql_server.sql.describing import Column, Description, writes
+from kvql_server.sql.costing import steps_of
+from kvql_server.sql.describing import Column, Description
 from kvql_server.sql.describing.parameters import BOOL, INT8, INTERVAL, MARK, TEXT, Parameters, type_of
 from kvql_server.sql.describing.seen import Relied
 from kvql_server.sql.expressions.builder import Builder
 from kvql_server.sql.expressions.library.operand_types import AS_JSON_TYPE, NULL_TYPE, OperandType, exactly
 from kvql_server.sql.expressions.library.readings import OF_FIELD
 from kvql_server.sql.expressions.library.types import class_of
-from kvql_server.sql.expressions.trees import QUERIES, Node
-from kvql_server.sql.planning.given import STRANGERS
-from kvql_server.sql.planning.names import Names, Pairs
+from kvql_server.sql.expressions.trees import Node
+from kvql_server.sql.planning import write_plans
+from kvql_server.sql.planning.names import Nest, Pairs
 from kvql_server.sql.planning.opening import STATEMENT
 from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.sources import Plan
+from kvql_server.sql.planning.writes import WriteBinder, from_clause
 from kvql_server.sql.resolving import Resolver, with_public
 from kvql_server.statements.read import history_columns, planned
 from kvql_server.transaction import Transaction
@@ -241,9 +242,9 @@ def _cast(node: Any, types: Sequence[SqlType], is_guarded: bool = False) -> Any:
 
 async def _columns(transaction: Transaction, call: Call, request: pb.Request, parameters: Parameters) -> _Columns:
     kind = request.WhichOneof("command")
-    if kind not in ("select", "writing_select", *writes.WRITES):
+    if kind not in ("select", "writing_select", *WRITES):
         return _Columns(None)
-    has_rows = kind not in writes.WRITES or bool(writes.command_of(request).returning)
+    has_rows = kind not in WRITES or bool(command_of(request).returning)
     if not has_rows and None not in parameters.types:
         return _Columns(())
     planning = _Planning(request, parameters)
@@ -264,39 +265,41 @@ async def _columns(transaction: Transaction, call: Call, request: pb.Request, pa
 
 
 class _Planning:
-    """Plans a request in which a query has replaced each write."""
+    """Plans a request for its types. The query in the place of a write serves to open its sources."""
 
     def __init__(self, request: pb.Request, parameters: Parameters) -> None:
         self.request, self._parameters = copy(request), parameters
         self.writes = {at: one.write for at, one in enumerate(request.queries) if one.HasField("write")}
         self._inserted: dict[int, int] = {}
         """For each INSERT … SELECT: the index of its query."""
-        if request.WhichOneof("command") in writes.WRITES:
+        if request.WhichOneof("command") in WRITES:
             self.writes[STATEMENT] = request
         else:
-            self.request.select.CopyFrom(writes.command_of(request))
+            self.request.select.CopyFrom(command_of(request))
         for index, write in self.writes.items():
             query = self.request.select if index == STATEMENT else self.request.queries[index]
             query.ClearField("write")
-            query.MergeFrom(writes.as_query(write))
+            command = command_of(write)
+            query.sources.extend(from_clause(command, command.namespace))
+            query.projections.extend(command.returning)
             if write.insert.HasField("select"):
                 self._inserted[index] = len(self.request.queries)
                 self.request.queries.append(write.insert.select)
 
     def plan(self, planner: Planner) -> Plan:
-        context, parameters, sources = planner.context, self._parameters, dict[int, Names]()
+        context, parameters, binders = planner.context, self._parameters, dict[int, WriteBinder]()
 
-        def opened(index: int, names: Names) -> None:
-            sources[index] = names
-            if index in self.writes:
-                names.members[0].other_names = STRANGERS
-                if isinstance(own := names.members[0], Pairs) and own.has_documents:
-                    own.assigned = self._assigned(planner, self.writes[index], names)
+        def of_write(index: int, nest: Nest) -> Plan:
+            binder = binders[index] = WriteBinder(planner, command_of(self.writes[index]), nest, index)
+            if isinstance(binder.target, Pairs) and binder.target.has_documents and binder.command.returning:
+                binder.target.assigned = self._assigned(planner, index, binder)
+            return write_plans.described(binder)
 
-        context.describes, planner.on_sources = True, opened
+        context.describes = True
+        planner.writes = {index: partial(of_write, index) for index in self.writes}
         planner.binder.parameter = lambda node: parameters.node(context.nodes, node)
         try:
-            plan = planner.statement()
+            plan = of_write(STATEMENT, planner.top) if STATEMENT in self.writes else planner.statement()
         except Error:
             self._infer(planner)
             raise
@@ -304,11 +307,11 @@ class _Planning:
             return plan
         try:
             for index in [*self.request.select.named, *self.writes]:
-                if index not in sources:
+                if index not in binders and index not in planner.planned:
                     planner.named(index, "", planner.top)
             for member in planner.pairs:
                 member.assigned = {}
-            expected = [one for index in self.writes for one in self._expected(planner, index, sources[index])]
+            expected = [one for index in self.writes for one in self._expected(planner, index, binders[index])]
         except Error:
             self._infer(planner)
             raise
@@ -329,16 +332,16 @@ class _Planning:
             if None in self._parameters.types:
                 self._parameters.infer(planner.context, root)
 
-    def _assigned(self, planner: Planner, write: pb.Request, names: Names) -> dict[tuple[str, ...], OperandType]:
+    def _assigned(self, planner: Planner, index: int, binder: WriteBinder) -> dict[tuple[str, ...], OperandType]:
         """Return the types that a write stores in documents. Its RETURNING can have them before any pair does."""
-        out: dict[tuple[str, ...], OperandType] = {(): AS_JSON_TYPE} if write.insert.HasField("select") else {}
-        parameters, own = self._parameters, replace(names, members=names.members[:1])
-        for target, value in writes.places(write, own.members[0].columns) if writes.command_of(write).returning else ():
-            column = None if target is None else planner.binder.bind(target, 0, own).reference
+        out: dict[tuple[str, ...], OperandType] = {(): AS_JSON_TYPE} if index in self._inserted else {}
+        parameters = self._parameters
+        for target, value in binder.stored():
+            column = target.reference
             if column is None or column.found.column != "value":
                 continue
-            if type(value) is pb.Expression:
-                sql = parameters.infer(planner.context, planner.binder.bind(value, 0, names))
+            if isinstance(value, Node):
+                sql = parameters.infer(planner.context, value)
             else:
                 number = parameters.number(value)
                 sql = OF_STORED[values.type_of(value)] if number is None else parameters.types[number]
@@ -348,24 +351,18 @@ class _Planning:
             out[path] = OperandType(out.get(path, NULL_TYPE).stored | exactly(kind).stored)
         return out
 
-    def _expected(self, planner: Planner, index: int, names: Names) -> list[tuple[Node, SqlType | None]]:
-        """Bind the expressions of a write that can have parameters. Return each with the type that it must have."""
-        write, binder, parameters, own = self.writes[index], planner.binder, self._parameters, names.members[0]
-        known: dict[bytes, SqlType | None] = {}
-
-        def type_for(target: pb.Expression | None) -> SqlType | None:
-            if target is not None and (text := target.SerializeToString()) not in known:
-                known[text] = parameters.infer(planner.context, binder.bind(target, 0, replace(names, members=[own])))
-            return BOOL if target is None else known[text]
-
+    def _expected(self, planner: Planner, index: int, binder: WriteBinder) -> list[tuple[Node, SqlType | None]]:
+        """Bind the clauses of a write. Return each expression that it stores, with the type that this must have."""
+        parameters = self._parameters
+        type_for = cache(partial(parameters.infer, planner.context))
         out = []
-        for target, value in writes.places(write, own.columns):
-            if type(value) is not pb.Expression:
+        for target, value in binder.stored():
+            if isinstance(value, Node):
+                out.append((value, type_for(target)))
+            else:
                 parameters.decide(parameters.number(value), type_for(target))
-            elif any(one >= MARK for one in value.constants.integers) or uses(value, QUERIES):
-                out.append((binder.bind(value, 0, names), type_for(target)))
         if index in self._inserted:
             plan = planner.plan(self._inserted[index], planner.nest_in(planner.top), None)
-            for slot, target in zip(plan.slots, writes.targets(write.insert.columns, own.columns), strict=False):
+            for slot, target in zip(plan.slots, binder.columns(self.writes[index].insert.columns), strict=False):
                 out += [(node, type_for(target)) for node in planner.context.made_of.get(slot, ())]
         return out

@@ -22,7 +22,7 @@ from kvql_server.sql.operators.rows import Limit, Pass
 from kvql_server.sql.operators.sorting import Sort
 from kvql_server.sql.operators.tables import Table
 from kvql_server.sql.planning.names import NeedsRows
-from kvql_server.sql.planning.opening import STATEMENT, View, opened
+from kvql_server.sql.planning.opening import STATEMENT, Query, View, opened
 from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.sources import Plan
 from kvql_server.transaction import Transaction
@@ -63,13 +63,30 @@ async def unprepared(
 ) -> tuple[Planner, T]:
     """Do the same as ``planned``, but leave ``Context.prepare`` to the caller."""
     queries = await opened(transaction, call, command, steps.start, steps.stop, closing)
+    return await of_opened(transaction, call, queries, weight_of(call, queries, steps.stop), closing, plan)
+
+
+def weight_of(call: Call, queries: dict[int, Query], steps: int) -> int:
+    """Estimate the time to plan a statement that has so many steps before its queries."""
     last = queries[max(queries)]
-    weight = _STEP_COST * (max(steps.stop, last.base + steps_of(last.command)) + 10 * len(queries))
+    weight = _STEP_COST * (max(steps, last.base + steps_of(last.command)) + 10 * len(queries))
     weight += _STEP_COST * 10 * len(queries[STATEMENT].sources)
     if not call.makes_function and not call.statement.inputs:  # a long list after ANY is only one step
         weight = max(weight, call.statement.ByteSize() // 8)
     if not queries[STATEMENT].sources:  # constant expressions are computed while they are planned
-        weight += costs([one.expression for one in command.projections])
+        weight += costs([one.expression for one in queries[STATEMENT].command.projections])
+    return weight
+
+
+async def of_opened(
+    transaction: Transaction,
+    call: Call,
+    queries: dict[int, Query],
+    weight: int,
+    closing: ExitStack,
+    plan: Callable[[Planner], T],
+) -> tuple[Planner, T]:
+    """Call ``plan``, and call it again whenever it needs to know more about the rows."""
     fields: dict[Hashable, Any] = {}
     fields_first = False
     while True:

@@ -17,23 +17,23 @@ from kvql_server.catalog.records import ALWAYS, Field, Namespace
 from kvql_server.engines.base import Entry
 from kvql_server.model import rules
 from kvql_server.request.context import Call
-from kvql_server.request.errors import about
-from kvql_server.request.time_slices import aside
-from kvql_server.sql.costing import costs, count_steps
-from kvql_server.sql.expressions import Builder, Item, Scope
+from kvql_server.sql.expressions import Builder, Item
 from kvql_server.sql.expressions.calls import call as function_call
 from kvql_server.sql.expressions.fields import kvql, plain, shown, with_member
-from kvql_server.sql.expressions.generated import cells, row_cells
+from kvql_server.sql.expressions.generated import cells
 from kvql_server.sql.expressions.library.assigning import assigned
 from kvql_server.sql.expressions.library.glue import Glued, unglued
 from kvql_server.sql.expressions.library.ordering import json_python
-from kvql_server.sql.expressions.misspelt_names import ANY, Program
 from kvql_server.sql.expressions.runtime import ttl_of
+from kvql_server.sql.expressions.trees import Node
+from kvql_server.sql.operators.projection import Projection
+from kvql_server.sql.planning.targets import EXPIRES_AT, TTL, Path, from_one, not_removable, position
+from kvql_server.sql.planning.write_plans import SetPlan
+from kvql_server.sql.planning.writes import Assignment
 from kvql_server.statements.constraints import defaults
 from kvql_server.statements.constraints.declared import default_of, dump_row, unchanged
 from kvql_server.statements.write.admission import Admission, stored
 from kvql_server.statements.write.new_fields import NewFields
-from kvql_server.statements.write.targets import EXPIRES_AT, TTL, Path, Target, from_one, not_removable, position
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
@@ -44,87 +44,48 @@ _INDEX = re.compile(r"-?[0-9]{1,18}")
 
 
 class Assignments:
-    """The assignments of a SET clause, compiled to Python code. ``row`` is a Python expression, which returns the new
-    values for one pair."""
+    """A SET clause, compiled. ``projection`` computes the values for a row, and ``apply`` puts them into its pair."""
 
-    def __init__(
-        self,
-        builder: Builder,
-        assignments: Sequence[pb.Assignment],
-        admission: Admission,
-        base: int,
-        now: int,
-        columns: int = 0,
-    ) -> None:
-        """Compile the assignments of a SET clause. ``now`` is the time at which a new time to live starts, in
-        microseconds since 1970. Errors name a wrong column by its number; ``columns`` is the number of columns before
-        this clause."""
-        if not assignments:
-            raise errors.error(errors.INVALID, "SET needs at least one assignment")
+    def __init__(self, plan: SetPlan, admission: Admission, now: int, clause: str = "SET") -> None:
+        """``now`` is the time at which a new time to live starts, in microseconds since 1970."""
+        self.plan = plan
+        builder = plan.feed.first.context.builder
+        builder.clause = clause
         # an assignment must read key.ttl at the same time at which it sets it, so that SET key.ttl = key.ttl changes
         # nothing
         builder.variables["ttl_of"] = ttl_of(now)
         self._admission, self._rules = admission, builder.rules
-        self.targets: list[Target] = []
-        self.programs: list[Program] = []
+        self.targets = [one.target for one in plan.assignments]
         items: list[Item] = []
-        for number, assignment in enumerate(assignments, columns + 1):
-            with about(number, pb.PART_COLUMN):
-                if not assignment.path and not assignment.HasField("target"):
-                    raise errors.error(errors.INVALID, "an assignment needs a column")
-                self.targets.append(Target(builder.scope, assignment, builder.rules.dialect))
-            builder.takes_changes = self.targets[-1].in_item is not None
-            is_default = _means_default(assignment.expression, admission.fields)
-            if self.targets[-1].field and is_default:
-                items.append(_default(builder, self.targets[-1].field))
-            elif (field := self.targets[-1].field) and (field.generated or field.identity == ALWAYS):
-                from kvql_server.statements.constraints.violations import only_default
-
-                raise only_default(field.name, is_identity=False)
-            elif self.targets[-1].is_in_json and builder.rules.dialect.has_json_scalars:
-                from kvql_server.sql.expressions.postgres.jsons import literal
-
-                items.append(literal(builder, builder.new_value(assignment.expression, base, converts=True)))
-            else:
-                items.append(builder.new_value(assignment.expression, base, converts=self.targets[-1].declared))
+        for assignment in plan.assignments:
+            builder.takes_changes = assignment.target.in_item is not None
+            item = _translated(builder, assignment)
             builder.takes_changes = False
-            if rest := self.targets[-1].rest:
+            if assignment.steps:
                 # the value of this assignment is a tuple: the new value, and then the rest of the path
-                steps = [
-                    builder.program(one) if isinstance(one, pb.Expression) else builder.constant(one) for one in rest
-                ]
-                items[-1] = Item(cells(builder, [items[-1], *steps]))
-            if not (self.targets[-1].field and is_default):  # the word is not the name of a field
-                self.programs.append(Program(assignment.expression, base, ANY))
-            base += count_steps(assignment.expression)
-            self.targets[-1].step = base
+                item = Item(cells(builder, [item, *map(builder.translate, assignment.steps)]))
+            items.append(item)
         self._editor: Editor | None = None
         if any(one.is_edit for one in self.targets):
             from kvql_server.statements.write import edits
 
             self._editor = edits.Editor(self.targets, builder.skipped)
             builder.constants.is_reusable = False  # a prepared statement would not see the editor's notices
-        self._check_once(base)
+        self._check_once(self.targets[-1].step)
         self._sets_declared = all(one.field is not None and not one.rest for one in self.targets)
         self._sets_whole = any(one.column == "value" for one in self.targets)
         changed = {one.path[0] if one.path else None for one in self.targets if not one.column}
         is_known = not self._sets_whole and None not in changed
         self._kept = {field.name for field in admission.fields} - changed if is_known else ()
         self.begin(now)
-        self.row = row_cells(builder, items, is_heavy=builder.heavy)
-        self.base = base
-        """The number of expression steps (operators, constants and names) in the statement up to the end of its SET
-        clause. Errors in later clauses need it to say which step is wrong."""
+        condition = None if plan.condition is None else builder.translate(plan.condition)
+        self.projection = Projection(plan.feed, items, condition)
 
     def keeps_keys(self, record: Namespace) -> bool:
         """Return whether the assignments cannot break a primary, unique or foreign key."""
         from kvql_server.statements.constraints.pages import keeps_keys
 
         return self._sets_declared and keeps_keys(record, self._kept)
-
-    def with_paths(self, values: Sequence[Any]) -> list[Any]:
-        """Return what ``row`` would give for values that were computed elsewhere. All subscripts must be constants."""
-        return [(new, *target.rest) if target.rest else new for target, new in zip(self.targets, values, strict=True)]
 
     def begin(self, now: int) -> None:
         """Begin an execution of the statement."""
@@ -293,14 +254,35 @@ def _forget_json_null(row: Any, column: str | int) -> None:
         row[column] = None
 
 
-def _default(builder: Builder, field: Field) -> Item:
-    if not field.sequence:
+def _translated(builder: Builder, assignment: Assignment) -> Item:
+    """Return the code for the right side of an assignment."""
+    target, value = assignment.target, assignment.value
+    field = target.field
+    if value is None:
+        return _default(builder, field)
+    if field is not None and (field.generated or field.identity == ALWAYS):
+        from kvql_server.statements.constraints.violations import only_default
+
+        raise only_default(field.name, is_identity=False)
+    if target.is_in_json and builder.rules.dialect.has_json_scalars:
+        from kvql_server.sql.expressions.postgres.jsons import literal
+
+        return literal(builder, builder.new_value(value, converts=True))
+    if builder.clause == "MERGE":  # like INSERT, it stores a text as a text, even in the place of JSON
+        return for_column(builder, value, target.declared)
+    return builder.new_value(value, converts=target.declared)
+
+
+def for_column(builder: Builder, value: Node, field: Field | None) -> Item:
+    """Return the code of a value that a column gets."""
+    item = builder.translate(value)
+    return item if field is None else builder.for_field(item, field)
+
+
+def _default(builder: Builder, field: Field | None) -> Item:
+    if field is None or not field.sequence or builder.clause == "MERGE":  # MERGE takes all its numbers at once
         return Item(builder.bind(defaults.DEFAULT), 1)
     return function_call(builder, "nextval", [builder.constant('"' + field.sequence.replace('"', '""') + '"')])
-
-
-def _means_default(expression: pb.Expression, fields: Sequence[Field]) -> bool:
-    return defaults.is_word(expression) and all(field.name.lower() != "default" for field in fields)
 
 
 def _document(key: str, value: Any, path: Path) -> Any:
@@ -316,26 +298,6 @@ def _document(key: str, value: Any, path: Path) -> Any:
         f"the value of key {key} is {what} and has no {members}",
         hint="narrow the statement: WHERE key.type = 'JSON'",
     )
-
-
-async def value_of(
-    call: Call, now: int, expression: pb.Expression, scope: Scope, key: str = "", entry: Entry | None = None
-) -> tuple[Any, Builder]:
-    """Compute the expression that gives one pair its value, as in ``UPSERT visits (coalesce(value, 0) + 1)``. Return
-    the value, which can be ``Glued``, and the builder, which knows what was read. ``entry`` is the old pair, if any."""
-    builder = Builder.of(call, scope, now, is_checked=True, places=False)
-
-    def compute() -> Any:
-        code = value_code(builder, expression)
-        return stored(builder.compiled(code)(key, entry))
-
-    return await aside(call.work, costs([expression]), compute), builder
-
-
-def value_code(builder: Builder, expression: pb.Expression) -> str:
-    if builder.scope.namespace is not None:
-        builder.clause = "SET"
-    return builder.new_value(expression, 0).code
 
 
 def end_of(column: str, value: Any, now: int) -> int | None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
@@ -34,7 +34,7 @@ from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
     from kvql_server.sql.history.as_of import AsOf
-    from kvql_server.statements.write.search import Search
+    from kvql_server.statements.write.update_delete import Change
 
 READ_MAX: Final = 65_536
 """The number of pairs after which a batch ends, even if it has found only a few to change. Otherwise, a rare condition
@@ -206,14 +206,11 @@ class Batches:
         self.size = self._changes // 2
         return self.size > 0
 
-    async def pages(
-        self, search: Search, changes: Callable[[Page], AsyncIterator[list[Any]]]
-    ) -> AsyncIterator[list[Any]]:
-        """Yield the rows for the next batch. ``changes`` computes the rows for a page of pairs. The caller must write
-        the pairs of each list before it asks for more."""
-        transaction, call, namespace, path = search.transaction, search.call, search.namespace, search.path
-        self.noun = search.record.item_noun
-        rest = await self.begin(transaction, namespace, path, search.builder, call)
+    async def write(self, change: Change) -> None:
+        """Read the pairs for the next batch, and let ``change`` write those that match."""
+        transaction, call, namespace, path = change.transaction, change.call, change.namespace, change.plan.scan.path
+        self.noun = change.record.item_noun
+        rest = await self.begin(transaction, namespace, path, change.builder, call)
         if path.keys is None and not transaction.abilities.sorts_keys:
             read = self._unordered(transaction, namespace, path)
         else:
@@ -229,9 +226,7 @@ class Batches:
             while at < len(page):
                 end = at + min(left, _PIECE)
                 few = page if end - at >= len(page) else Page(page.keys[at:end], page.entries[at:end])
-                async for found in changes(few):
-                    yield found
-                    left -= len(found)
+                left -= await change.write(few)
                 at = end
                 if self.passed(few.keys[-1], len(few), transaction) or not left:
                     return

@@ -124,7 +124,6 @@ class Copied:
     """The rows of a piece. Implements ``insert_rows.Source``."""
 
     def __init__(self, transaction: Transaction, call: Call, convert: Converter, columns: list[Members]) -> None:
-        self.base = 0
         self.shown = ""
         self.stages: list[Stage] = []
         self.notices: list[Notice] = []

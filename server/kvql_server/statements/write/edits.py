@@ -18,8 +18,8 @@ from kvql_server.sql.expressions.library.glue import Glued, unglued
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.wildcards import added_size, changes_in, note_no_array
+from kvql_server.sql.planning.targets import Path, Target, from_one, position
 from kvql_server.statements.write.new_fields import NewFields
-from kvql_server.statements.write.targets import Path, Target, from_one, position
 
 Place: TypeAlias = tuple[Any, Path]
 """A member or item that exists: the object or array that contains it, and its whole path, without negative indexes."""
@@ -77,7 +77,7 @@ def _places(value: Any, start: Path, steps: Path, skipped: Skipped, pattern: Pat
 
 
 def _find(document: Any, target: Target, new: Any, skipped: Skipped) -> list[Edit]:
-    """Return the edits that a target makes in a document. ``new`` is what ``Assignments.row`` has computed for it."""
+    """Return the edits that a target makes in a document. ``new`` is its value from ``Assignments.projection``."""
     path = target.path
     if target.rest:
         new, *computed = new

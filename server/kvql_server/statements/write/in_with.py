@@ -16,9 +16,9 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import Field, Namespace
+from kvql_server.request.contents import WRITES, command_of
 from kvql_server.request.context import Call, pages_of
 from kvql_server.sql.costing import expressions_of
-from kvql_server.sql.describing.writes import WRITES, command_of
 from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.planning.opening import STAR, Computed, Written, queries_of
@@ -60,7 +60,7 @@ async def run(function_of: Callable[[str | None], Statement], transaction: Trans
         if columns:
             loose = () if is_declared else (Type.DECIMAL, Type.JSON)  # in documents, these stand for mixtures
             fields = [
-                Field(name, sql.key if is_known and sql.stored not in loose else "any")
+                Field(name, sql.key, sql.arguments) if is_known and sql.stored not in loose else Field(name, "any")
                 for name, sql, is_known, *_ in columns
             ]
             rows = [row[: len(fields)] async for page in pages_of(result) for row in page]

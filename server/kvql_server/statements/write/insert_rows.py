@@ -26,9 +26,9 @@ from kvql_server.request.context import PIECE_ROWS, Call, Pages, pages_of
 from kvql_server.request.memory import Memory, Unwritten, weight
 from kvql_server.request.time_slices import aside
 from kvql_server.sql import expressions
-from kvql_server.sql.costing import costs, count_steps, expressions_of, steps_of, uses
+from kvql_server.sql.costing import costs, count_steps, expressions_of, uses
 from kvql_server.sql.expressions import Builder, Item, Scope
-from kvql_server.sql.expressions.decoding import nodes_with
+from kvql_server.sql.expressions.decoding import is_default, nodes_with
 from kvql_server.sql.expressions.execution import placed
 from kvql_server.sql.expressions.fields import plain
 from kvql_server.sql.expressions.library.assigning import of_member
@@ -36,7 +36,12 @@ from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.metering import BATCH_BYTES
 from kvql_server.sql.expressions.scope import nearest_column, retired, retired_names
-from kvql_server.sql.expressions.trees import QUERIES, Slot, of_slot
+from kvql_server.sql.expressions.trees import QUERIES, Slot
+from kvql_server.sql.operators.batches import ONE_ROW
+from kvql_server.sql.operators.projection import Feed, Projection
+from kvql_server.sql.planning.targets import EXPIRES_AT, TTL
+from kvql_server.sql.planning.write_plans import ValuesPlan
+from kvql_server.sql.planning.writes import NO_COLUMNS
 from kvql_server.sql.reading.explain import Stage
 from kvql_server.sql.reading.row_keys import key_of, keys_of
 from kvql_server.statements.constraints import declared, defaults
@@ -44,12 +49,10 @@ from kvql_server.statements.constraints.declared import Members
 from kvql_server.statements.keys import many
 from kvql_server.statements.read import select
 from kvql_server.statements.write.admission import Admission
-from kvql_server.statements.write.assignments import end_of, time_of
-from kvql_server.statements.write.targets import EXPIRES_AT, TTL
+from kvql_server.statements.write.assignments import end_of, for_column, time_of
 from kvql_server.transaction import Transaction, write_set
 
 if TYPE_CHECKING:
-    from kvql_server.statements.write.insert_queries import Answers
     from kvql_server.system.temporary import TemporaryFile
     from kvql_server.transaction.spilled import SpilledDict
 
@@ -72,9 +75,6 @@ time."""
 class Source(Protocol):
     """The rows of an INSERT, after VALUES or from a SELECT."""
 
-    base: int
-    """The number of expression steps (operators, constants and names) in the statement before ON CONFLICT. It is known
-    after ``read``."""
     shown: str
     """The number of rows for EXPLAIN, such as ``3 rows``. It is empty if it is not known."""
     stages: list[Stage]
@@ -109,7 +109,7 @@ def constant_keys(command: pb.InsertCommand, record: Namespace) -> list[str] | N
         return None
     values = decode_values(command.values, expressions=True, intervals=True)
     keys = values[columns.index(KEY) :: len(columns)]
-    if record.fields and any(type(key) is pb.Expression and defaults.is_word(key) for key in keys):
+    if record.fields and any(type(key) is pb.Expression and is_default(key) for key in keys):
         return None
     return [key for key in keys if isinstance(key, str)]
 
@@ -328,21 +328,11 @@ class Converter:
             error.item, error.part = (number - 1) * len(self.named) + place + 1, pb.PART_VALUE
 
 
-def translated(
-    call: Call, now: int, value: pb.Expression, base: int, field: Field | None, answers: Answers | None = None
-) -> tuple[Builder, str]:
-    """Return the Python code of an expression after VALUES, and its builder. ``answers`` are those of subqueries."""
-    builder = Builder.of(
-        call, Scope(hint="VALUES cannot refer to columns; write text in single quotes"), now, is_checked=True
-    )
+def translated(call: Call, now: int, value: pb.Expression, base: int, field: Field | None) -> tuple[Builder, str]:
+    """Return the Python code of an expression after VALUES that has no subquery, and its builder."""
+    builder = Builder.of(call, Scope(hint=NO_COLUMNS), now, is_checked=True)
     builder.clause = "VALUES"
-    if answers:
-        for node in nodes_with(value, QUERIES):
-            name = node.step.op, node.step.argument
-            slot, answer = answers[name]
-            builder.given[name] = of_slot(builder, slot, builder.bind(answer))
-    item = builder.program(value, base)
-    return builder, (item if field is None else builder.for_field(item, field)).code
+    return builder, for_column(builder, builder.tree(value, base), field).code
 
 
 def constant_step(call: Call, kind: type, field: Field | None) -> Callable[[Any, int], Any] | None:
@@ -371,7 +361,8 @@ class Values:
         self, transaction: Transaction, call: Call, namespace: str, record: Namespace, values: list[Any]
     ) -> None:
         command = call.request.insert
-        self.base = 0
+        self._base = 0
+        """The number of steps before the next expression."""
         self.stages: list[Stage] = []
         self.notices: list[Notice] = []
         self._work = call.work
@@ -381,7 +372,8 @@ class Values:
         self._declared = record.fields
         self._values = values
         self._rows: list[Proposed] = []
-        self._answers: Answers = {}
+        self._planned: Mapping[int, Feed] = {}
+        self._subqueries = ONE_ROW
         columns = len(self._convert.named)
         if command.default_values:
             self._values = [defaults.DEFAULT] * columns
@@ -392,16 +384,14 @@ class Values:
             )
         self.shown = counted(len(self._values) // width, "row")
 
-    async def read(self) -> None:
-        """Compute the expressions after VALUES, and convert the rows."""
+    async def read(self, plan: ValuesPlan | None = None) -> None:
+        """Compute the expressions after VALUES, and convert the rows. ``plan`` has those with subqueries."""
         values = await self._adapted()
-        if self._call.statement.queries:
-            from kvql_server.statements.write import insert_queries
-
+        if plan is not None:
             if len(values) == len(self._convert.named) and self._call.dialect.numbers_rows_in_turn:
                 await self._number_before_subqueries(values)
-            computed = [one for one in values if type(one) is pb.Expression]
-            self._answers = await insert_queries.of_values(self._transaction, self._call, computed, self.notices)
+            self._planned = plan.cells
+            [self._subqueries] = [batch async for batch in plan.last.batches()]
         given = self._call.request.insert.values.expressions
         if self._convert.counted and self._call.dialect.numbers_rows_in_turn and any(map(_reads_numbers, given)):
             await self._read_in_turn(values)
@@ -409,7 +399,7 @@ class Values:
         for at, value in enumerate(values if given else ()):
             await self._work.turn()
             if type(value) is pb.Expression:
-                values[at] = await aside(self._work, costs([value]), partial(self._computed, value, at))
+                values[at] = await self._computed(value, at)
         rows = list(zip(*[iter(values)] * len(self._convert.named), strict=True))
         self._rows = await self._convert.rows(self._transaction, self._call, rows, 1)
 
@@ -429,7 +419,7 @@ class Values:
             cell = cells.get(name, defaults.DEFAULT)
             if type(cell) is pb.Expression and is_reader(cell):
                 break
-            if cell is defaults.DEFAULT or (type(cell) is pb.Expression and defaults.is_word(cell)):
+            if cell is defaults.DEFAULT or (type(cell) is pb.Expression and is_default(cell)):
                 await self._convert.take_early(self._transaction, self._call, name)
 
     async def _read_in_turn(self, values: list[Any]) -> None:
@@ -443,7 +433,7 @@ class Values:
             for at, cell in enumerate(row):
                 await self._work.turn()
                 if type(cell) is pb.Expression:
-                    row[at] = await aside(self._work, costs([cell]), partial(self._computed, cell, at))
+                    row[at] = await self._computed(cell, at)
             self._rows += await convert.rows(self._transaction, self._call, [tuple(row)], 1)
 
     async def _adapted(self) -> list[Any]:
@@ -461,13 +451,19 @@ class Values:
                         values[place] = [step(one, self._now) if type(one) is kind else one for one in values[place]]
         return values
 
-    def _computed(self, value: pb.Expression, at: int) -> Any:
-        if self._has_fields and defaults.is_word(value):
-            self.base += 1
+    async def _computed(self, value: pb.Expression, at: int) -> Any:
+        base = self._base
+        self._base += count_steps(value)
+        if self._has_fields and is_default(value):
             return defaults.DEFAULT
         field = self._convert.fields[at % len(self._convert.fields)]
-        builder, code = translated(self._call, self._now, value, self.base, field, self._answers)
-        self.base += count_steps(value)
+        if base not in self._planned:
+            return await aside(self._work, costs([value]), partial(self._constant, value, base, field))
+        projection = await aside(self._work, costs([value]), partial(_projection, self._planned[base], field))
+        return (await projection.of_row(self._subqueries.columns))[0]
+
+    def _constant(self, value: pb.Expression, base: int, field: Field | None) -> Any:
+        builder, code = translated(self._call, self._now, value, base, field)
         computed = builder.compiled(code)(None, None)
         self.notices += [notice for notice in expressions.notices(builder) if notice not in self.notices]
         return computed
@@ -485,7 +481,6 @@ class Selected:
     def __init__(
         self, call: Call, result: Result, stages: list[Stage], convert: Callable[..., Any], memory: Memory
     ) -> None:
-        self.base = steps_of(call.request.insert.select)
         self.shown = ""
         self.stages = stages
         self.notices: list[Notice] = []
@@ -591,20 +586,26 @@ class Selected:
 
 
 def row_caster(
-    call: Call, now: int, slots: Sequence[Slot | None], fields: Sequence[Field | None]
+    call: Call, now: int, slots: Sequence[Slot], fields: Sequence[Field | None]
 ) -> Callable[[Sequence[Any]], Sequence[Any]] | None:
-    """Return the function that does ``Builder.for_field`` for the rows of a query. A cell without a slot or a field
+    """Return the function that does ``Builder.for_field`` for the rows of a query. A cell without a field
     stays as it is. Return None if all do."""
     builder = Builder.of(call, Scope(), now, places=False)
     given = [f"e[{at}]" for at in range(len(slots))]
     codes = [
-        code if slot is None or field is None else builder.for_field(Item(code, type=slot.type), field).code
+        code if field is None else builder.for_field(Item(code, type=slot.type), field).code
         for code, slot, field in zip(given, slots, fields, strict=True)
     ]
     if codes == given:
         return None
     cast = builder.run(f"def row(k, e):\n return ({builder.spread(codes)})\n", "row")
     return lambda rows: [cast(None, row) for row in rows]
+
+
+def _projection(feed: Feed, field: Field | None) -> Projection:
+    builder = feed.first.context.builder
+    with builder.only_reading("VALUES"):
+        return Projection(feed, [for_column(builder, feed.row.children[0], field)])
 
 
 def _reads_numbers(expression: pb.Expression) -> bool:

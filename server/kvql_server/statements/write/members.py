@@ -13,7 +13,7 @@ import msgspec
 from kvql.errors import Error
 from kvql.values import Json
 from kvql_server.sql.expressions.fields import plain
-from kvql_server.statements.write.targets import Path
+from kvql_server.sql.planning.targets import Path
 
 _SIMPLE: Final = frozenset({int, str, bool, type(None), Decimal})
 _REWRITTEN: Final = re.compile(rb"\\[u/]|\d[eE][-+]?\d+[],}]|-0[],}]|\.0{6}")

@@ -14,7 +14,7 @@ from typing import Any, Final
 from kvql.names import is_slip, short
 from kvql.result import Notice, WarningNotice
 from kvql_server.sql.expressions.fields import EACH, MISSING, reach, shown
-from kvql_server.statements.write.targets import Path, Target
+from kvql_server.sql.planning.targets import Path, Target
 
 _NAMES_MAX: Final = 1_000
 """The number of names that are compared with the new ones. This takes a millisecond."""

@@ -23,7 +23,7 @@ from kvql_server.sql.expressions import Scope
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.library.glue import Glued, unglued
-from kvql_server.statements.write.assignments import value_of
+from kvql_server.statements.write.pair_values import value_of
 from kvql_server.statements.write.runs import UPDATE, Run
 from kvql_server.statements.write.wrong_names import check_pair
 from kvql_server.transaction import Transaction

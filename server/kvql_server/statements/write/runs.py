@@ -223,7 +223,7 @@ async def compute(call: Call, run: Run, now: int) -> None:
                 await call.work.turn()
                 try:
                     from kvql_server.sql.expressions import Scope
-                    from kvql_server.statements.write.assignments import value_of
+                    from kvql_server.statements.write.pair_values import value_of
 
                     run.values[at], _ = await value_of(call, now, value, Scope())
                 except Error as e:

@@ -16,11 +16,10 @@ from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import Namespace
-from kvql_server.request.contents import may_change_sequences
+from kvql_server.request.contents import command_of, may_change_sequences
 from kvql_server.request.context import Call, Statement
 from kvql_server.sql.definitions import updatable
 from kvql_server.sql.definitions.updatable import TARGET
-from kvql_server.sql.describing.writes import command_of
 from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions.library.environment import Rules, rules_of, rules_of_view
 from kvql_server.statements.read import select

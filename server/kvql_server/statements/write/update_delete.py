@@ -3,153 +3,145 @@
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncIterator, Callable
-from contextlib import ExitStack, suppress
-from typing import Any, Final
+from collections.abc import AsyncIterator
+from contextlib import ExitStack
+from functools import partial
+from itertools import repeat
 
+from kvql import errors
 from kvql.errors import Error
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Json
+from kvql_server.catalog.auth import WRITE
 from kvql_server.engines.base import Page
-from kvql_server.engines.sizes import run_bytes
 from kvql_server.request import time_slices
-from kvql_server.request.context import Call, Work
+from kvql_server.request.context import Call
 from kvql_server.sql import expressions
-from kvql_server.sql.costing import count_steps, total_steps
-from kvql_server.sql.expressions.misspelt_names import TRUE, Program
+from kvql_server.sql.costing import total_steps
+from kvql_server.sql.operators.batches import Batch
+from kvql_server.sql.planning import targets, write_plans
+from kvql_server.sql.planning.queries import Planner
+from kvql_server.sql.planning.write_plans import ChangePlan
+from kvql_server.sql.planning.writes import from_clause
 from kvql_server.sql.reading.explain import Stage, explained, with_totals
 from kvql_server.statements.read.sparse_fields import correct_hints
-from kvql_server.statements.write import batches, targets
+from kvql_server.statements.write import batches
 from kvql_server.statements.write.admission import Admission
+from kvql_server.statements.write.applying import Applier
 from kvql_server.statements.write.assignments import Assignments, time_of
 from kvql_server.statements.write.batches import Batches
+from kvql_server.statements.write.planning import freeze_for, plan_write
 from kvql_server.statements.write.returning import Returning
-from kvql_server.statements.write.search import Search
-from kvql_server.statements.write.wrong_names import WrongNames
+from kvql_server.statements.write.wrong_names import PlannedNames
 from kvql_server.transaction import Transaction
-
-_LONG_JSON: Final = 65_536
-_OLD_ENTRY_BYTES: Final = 100
-"""An ordinary commit also keeps the old entry of each pair in memory."""
-_PAGE_ROWS: Final = 64
-"""On a server, so many rows are changed together."""
 
 
 class Change:
-    """An UPDATE or DELETE, translated. ``assignments`` is None for DELETE."""
+    """An UPDATE or DELETE, planned and translated. ``assignments`` is None for DELETE."""
 
-    def __init__(self, search: Search, command: batches.Command) -> None:
-        transaction, call, builder = search.transaction, search.call, search.builder
-        self.search, self.command, base = search, command, 0
+    def __init__(self, planner: Planner, plan: ChangePlan, command: batches.Command) -> None:
+        self.planner = planner
+        self.plan = plan
+        self.command = command
+        self.transaction = transaction = planner.context.transaction
+        self.call = call = planner.context.call
+        self.builder = planner.context.builder
+        self.namespace = plan.target.table.namespace
+        self.record = plan.target.table.record
+        self._is_alone = len(planner.queries) == 1 and not command.sources
+        """Whether the statement has neither subqueries nor other sources."""
+        self.builder.scope.fields = self.record.fields
         self.assignments: Assignments | None = None
-        self.programs: list[Program] = []
-        """The expressions that may contain misspelt field names."""
-        old, new = ("e", False), ("o", True)
-        if isinstance(command, pb.UpdateRowsCommand):
-            builder.clause, old, new = "SET", ("o", False), ("e", False)
-            admission = Admission(transaction, call, search.namespace, search.record)
-            self.assignments = Assignments(builder, command.assignments, admission, 0, time_of(transaction, call))
-            self.programs, base = [*self.assignments.programs], self.assignments.base
-        if search.is_alone:
-            self.programs.append(Program(command.where, base, TRUE))
-        self.returning = Returning(
-            transaction, call, search.namespace, search.record, command.returning, base + count_steps(command.where),
-            old=old, new=new, alias=command.alias, give=search.give,
-        )  # fmt: skip
-        row = "None" if self.assignments is None else self.assignments.row
-        self._function = expressions.page_function(builder, f"(k, e, {row})")
+        if plan.setting is not None:
+            admission = Admission(transaction, call, self.namespace, self.record)
+            self.assignments = Assignments(plan.setting, admission, time_of(transaction, call))
+        self.deciding = list(self.builder.paths.values())
+        """The fields that decide what is written, unlike those that only RETURNING reads."""
+        returning = None if plan.returning is None else Returning(plan.returning)
+        self.applier = Applier(transaction, call, self.namespace, self.record, returning)
 
-    def stage(self) -> Stage:
-        command = self.command
-        if not isinstance(command, pb.UpdateRowsCommand):
-            return Stage(
-                "delete",
-                f"from namespace {self.search.namespace}{batches.shown(command)}",
-                target=self.search.namespace,
+    @classmethod
+    async def of(
+        cls,
+        transaction: Transaction,
+        call: Call,
+        command: batches.Command,
+        closing: ExitStack,
+        *,
+        of_history: bool = False,
+    ) -> Change:
+        """Check the user's rights, and plan the statement. ``closing`` closes what is opened. A plan ``of_history``
+        only filters the earlier states that the caller passes to ``found``."""
+        namespace, has_batches = call.namespace(command.namespace), command.HasField("batch_size")
+        await call.access.existing(transaction, call.principal, namespace, WRITE)
+        if has_batches and (call.request.queries or command.sources):
+            hint = "leave out BATCHES: each commit would change what the other sources return"
+            raise errors.error(
+                errors.NOT_SUPPORTED, "BATCHES is not supported with subqueries, FROM or USING", hint=hint
             )
-        shown = ", ".join(map(targets.shown, command.assignments))
-        return Stage("update", shown + batches.shown(command), target=self.search.namespace)
+        sources = from_clause(command, namespace, of_history=of_history)
+        planning = partial(write_plans.change, command=command, is_given=has_batches or of_history)
+        planner, plan = await plan_write(transaction, call, command, sources, closing, planning)
+        if plan.returning is not None:
+            freeze_for(planner, [plan.returning.feed])
+        return await time_slices.aside(call.work, _steps(command), lambda: cls(planner, plan, command))
 
-    async def _found(self, given: Page | None = None) -> AsyncIterator[list[Any]]:
-        """Yield the pairs to change, each with the values of SET. With ``given``, search only among these pairs."""
-        search, transaction, work = self.search, self.search.transaction, self.search.call.work
-        search.scan.given = given
-        found: list[Any] = []
-        left = 0
+    def stages(self) -> list[Stage]:
+        command = self.command
+        name, detail = "delete", f"from namespace {self.namespace}"
+        if isinstance(command, pb.UpdateRowsCommand):
+            name = "update"
+            detail = ", ".join(map(targets.shown, command.assignments))
+        return [*self.plan.last.stages(), Stage(name, detail + batches.shown(command), target=self.namespace)]
 
-        async def counted() -> AsyncIterator[Page]:
-            nonlocal left
-            async for page in search.pages():
-                left = len(page)
-                yield page
+    async def found(self, given: Page | None = None) -> AsyncIterator[Batch]:
+        """Yield the rows to change. With ``given``, search only among these pairs."""
+        last, slots = self.plan.last, self.plan.slots
+        self.plan.scan.given = given
+        if self._is_alone:
+            async for whole in last.batches():
+                async for batch in whole.listed(slots, last.work):
+                    yield batch
+            return
+        # the other sources must not see the writes, so all rows are found before the first is changed
+        keeper = last.twin(last.context.memory.part())  # the memory of ``last`` is only for its own work
+        async for batch in (await keeper.gathered(last.batches(), slots)).pieces((), last.work):
+            yield batch
 
-        async for page in time_slices.in_turns(counted(), work, search.builder):
-            more, error = await _until_error(work, self._function, page)
-            found += more
-            left -= len(page)
-            is_full = work.yields and len(found) >= _PAGE_ROWS
-            if found and (is_full or not left or error is not None):  # whole pages are written faster
-                if given is not None or not transaction.abilities.has_snapshots:
-                    transaction.reading.choose(search.namespace, found)
-                yield found
-                found = []
-            if error is not None:
-                raise error
-
-    async def write(self, some: Batches | None) -> int:
-        """Change the pairs, and return their number."""
-        search, assignments, count = self.search, self.assignments, 0
-        transaction, work, namespace = search.transaction, search.call.work, search.namespace
-        record = search.record
-        is_checked = (
-            not record.children if assignments is None else bool(record.fields) and assignments.keeps_keys(record)
-        )
-        async for page in self._found() if some is None else some.pages(search, self._found):
-            count += len(page)
-            if not page:
+    async def write(self, given: Page | None = None) -> int:
+        """Change the pairs that ``found`` yields, and return their number."""
+        transaction, target, applier = self.transaction, self.plan.target, self.applier
+        before = applier.count
+        async for rows in self.found(given):
+            if given is not None or not transaction.abilities.has_snapshots:
+                chosen = list(zip(rows[target.keys], rows[target.entries], repeat(None)))
+                transaction.reading.choose(self.namespace, chosen)
+            if self.assignments is None:
+                await applier.delete(rows, target)
                 continue
-            keys, olds, rows = zip(*page, strict=True)
-            await transaction.writing.spill_ahead(len(page), work)
-            transaction.writes.weigh(_OLD_ENTRY_BYTES * len(page))
-            if assignments is None:
-                if record.children and search.call.dialect.acts_on_replaced_parents:
-                    transaction.checks.watch_replacements()
-                if transaction.abilities.commits_bulk:
-                    transaction.writes.weigh(run_bytes((), [old.value for old in olds]))
-                async for piece in work.pieces(list(keys)):
-                    transaction.writing.delete_many(namespace, piece, is_checked)
-                await self.returning.add(page)
-                continue
-            is_long = work.yields and run_bytes(keys, [old.value for old in olds]) > 2 * _LONG_JSON
-            changed = [] if is_long else assignments.apply_all(olds, rows)
-            for key, entry, values in page[len(changed) :]:
-                await work.turn()
-                if work.yields and type(entry.value) is Json and len(entry.value.text) > _LONG_JSON:
-                    # use another thread for long JSON: decoding and encoding a megabyte takes a tenth of a second
-                    changed.append(await work.aside(assignments.apply, key, entry, values))
-                else:
-                    changed.append(assignments.apply(key, entry, values))
-            new, ends = zip(*changed, strict=True)
-            transaction.writing.put_many(namespace, keys, new, ends, is_checked)
-            if self.returning.wanted:
-                now = await transaction.reading.written(namespace, keys)
-                await self.returning.add(list(zip(keys, now, olds, strict=True)))
-        return count
+            async for batch in self.assignments.projection.batches(rows):
+                await applier.update(batch, self.assignments)
+        return applier.count - before
 
-
-async def _until_error(work: Work, function: Callable[[Page], list[Any]], page: Page) -> tuple[list[Any], Error | None]:
-    """Compute the changes of a page. If a pair fails, return the changes before it with its error. One of these may
-    fail when it is stored, and the user must get the same error however the pages are cut."""
-    try:
-        return await time_slices.computed(work, function, page), None
-    except Error as e:
-        found: list[Any] = []
-        with suppress(Error):
-            for key, entry in page if len(page) > 1 else ():
-                await work.turn()
-                found += function(Page([key], [entry]))
-        return found, e
+    async def write_checked(self, some: Batches | None = None) -> None:
+        """Change the pairs. Raise 42703 if the statement depends on a field that no pair has."""
+        if some is not None and some.pairs:  # an earlier commit of the same statement has checked the names
+            await some.write(self)
+            return
+        names = PlannedNames(self.planner, self.plan, is_alone=self._is_alone)
+        try:
+            await (self.write() if some is None else some.write(self))
+        except Error as e:
+            if self.transaction.writes.is_full:
+                batches.suggest(self.call, self.command, self.record, e)
+            # a misspelt field name may have caused the error, and then the error about the name is more useful
+            await names.check_target(1)
+            raise
+        count = self.applier.count
+        if some is None or count or some.is_last:
+            await names.check_target(count)
+        if count:
+            await names.check_others(self.command)
 
 
 def _steps(command: batches.Command) -> int:
@@ -164,44 +156,23 @@ async def change(transaction: Transaction, call: Call, some: Batches | None = No
     command = request.update_rows if request.HasField("update_rows") else request.delete_rows
     batches.check(call, command)
     with ExitStack() as closing:
-        search = await Search.of(transaction, call, command, closing)
-        made = await time_slices.aside(call.work, _steps(command), lambda: Change(search, command))
+        made = await Change.of(transaction, call, command, closing)
         if made.assignments is not None or request.mode:
             transaction.will_read(("value", "key.ttl"))
         if request.mode == pb.MODE_EXPLAIN:
-            return explained([*search.plan.last.stages(), made.stage()])
+            return explained(made.stages())
         if some is not None and made.assignments is not None:
             some.new_fields = made.assignments.new_fields = some.new_fields or made.assignments.new_fields
         started = time.perf_counter()
-        count = await write_checked(made, some)
+        await made.write_checked(some)
+    count = made.applier.count
     if request.mode == pb.MODE_EXPLAIN_ANALYZE:
-        return with_totals([*search.plan.last.stages(), made.stage()], count, started)
+        return with_totals(made.stages(), count, started)
     if some is not None:
         return some.result(count)
-    result = made.returning.result(count)
-    result.notices = [*expressions.notices(search.builder), *result.notices]
-    await correct_hints(transaction, call, search.namespace, result.notices)
+    result = made.applier.result()
+    result.notices = expressions.notices(made.builder)
+    await correct_hints(transaction, call, made.namespace, result.notices)
     if made.assignments is not None and made.assignments.new_fields.missing:
         result.notices += made.assignments.new_fields.notices()
     return result
-
-
-async def write_checked(made: Change, some: Batches | None) -> int:
-    """Change the pairs, and return their number. Raise 42703 if the statement depends on a field that no pair has."""
-    search = made.search
-    if some is not None and some.pairs:  # an earlier commit of the same statement has checked the names
-        return await made.write(some)
-    names = WrongNames(search.transaction, search.call, search.namespace, search.builder)
-    try:
-        count = await made.write(some)
-    except Error as e:
-        if search.transaction.writes.is_full:
-            batches.suggest(search.call, made.command, search.record, e)
-        # a misspelt field name may have caused the error, and then the error about the name is more useful
-        await names.check(made.programs, 1, search.path)
-        raise
-    if some is None or count or some.is_last:
-        await names.check(made.programs, count, search.path)
-    if count:
-        await search.check_names()
-    return count

@@ -20,27 +20,25 @@ from kvql.node import changed
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import literal
 from kvql_server.catalog.records import Namespace
-from kvql_server.request.contents import messages_in
+from kvql_server.request.contents import command_of, messages_in
 from kvql_server.request.context import Call
 from kvql_server.sql.costing import expressions_of
 from kvql_server.sql.definitions.printing import Printer
 from kvql_server.sql.definitions.spelling import QUALIFIED
 from kvql_server.sql.definitions.updatable import TARGET, Passage, parsed
-from kvql_server.sql.describing.writes import command_of
 from kvql_server.sql.expressions import Scope, encoding, view_parts
-from kvql_server.sql.expressions.decoding import lone, nodes_of, nodes_with, tree_of
+from kvql_server.sql.expressions.decoding import is_default, lone, nodes_of, nodes_with, tree_of
 from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.portable import has_one_meaning
 from kvql_server.sql.expressions.trees import QUERIES, STARS, Node, Reference, terms_of
 from kvql_server.sql.planning.binding import Bound
-from kvql_server.sql.planning.given import STRANGERS
 from kvql_server.sql.planning.names import Member, Names, unknown
 from kvql_server.sql.planning.opening import STATEMENT, sources_of
 from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.sources import From
+from kvql_server.sql.planning.writes import STATES, from_clause
 from kvql_server.sql.resolving import Resolver, with_public
-from kvql_server.statements.constraints import defaults
 from kvql_server.statements.read.described import columns_of
 from kvql_server.statements.read.planned import planned
 from kvql_server.transaction import Transaction
@@ -181,8 +179,8 @@ class Translation:
         command = command_of(request)
         conflict = request.insert.on_conflict
         assignments = [*request.update_rows.assignments, *conflict.assignments]
-        plain = [one for one in assignments if defaults.is_word(one.expression)]
-        expressions = [one.expression for one in assignments if not defaults.is_word(one.expression)]
+        plain = [one for one in assignments if is_default(one.expression)]
+        expressions = [one.expression for one in assignments if not is_default(one.expression)]
         expressions += [one.target for one in assignments if one.HasField("target")]
         expressions += [one.expression for one in command.returning if not lone(one.expression, STARS)]
         expressions += [
@@ -196,7 +194,7 @@ class Translation:
         if expressions or bare or command.returning:
             await self._replace_names(request, expressions, bare)
         for assignment, column in zip(assignments, columns, strict=True):
-            if defaults.is_word(assignment.expression):  # as in PostgreSQL, only INSERT uses the table's default
+            if is_default(assignment.expression):  # as in PostgreSQL, only INSERT uses the table's default
                 assignment.expression.CopyFrom(self._defaults.get(column) or encoding.constant(None))
         if request.HasField("insert"):
             await self._insert(request)
@@ -260,8 +258,8 @@ class Translation:
         values: list[Any] = []
         for row in rows:
             for column, value in zip(columns, row, strict=False):
-                is_default = type(value) is pb.Expression and defaults.is_word(value)
-                values.append(self._defaults.get(column, value) if is_default else value)
+                takes_default = type(value) is pb.Expression and is_default(value)
+                values.append(self._defaults.get(column, value) if takes_default else value)
             values += [self._defaults[column] for column in added]
         command.ClearField("values")
         encode_values(values, command.values)
@@ -304,13 +302,11 @@ class Translation:
     async def _bound(self, request: pb.Request, expressions: Sequence[pb.Expression]) -> tuple[Names, list[Bound]]:
         """Bind expressions to the sources of a write, the first of which is the view."""
         command = command_of(request)
-        query = pb.SelectCommand(sources=[pb.Source(kind=pb.Source.NAMESPACE, name=self._name, alias=command.alias)])
-        if others := getattr(command, "sources", ()):
-            query.sources.extend([*others, pb.Source(kind=pb.Source.INNER)])
+        query = pb.SelectCommand(sources=from_clause(command, self._name))
 
         def plan(planner: Planner) -> Names:
             _, names = From(planner, STATEMENT, planner.queries[STATEMENT], 0, planner.top, None).bound()
-            names.members[0].other_names = STRANGERS
+            names.states = dict.fromkeys(STATES - {one.name for one in names.members}, names.members[0])
             for expression in expressions:
                 planner.binder.bind(expression, 0, names)
             return names
@@ -335,7 +331,7 @@ class Translation:
         *before, written = parts[: len(parts) - len(path)] or ["value"]
         if not view.declares(written):
             return None  # a subquery has passed the column on under another name
-        if len(before) == 1 and before[0].lower() in STRANGERS and before[0] != view.name:
+        if len(before) == 1 and before[0].lower() in STATES and before[0] != view.name:
             qualifier = before[0]
         if is_value and not (path and self._column(written) in self._passage.columns):
             expression = self._value(self._column(written), request, qualifier)
@@ -355,7 +351,7 @@ class Translation:
         if star is None or (qualifier and names.member(qualifier) is not view):
             yield projection
             return
-        state = qualifier if qualifier.lower() in STRANGERS and qualifier != view.name else TARGET
+        state = qualifier if qualifier.lower() in STATES and qualifier != view.name else TARGET
         excluded = {self._column(one) for one in projection.excluded}
         for column in self._expressions:
             if column not in excluded:

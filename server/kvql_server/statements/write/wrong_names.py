@@ -8,10 +8,10 @@ searches the whole namespace until one pair has it. This search never makes the 
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvql import errors
 from kvql.errors import Error
@@ -23,12 +23,17 @@ from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import Builder
-from kvql_server.sql.expressions.access_path import Path
+from kvql_server.sql.expressions.access_path import FULL, Path
 from kvql_server.sql.expressions.fields import EACH, FieldPath, shown
 from kvql_server.sql.expressions.generated import absent
-from kvql_server.sql.expressions.misspelt_names import ANY, Program, mentions
-from kvql_server.sql.expressions.scope import is_meant
+from kvql_server.sql.expressions.misspelt_names import ANY, TRUE, Mention, Program, mentions
+from kvql_server.sql.expressions.scope import is_meant, source_of
+from kvql_server.sql.expressions.trees import Reference
 from kvql_server.transaction import Transaction
+
+if TYPE_CHECKING:
+    from kvql_server.sql.planning.queries import Planner
+    from kvql_server.sql.planning.write_plans import ChangePlan
 
 _PAGE: Final = 4096
 _LOOKED_AROUND: Final = 1_000
@@ -59,7 +64,8 @@ class WrongNames:
         self._work = call.work
         self._namespace = namespace
         self._builder = builder
-        self._before = transaction.reading.decided(namespace) if builder.paths else None
+        may_search = not all(path.found for path in builder.paths.values())
+        self._before = transaction.reading.decided(namespace) if may_search else None
         self._looked_around = 0
 
     async def check(
@@ -136,6 +142,69 @@ class WrongNames:
         return missing
 
 
+class PlannedNames:
+    """Finds misspelt field names in all sources of an UPDATE or DELETE. Create it before the first write."""
+
+    def __init__(self, planner: Planner, plan: ChangePlan, *, is_alone: bool) -> None:
+        context = planner.context
+        self._planner = planner
+        self._plan = plan
+        self._is_alone = is_alone
+        self._tables = {
+            name: WrongNames(context.transaction, context.call, name, context.builder)
+            for name in {one.table.namespace for one in planner.pairs}
+        }
+
+    async def check_target(self, changed: int) -> None:
+        """Check the target's fields in SET, and in WHERE if the statement reads nothing else."""
+        plan = self._plan
+        programs = [
+            one._replace(names={at: node for at, node in one.names.items() if plan.target.entries in node.slots})
+            for one in plan.programs
+            if one.names and (self._is_alone or one.wanted == ANY)
+        ]
+        await self._tables[plan.target.table.namespace].check(programs, changed, plan.scan.path)
+
+    async def check_others(self, command: pb.UpdateRowsCommand | pb.DeleteRowsCommand) -> None:
+        """Raise 42703 if the statement depends on another field that no pair of its namespace has."""
+        for reference, parts, suspect in () if self._is_alone else self._suspects(command):
+            if reference.columns is None:
+                check_item(suspect, parts[: len(parts) - len(reference.found.path)])
+                continue
+            source = next((one for one in self._planner.pairs if reference.slot in one.slots), None)
+            if source is None:
+                continue  # RETURNING reads the new row
+            table, is_metadata = source.table, reference.found.path[0].lower() in METADATA
+            if source is self._plan.target and self._plan.scan.path.keys is not None and not is_metadata:
+                continue  # a statement that names its keys can use new fields
+            await self._tables[table.namespace].refuse(suspect, None if table.is_current else table.read(FULL, "key"))
+
+    def _suspects(
+        self, command: pb.UpdateRowsCommand | pb.DeleteRowsCommand
+    ) -> Iterator[tuple[Reference, Sequence[str], Suspect]]:
+        """Yield the fields that no row had, each with its meaning and with its name as it is written."""
+        paths = self._planner.context.builder.paths
+        if all(path.found or not path.asked for path in paths.values()):
+            return
+        # in these, the fields of the target do not choose the pairs
+        computed = [one.expression for one in (*getattr(command, "assignments", ()), *command.returning)]
+        for expression, base, names in [one for one in self._planner.binder.bound if one.names]:
+            is_computed = any(expression is one for one in computed)
+            for mention in mentions(expression, TRUE if expression is command.where else ANY):
+                reference = names[mention.at].reference if mention.at in names else None
+                if reference is not None and reference.slot in self._plan.target.slots and is_computed:
+                    continue
+                while reference is not None and reference.slot.origin is not None and not reference.found.path:
+                    reference = reference.slot.origin
+                if reference is None or not mention.decides or not reference.found.path:
+                    continue
+                slot, found, columns, _ = reference
+                code = slot.code if columns is None else source_of(columns, found)[0]
+                field = paths.get((code, (*found.path, *mention.inside)))
+                if field is not None and field.asked and not field.found and not is_meant(mention.parts, found.path):
+                    yield reference, mention.parts, Suspect.of(field, base + mention.at + 1)
+
+
 def check_pair(builder: Builder, expression: pb.Expression, key: str, value: Value) -> None:
     """Raise 42703 if a new value was computed from a field that the old pair does not have."""
     if all(field.found for field in builder.paths.values()):
@@ -168,19 +237,15 @@ def _suspects(
     """Return the fields whose names may be misspelt, in the order of the statement. ``keyed`` is true if the statement
     names its keys. Such a statement may use new fields, so only names that are almost certainly wrong are returned."""
     scope, out = builder.scope, []
-    # leave out the fields that a plan reads from its slots: they may belong to other sources
-    fields = {steps: field for (code, steps), field in builder.paths.items() if not field.found and "[e]" not in code}
-    # if all arrays are empty, nothing shows that a field of their items is misspelt
-    fields = {steps: field for steps, field in fields.items() if field.asked or EACH not in steps}
     for program in programs:
         lenient = keyed and count_steps(program.expression) > 1
         for mention in mentions(program.expression, program.wanted):
-            if mention.parts in builder.given or scope.is_whole_row(mention.parts):
+            code, path = _location(builder, program, mention)
+            field = builder.paths.get((code, (*path, *mention.inside)))
+            if field is None or field.found or not path or is_meant(mention.parts, path):
                 continue
-            path = scope.find(list(mention.parts)).path
-            field = fields.get((*path, *mention.inside))
-            if field is None or not path or is_meant(mention.parts, path):
-                continue
+            if EACH in field.steps and not field.asked:
+                continue  # if all arrays are empty, nothing shows that a field of their items is misspelt
             is_metadata = len(field.steps) == 1 and path[0].lower() in METADATA
             if not (mention.decides and not lenient) and not (is_metadata and (mention.decides or not changed)):
                 continue
@@ -189,6 +254,15 @@ def _suspects(
             if len(names) > 1 or not scope.fields:
                 out.append(Suspect.of(field, program.base + mention.at + 1))
     return sorted(out, key=lambda suspect: suspect.step)
+
+
+def _location(builder: Builder, program: Program, mention: Mention) -> tuple[str, tuple[str, ...]]:
+    """Return the key of a name in ``Builder.paths``."""
+    if program.names is None:
+        found = builder.scope.find(list(mention.parts))
+        return source_of(builder.scope.columns, found)[0] if found.path else "", found.path
+    node = program.names.get(mention.at)
+    return ("", ()) if node is None or node.reference is None else node.reference.location
 
 
 def _refusal(builder: Builder, suspect: Suspect, why: str) -> Error:

@@ -31,6 +31,8 @@ from kvql_server.statements.admin.tables import fields, views
 from kvql_server.statements.admin.tables.rows import members_of
 from kvql_server.statements.admin.tables.schema import MATERIALIZED, VIEW, WRONG_STATE, Schema, token, wrong_kind
 from kvql_server.statements.write import insert
+from kvql_server.statements.write.applying import Applier
+from kvql_server.statements.write.conflicts import Conflicts
 from kvql_server.statements.write.insert_rows import source_of
 from kvql_server.transaction import Transaction
 
@@ -154,7 +156,8 @@ async def _write_differences(
             for key, entry in piece:
                 identity, content, _ = _digests(entry.value, identifying)
                 old.setdefault(identity, []).append((key, content))
-    conflicts = insert.Conflicts(transaction, call, name, record, 0, transaction.time)
+    conflicts = Conflicts(transaction, call, name, record, transaction.time)
+    applier = Applier(transaction, call, name, record)
     seen: set[bytes] = set()
     count = 0
     with closing(await source_of(transaction, call, name, record)) as rows:
@@ -175,7 +178,7 @@ async def _write_differences(
                     added.append(row)
                 elif (match := old[identity].pop())[1] != content:
                     transaction.put(name, match[0], row[1], None)
-            await insert.write_rows(transaction, call, name, conflicts, added, None)
+            await applier.insert(added, conflicts, None)
     async for keys in work.pieces([key for matches in old.values() for key, _ in matches]):
         await transaction.writing.spill_ahead(len(keys), work)
         for key in keys:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from decimal import Decimal
 from itertools import takewhile
 from typing import Any, Final, TypeAlias
 
 from kvql import errors
-from kvql.dialects import KVQL, Dialect
+from kvql.dialects import Dialect
 from kvql.names import exact, quoted, short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NESTING_MAX, type_of
@@ -50,8 +50,13 @@ class Target:
         "step",
     )
 
-    def __init__(self, scope: Scope, assignment: pb.Assignment, dialect: Dialect = KVQL) -> None:
+    def __init__(self, scope: Scope, assignment: pb.Assignment, dialect: Dialect, states: Container[str]) -> None:
+        """``states`` are names such as ``excluded``, which the clause can only read."""
+        if not assignment.path and not assignment.HasField("target"):
+            raise errors.error(errors.INVALID, "an assignment needs a column")
         parts, inside = _read(assignment)
+        if len(parts) > 1 and parts[0].lower() in states:
+            raise _not_settable(short(".".join(parts)))
         found = scope.find(list(parts))
         self.removes = assignment.remove
         self.in_item = _in_item(assignment) if assignment.HasField("in_item") else None
@@ -87,11 +92,8 @@ class Target:
         self.step = 0
         """The position of the last step (operator, constant or name) of the assigned expression, counted from 1 over
         all expressions of the statement. An error uses it to say which part of the statement is wrong."""
-        if found.entry != "e" or (self.column and self.column not in _SETTABLE):
-            column = self.column if found.entry == "e" else short(".".join(parts))
-            raise errors.error(
-                errors.INVALID, f"column {column} cannot be set", hint=f"{', '.join(_SETTABLE)} and fields can be set"
-            )
+        if self.column and self.column not in _SETTABLE:
+            raise _not_settable(self.column)
         metadata = f"key.{parts[-1].lower()}"
         if len(self.path) == 1 and metadata in _SETTABLE and not self.field and not self.is_meant:
             raise errors.error(
@@ -132,9 +134,9 @@ def _in_item(assignment: pb.Assignment) -> Path:
     return (*map(exact, parts[1:]), *fixed)
 
 
-def computed(assignment: pb.Assignment) -> list[pb.Expression]:
-    """Return the expressions in the brackets of a target that are not constants."""
-    return [step for step in _read(assignment)[1] if isinstance(step, pb.Expression)]
+def _not_settable(column: str) -> errors.Error:
+    hint = f"{', '.join(_SETTABLE)} and fields can be set"
+    return errors.error(errors.INVALID, f"column {column} cannot be set", hint=hint)
 
 
 def _read(assignment: pb.Assignment) -> tuple[Sequence[str], list[Step]]:

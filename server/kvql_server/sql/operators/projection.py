@@ -1,0 +1,79 @@
+"""Compute a clause of a write, such as SET or RETURNING, for rows that the statement supplies while it runs."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+from kvql_server.request import time_slices
+from kvql_server.sql.expressions import Item
+from kvql_server.sql.expressions.generated import row_cells
+from kvql_server.sql.expressions.trees import Node, Slot
+from kvql_server.sql.operators.base import Batches, Operator
+from kvql_server.sql.operators.batches import Batch
+from kvql_server.sql.operators.evaluation import Evaluator
+from kvql_server.sql.operators.sources import Given
+
+_FIRST_ROW = time_slices.ShortPage((), [0])
+
+
+class Feed(NamedTuple):
+    """The operators below a projection. They begin with the supplied rows, and add the results of subqueries."""
+
+    first: Given
+    last: Operator
+    row: Node
+    """Its operands are the expressions of the clause. They read slots in the place of subqueries."""
+
+    @property
+    def is_direct(self) -> bool:
+        """Whether the expressions need nothing but the supplied rows."""
+        return self.last is self.first
+
+
+class Projection(Evaluator):
+    """Adds the slot ``added``, which has a tuple with the values of ``items``. It has None unless ``condition`` holds.
+
+    The caller translates the items, because a value for a column needs that column's conversions. Vectors lack these,
+    so only the code for single rows runs."""
+
+    def __init__(self, feed: Feed, items: Sequence[Item], condition: Item | None = None) -> None:
+        context = feed.first.context
+        builder = context.builder
+        is_heavy = builder.heavy
+        super().__init__(context, [])
+        self.heavy = builder.heavy = is_heavy
+        self.steps = builder.steps
+        self.extra = builder.extra
+        self.feed = feed
+        self.added = context.slot()
+        self.code = row_cells(builder, items, is_heavy=is_heavy)
+        if condition is not None:
+            self.code = f"({self.code} if {condition.truth} else None)"
+        self.nodes = [feed.row]
+        self.items = [Item(self.code)]
+        self.prepare_values([0])
+
+    def batches(self, rows: Batch) -> Batches:
+        """Yield the rows with their values. If one fails, the rows before it come first."""
+        return self._projected(rows) if self.feed.is_direct else self._fed(rows)
+
+    async def _fed(self, rows: Batch) -> Batches:
+        first, last, _ = self.feed
+        first.rows = [rows]
+        async for whole in last.batches():
+            async for listed in whole.listed(last.wanted, self._work):
+                async for batch in self._projected(listed):
+                    yield batch
+
+    async def _projected(self, rows: Batch) -> Batches:
+        async for batch, (values,) in self.values(rows):
+            yield batch.beside({self.added: values})
+
+    async def of_row(self, cells: dict[Slot, Sequence[Any]]) -> Any:
+        """Return the values for a single row, or None if a condition rejects it."""
+        row = Batch(cells, 1)
+        if self.feed.is_direct and not time_slices.goes_aside(self._work, self.steps):
+            return (await self._computed(row, _FIRST_ROW))[0]  # an upsert comes here for each of its rows
+        found = [batch[self.added][0] async for batch in self.batches(row)]
+        return found[0] if found else None

@@ -1,0 +1,235 @@
+"""Store the rows that the plan of an INSERT, UPDATE, DELETE or MERGE has computed.
+
+Every written row ends in ``Applier._written``, with its key and its old version. Constraints between rows are checked
+at the end of the statement; only then does a row with a changed primary key move to its new key.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import repeat
+from typing import Any, Final
+
+from kvql import errors
+from kvql.result import Result
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Json
+from kvql_server.catalog.records import Namespace
+from kvql_server.engines.base import Entry, Put, WholeEntry
+from kvql_server.engines.sizes import run_bytes
+from kvql_server.request import lock_modes
+from kvql_server.request.context import PIECE_ROWS, Call
+from kvql_server.sql.operators.batches import Batch
+from kvql_server.sql.planning.names import Pairs
+from kvql_server.statements.write.assignments import Assignments
+from kvql_server.statements.write.conflicts import Conflicts
+from kvql_server.statements.write.generated_keys import keys_for
+from kvql_server.statements.write.insert_rows import Proposed
+from kvql_server.statements.write.returning import Returning
+from kvql_server.transaction import Transaction, scratch
+from kvql_server.transaction.statement_writes import INSERTED, UPDATED
+from kvql_server.transaction.write_set import has_none
+
+_LONG_JSON: Final = 65_536
+_OLD_ENTRY_BYTES: Final = 100
+"""An ordinary commit also keeps the old entry of each pair in memory."""
+_KEY_BYTES: Final = 80
+_PAGE_ROWS: Final = 64
+"""On a server, so many rows are updated together."""
+_MANY: Final = 32
+
+
+class Applier:
+    """Writes the rows of one statement to its table."""
+
+    def __init__(
+        self,
+        transaction: Transaction,
+        call: Call,
+        namespace: str,
+        record: Namespace,
+        returning: Returning | None = None,
+    ) -> None:
+        self._transaction = transaction
+        self._call = call
+        self._namespace = namespace
+        self._record = record
+        self.returning = returning
+        self.count = 0
+        """The number of rows written so far."""
+
+    def result(self) -> Result:
+        if self.returning is None:
+            return Result(row_count=self.count)
+        return Result(self.returning.columns, self.returning.rows, self.count)
+
+    async def update(self, rows: Batch, assignments: Assignments) -> None:
+        """Store the new values of some rows from ``assignments.projection``."""
+        record, old = self._record, assignments.plan.old
+        is_checked = bool(record.fields) and assignments.keeps_keys(record)
+        size = _PAGE_ROWS if self._call.work.yields else 4096
+        for start in range(0, rows.size, size):
+            page = rows.part(start, start + size)
+            keys, olds = page[old.keys], page[old.entries]
+            await self._make_room(page.size)
+            changed = await self._assigned(assignments, keys, olds, page[assignments.projection.added])
+            values, ends = zip(*changed, strict=True)
+            self._transaction.writing.put_many(self._namespace, keys, values, ends, is_checked)
+            await self._written(keys, olds, page)
+
+    async def _assigned(
+        self, assignments: Assignments, keys: Sequence[str], olds: Sequence[Entry], rows: Sequence[Any]
+    ) -> list[tuple[Any, int | None]]:
+        """Return the new value and expiry time of each pair."""
+        work = self._call.work
+        is_long = work.yields and run_bytes(keys, [old.value for old in olds]) > 2 * _LONG_JSON
+        if not is_long and (changed := assignments.apply_all(olds, rows)):
+            return changed
+        changed = []
+        for key, entry, values in zip(keys, olds, rows, strict=True):
+            await work.turn()
+            if work.yields and type(entry.value) is Json and len(entry.value.text) > _LONG_JSON:
+                # use another thread for long JSON: decoding and encoding a megabyte takes a tenth of a second
+                changed.append(await work.aside(assignments.apply, key, entry, values))
+            else:
+                changed.append(assignments.apply(key, entry, values))
+        return changed
+
+    async def delete(self, rows: Batch, target: Pairs) -> None:
+        transaction, call, record = self._transaction, self._call, self._record
+        if record.children and call.dialect.acts_on_replaced_parents:
+            transaction.checks.watch_replacements()
+        size = PIECE_ROWS if call.work.yields else 4096
+        for start in range(0, rows.size, size):
+            page = rows.part(start, start + size)
+            keys, olds = page[target.keys], page[target.entries]
+            await self._make_room(page.size)
+            if transaction.abilities.commits_bulk:
+                transaction.writes.weigh(run_bytes((), [old.value for old in olds]))
+            async for piece in call.work.pieces(list(keys)):
+                transaction.writing.delete_many(self._namespace, piece, not record.children)
+            await self._written(keys, olds, page)
+
+    async def insert(
+        self, proposed: list[Proposed], conflicts: Conflicts, default: int | None
+    ) -> list[tuple[str, Entry | None]]:
+        """Write new rows, which expire at ``default`` unless they have their own time. Return the keys of the changed
+        pairs, each with its old version or None."""
+        changes = await _write_rows(self._transaction, self._call, self._namespace, conflicts, proposed, default)
+        await self._written([key for key, _ in changes], [old for _, old in changes], Batch({}, len(changes)))
+        return changes
+
+    async def _make_room(self, count: int) -> None:
+        await self._call.work.turn()
+        await self._transaction.writing.spill_ahead(count, self._call.work)
+        self._transaction.writes.weigh(_OLD_ENTRY_BYTES * count)
+
+    async def _written(self, keys: Sequence[str], olds: Sequence[Entry | None], rows: Batch) -> None:
+        """Finish written rows. ``keys`` are those that they had before, and ``rows`` has their other sources."""
+        self.count += len(keys)
+        if self._call.written_keys is not None:
+            self._call.work.take(_KEY_BYTES * len(keys))
+            self._call.written_keys += keys
+        if self.returning is not None:
+            await self.returning.add(keys, olds, rows)
+
+
+async def _write_rows(
+    transaction: Transaction,
+    call: Call,
+    namespace: str,
+    conflicts: Conflicts,
+    proposed: list[Proposed],
+    default: int | None,
+) -> list[tuple[str, Entry | None]]:
+    keys = await keys_for(transaction, call, namespace, [row[0] for row in proposed])
+    changes: list[tuple[str, Entry | None]] = []
+    size = PIECE_ROWS if call.work.yields else 4096
+    for at in range(0, len(keys), size):
+        await call.work.turn()
+        some, rows = keys[at : at + size], proposed[at : at + size]
+        await transaction.writing.spill_ahead(len(some), call.work)
+        # only DO UPDATE must tell the rows of earlier pages from older ones
+        conflicts.seen = {} if conflicts.updates is None else scratch.lightened(transaction.writes, conflicts.seen)
+        distinct = dict.fromkeys(some)
+        is_plain = len(some) == len(distinct) > 1 and not conflicts.indexes and has_none(conflicts.seen, some)
+        is_plain = is_plain and not any(row[3] for row in rows)
+        before = (
+            []
+            if is_plain and transaction.reading.lacks(namespace, some)
+            else await transaction.get_many(namespace, some)
+        )
+        if is_plain and not any(before):
+            values = [row[1] for row in rows]
+            is_checked = default is None and await _pass(transaction, call, namespace, values)
+            transaction.writing.put_many(namespace, some, values, [default] * len(some), is_checked, INSERTED)
+            conflicts.seen.update(distinct)
+            changes += zip(some, repeat(None))
+            continue
+        for number, (key, entry) in enumerate(zip(some, before, strict=True), at + 1):
+            await call.work.turn()
+            _, value, expires_at, is_timed = proposed[number - 1]
+            row = Put(namespace, key, value, expires_at if is_timed else default)
+            changes += await _write_row(transaction, call, conflicts, row, entry, number)
+    return changes
+
+
+async def _pass(transaction: Transaction, call: Call, namespace: str, values: list[Any]) -> bool:
+    """Return whether many new rows clearly satisfy the constraints of their table."""
+    if (
+        len(values) < _MANY
+        or call.written is not None
+        or not transaction.writing.is_constrained(transaction.storage(namespace))
+    ):
+        return False
+    from kvql_server.statements.constraints.pages import new_rows_pass
+
+    return await new_rows_pass(transaction, namespace, values, call.work.turn)
+
+
+async def _write_row(
+    transaction: Transaction, call: Call, conflicts: Conflicts, row: Put, entry: Entry | None, number: int
+) -> list[tuple[str, Entry | None]]:
+    """Write one row, whose key had the pair ``entry`` before the rows next to it. Return at most one change."""
+    namespace, key, value, ends, seen = row.namespace, row.key, row.value, row.expires_at, conflicts.seen
+    is_taken = entry is not None or key in seen
+    rivals = [key] * (is_taken and conflicts.by_key)
+    if conflicts.indexes:
+        rivals += await conflicts.rivals(transaction, call, namespace, key, value)
+        if (reach := transaction.reach(namespace)) is not None:  # a hidden pair causes the usual error
+            rivals = [one for one in rivals if not reach.hides(one)]
+    if conflicts.replaces:
+        for other in set(rivals) - {key}:
+            transaction.delete(namespace, other)
+    elif rivals:
+        if conflicts.updates is None:
+            transaction.add_obstacle(transaction.storage(namespace), rivals[0], conflicts.lock_mode)
+            return []
+        if rivals[0] in seen:
+            raise errors.error(
+                errors.MORE_THAN_ONE_ROW
+                if conflicts.record.constraints or call.dialect.has_specific_codes
+                else errors.INVALID,
+                "ON CONFLICT DO UPDATE command cannot affect row a second time",
+                hint=f"two rows have the key {rivals[0]}",
+                item=number,
+                part=pb.PART_KEY,
+            )
+        key, entry = rivals[0], entry if rivals[0] == key else await transaction.get(namespace, rivals[0])
+        excluded = WholeEntry(value, 0, 1, transaction.time, transaction.time, transaction.user, "", ends)
+        updated = await conflicts.update(key, entry, row.key, excluded)
+        if updated is not None or not conflicts.record.constraints:
+            seen[key] = None
+        if updated is None:
+            transaction.add_obstacle(transaction.storage(namespace), key, conflicts.lock_mode)
+            return []
+        transaction.put(namespace, key, *updated)
+        return [(key, entry)]
+    elif is_taken:
+        transaction.add_obstacle(transaction.storage(namespace), key, lock_modes.OUTCOME)
+        raise conflicts.exists(key, value, number)
+    seen[key] = None
+    if ends is not None and ends <= transaction.time and not rivals:
+        return []  # do not insert a pair whose expiry time has passed
+    transaction.put(namespace, key, value, ends, effect=INSERTED if entry is None else UPDATED)
+    return [(key, entry)]

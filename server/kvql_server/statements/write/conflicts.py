@@ -1,0 +1,99 @@
+"""Decide what an INSERT does with a row that exists already."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from kvql import errors
+from kvql.result import Notice
+from kvql_server.catalog.records import Index, Namespace
+from kvql_server.request import lock_modes
+from kvql_server.request.context import Call
+from kvql_server.sql.expressions.access_path import EMPTY
+from kvql_server.sql.planning.write_plans import ConflictPlan
+from kvql_server.statements.keys import exists
+from kvql_server.statements.write.admission import Admission
+from kvql_server.statements.write.assignments import Assignments
+from kvql_server.statements.write.wrong_names import WrongNames
+from kvql_server.transaction import Transaction
+
+_REPLACE: Final = "to replace the values of keys that exist, add ON CONFLICT DO UPDATE SET value = EXCLUDED.value"
+
+
+class Conflicts:
+    """Handles rows of an INSERT whose key exists already, as the statement says: with an error, with ON CONFLICT DO
+    NOTHING, or with ON CONFLICT DO UPDATE SET … WHERE."""
+
+    def __init__(
+        self,
+        transaction: Transaction,
+        call: Call,
+        namespace: str,
+        record: Namespace,
+        now: int,
+        plan: ConflictPlan | None = None,
+    ) -> None:
+        command = call.request.insert
+        self.plan = plan
+        self.seen: Any = {}
+        """The keys of the rows that were written or skipped so far, in a dict for ``scratch.lightened``."""
+        has_clause = command.HasField("on_conflict")
+        if command.resolution not in ("", "IGNORE", "REPLACE") or (has_clause and command.resolution):
+            raise errors.error(errors.NOT_SUPPORTED, "INSERT takes only one of OR IGNORE, OR REPLACE and ON CONFLICT")
+        self.ignores = (has_clause and not command.on_conflict.assignments) or command.resolution == "IGNORE"
+        self.replaces = command.resolution == "REPLACE"
+        self._table = namespace
+        self.record = record
+        self.updates: Assignments | None = None
+        self.lock_mode = lock_modes.OUTCOME
+        """The lock for an existing row that the statement leaves as it is. Only DO UPDATE keeps one."""
+        self.by_key, self.indexes = False, list[Index]()
+        """Whether the statement handles existing keys, and the unique indexes whose conflicts it handles."""
+        if has_clause or command.resolution:
+            from kvql_server.statements.write import arbiters
+
+            self.by_key, self.indexes = arbiters.of(call.request, namespace, record)
+        if plan is None:
+            return
+        builder = plan.setting.feed.first.context.builder
+        builder.proposed = f"{plan.excluded.entries.code}.value"
+        self.updates = Assignments(plan.setting, Admission(transaction, call, namespace, record), now, "ON CONFLICT")
+        assigned = {target.path[:1] for target in self.updates.targets}
+        sets_key = any(path in assigned for index in record.indexes if index.unique for path in index.paths)
+        self.lock_mode = lock_modes.FOR_UPDATE if sets_key else lock_modes.FOR_NO_KEY_UPDATE
+        self._names = WrongNames(transaction, call, namespace, builder)
+
+    def exists(self, key: str, value: Any, number: int) -> errors.Error:
+        if not self.record.keyed or (primary := self.record.primary_key) is None:
+            return exists(key, number, _REPLACE)
+        from kvql_server.statements.constraints.violations import duplicate
+
+        return duplicate(self._table, primary.name, primary.columns, list(map(value.load().get, primary.columns)))
+
+    async def rivals(self, transaction: Transaction, call: Call, namespace: str, key: str, value: Any) -> list[str]:
+        """Return the keys of the pairs that have the same values as a row in one of the ``indexes``."""
+        from kvql_server.statements.constraints.rows import table_of
+
+        table = await table_of(transaction, namespace)
+        assert table is not None
+        return [k for one in self.indexes for k in await table.holders(transaction, one, key, value, call.work.turn)]
+
+    async def update(self, key: str, entry: Any, proposed_key: str, proposed: Any) -> tuple[Any, int | None] | None:
+        """Return the new value and expiry time of a pair that existed before the INSERT. Return None if the WHERE
+        clause of ON CONFLICT is not TRUE for it."""
+        assert self.updates is not None and self.plan is not None
+        old, excluded = self.plan.setting.old, self.plan.excluded
+        values = await self.updates.projection.of_row(
+            {old.keys: [key], old.entries: [entry], excluded.keys: [proposed_key], excluded.entries: [proposed]}
+        )
+        return None if values is None else self.updates.apply(key, entry, values)
+
+    async def notices(self, updated: int) -> list[Notice]:
+        """Return the notices about the new fields of DO UPDATE. Raise 42703 if its expressions changed pairs and
+        depend on a field that no pair has."""
+        if self.updates is None or self.plan is None:
+            return []
+        # An INSERT names its keys, so its expressions may use fields that no pair has yet. With ``EMPTY``, the check
+        # for misspelt names allows such fields.
+        await self._names.check(self.plan.programs, updated, EMPTY)
+        return self.updates.new_fields.notices()
