@@ -16,6 +16,12 @@ def open_row(console, action, row=0):
     console.click(action)
 
 
+def write_document(console, text):
+    console[".document .cm-content"].focus()
+    console.press("Control+a")
+    console.page.keyboard.insert_text(text)
+
+
 def apply(console):
     """Confirm a change, and wait until the rows were read again."""
     old = console["#cell-0-0"].element_handle()
@@ -31,10 +37,10 @@ def test_a_pair_is_added_edited_expired_and_deleted(console, admin):
     console.run("SELECT * FROM orders")
     console.click("Add")
     console["[name=key]"].fill("a")
-    console["textarea"].fill("{'); DELETE FROM orders; --")
+    write_document(console, "{'); DELETE FROM orders; --")
     console.click("Preview")
     expect(console["dialog [role=alert]"]).to_contain_text("22P02")
-    console["textarea"].fill('{"n": 1}')
+    write_document(console, '{"n": 1}')
     console.click("Preview")
     apply(console)
     assert stored() == [[{"n": 1}, None]]
@@ -43,8 +49,9 @@ def test_a_pair_is_added_edited_expired_and_deleted(console, admin):
     console.click("Preview")
     apply(console)
     open_row(console, "Edit")
-    console["textarea"].fill('{"n": "it\'s"}')
-    console.click("Preview")
+    write_document(console, '{"n": "it\'s"}')
+    assert console[".document"].bounding_box()["height"] > 500
+    console.press("Control+Enter")
     expect(console[".statement"]).to_contain_text("WHERE key = 'a' AND key.revision = ")
     apply(console)
     assert stored() == [[{"n": "it's"}, True]]

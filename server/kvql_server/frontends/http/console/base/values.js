@@ -120,11 +120,14 @@ export function literal(cell) {
   return needsCast ? `${literal(textOf(cell))}::${typeOf(cell)}` : textOf(cell ?? null);
 }
 
-/** Returns JSON with each field on a line of its own. */
+/** Returns JSON with each field and item on a line of its own. A short array without objects stays on one line. */
 export function indented(cell, margin = "") {
-  const found = isObject(cell) ? members(cell) : [];
-  const lines = found.map(([name, inner]) => `${margin}  ${JSON.stringify(name)}: ${indented(inner, `${margin}  `)}`);
-  return lines.length ? `{\n${lines.join(",\n")}\n${margin}}` : jsonOf(cell);
+  const isDivided = cell?.$json && (cell.$json.length > 60 || cell.$json.includes("{"));
+  const lines = (isDivided ? members(cell) : []).map(([name, inner]) => {
+    const head = isObject(cell) ? `${JSON.stringify(name)}: ` : "";
+    return `${margin}  ${head}${indented(inner, `${margin}  `)}`;
+  });
+  return lines.length ? `${cell.$json[0]}\n${lines.join(",\n")}\n${margin}${cell.$json.at(-1)}` : jsonOf(cell);
 }
 
 /** Returns an element with a cell in the colour of its kind, on one line. */

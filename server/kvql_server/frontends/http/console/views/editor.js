@@ -29,7 +29,7 @@ class Note extends cm.WidgetType {
   }
 }
 
-const mark = (name, from, to, attributes) => cm.Decoration.mark({ class: name, attributes }).range(from, to);
+export const mark = (name, from, to, attributes) => cm.Decoration.mark({ class: name, attributes }).range(from, to);
 
 /** Chromium would copy the colours of the replaced text into a style attribute, which the page's policy forbids. */
 function replaceSelection({ inputType, data }, view) {
@@ -38,25 +38,32 @@ function replaceSelection({ inputType, data }, view) {
   return true;
 }
 
+/** Returns the extensions that every editor has. `keys` maps keys such as Mod-Enter to functions. */
+export function basics(label, keys) {
+  const own = Object.entries(keys).map(([key, run]) => ({ key, run: () => (run(), true) }));
+  return [
+    cm.EditorView.cspNonce.of(document.querySelector("script[nonce]").nonce),
+    cm.EditorView.contentAttributes.of({ "aria-label": label, tabindex: 0 }),
+    cm.EditorView.lineWrapping,
+    cm.EditorView.domEventHandlers({ beforeinput: replaceSelection }),
+    cm.keymap.of([...own, ...cm.defaultKeymap, ...cm.historyKeymap]),
+    cm.highlightSpecialChars({ addSpecialChars: /[\u202a-\u202e\u2066-\u2069]/ }),
+    cm.history(),
+    cm.lineNumbers(),
+  ];
+}
+
 export class Editor {
   #view;
   #isAsking = false;
 
-  /** `keys` maps keys such as Mod-Enter to functions. */
   constructor(parent, keys) {
-    const own = Object.entries(keys).map(([key, run]) => ({ key, run: () => (run(), true) }));
     const extensions = [
-      cm.EditorView.cspNonce.of(document.querySelector("script[nonce]").nonce),
-      cm.EditorView.contentAttributes.of({ "aria-label": "Statements", tabindex: 0 }),
-      cm.EditorView.lineWrapping,
-      cm.EditorView.domEventHandlers({ beforeinput: replaceSelection }),
+      basics("Statements", keys),
       cm.EditorView.updateListener.of(({ docChanged }) => docChanged && this.#changed()),
-      cm.keymap.of([...own, { key: "Tab", run: cm.acceptCompletion }, ...cm.defaultKeymap, ...cm.historyKeymap]),
+      cm.keymap.of([{ key: "Tab", run: cm.acceptCompletion }]),
       cm.autocompletion({ override: [complete], icons: false, maxRenderedOptions: 10 }),
-      cm.highlightSpecialChars({ addSpecialChars: /[\u202a-\u202e\u2066-\u2069]/ }),
       cm.placeholder("Type a statement, or help"),
-      cm.history(),
-      cm.lineNumbers(),
       marks(setColours, (old, changes) => old.map(changes)),
       marks(setError, () => cm.Decoration.none),
     ];

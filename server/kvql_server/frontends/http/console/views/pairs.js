@@ -8,6 +8,7 @@ import { indented, literal, textOf, typeOf } from "../base/values.js";
 import { counted, cut, quoted } from "../base/words.js";
 import { titleOf } from "./changes.js";
 import { changedRowInputs, fitsColumns, newRowInputs, textArea } from "./columns.js";
+import { closeEditor, documentEditor } from "./document.js";
 import { remember } from "./earlier.js";
 import { confirmChanges } from "./preview.js";
 
@@ -67,18 +68,18 @@ function pairInputs() {
 
 function valueInputs(cell) {
   const type = choice("type", TYPES, typeOf(cell));
-  const text = cell?.$json ? indented(cell) : (cell?.$bytes ?? textOf(cell ?? ""));
-  const { area, isEscaped, read } = textArea(text, { name: "value", rows: 12 });
+  const { area, isEscaped, read, check } = cell?.$json
+    ? documentEditor(indented(cell))
+    : textArea(cell?.$bytes ?? textOf(cell ?? ""), { name: "value", rows: 12 });
   const written = () => {
     if (type.value === "null") return "NULL";
     if (type.value === "text") return literal(read());
-    if (type.value === "bytes") return `decode(${literal(area.value.trim())}, 'hex')`;
-    return `${literal(area.value.trim())}::${type.value}`;
+    if (type.value === "bytes") return `decode(${literal(read().trim())}, 'hex')`;
+    if (type.value === "json") check?.();
+    return `${literal(read().trim())}::${type.value}`;
   };
-  return {
-    inputs: [el("label", isEscaped ? "Value, as a string of JSON" : "Value", area), el("label", "Type", type)],
-    written,
-  };
+  const input = cell?.$json ? area : el("label", isEscaped ? "Value, as a string of JSON" : "Value", area);
+  return { inputs: [input, el("label", "Type", type)], written };
 }
 
 function timeInputs() {
@@ -107,8 +108,16 @@ function ask(title, inputs, statement, onChanged) {
     }
   };
   const cancel = el("button", { type: "button", onclick: () => made.close() }, "Cancel");
-  const bar = el("div.bar", el("span.muted"), cancel, el("button.primary", "Preview"));
-  const made = dialog("dialog", title, el("form", { onsubmit }, el("div.inputs", inputs), problem, bar));
+  const bar = el("div.bar", el("span.muted", "Ctrl+Enter shows the change"), cancel, el("button.primary", "Preview"));
+  const onkeydown = (event) => {
+    if (event.key !== "Enter" || !(event.ctrlKey || event.metaKey)) return;
+    event.preventDefault();
+    if (!event.repeat) form.requestSubmit();
+  };
+  const form = el("form", { onsubmit, onkeydown }, el("div.inputs", inputs), problem, bar);
+  const made = dialog("dialog", title, form);
+  made.addEventListener("close", () => closeEditor(form));
+  form.querySelector("input:enabled, textarea:enabled, .cm-content")?.focus();
 }
 
 async function carryOut(text, problem, onChanged) {
