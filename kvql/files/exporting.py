@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from itertools import chain, islice
@@ -19,11 +19,12 @@ from kvql.files.host import Host, Report, namespaces, with_pairs
 from kvql.files.nulls import with_nulls
 from kvql.files.results import DIALECTS, text_file
 from kvql.files.spool import Batch, Spool, batches
+from kvql.files.writers import bare
 from kvql.names import KEY, VALUE, counted, listed, part, short
 from kvql.result import Notice, Result, ResultColumn
 from kvql.values import Type, as_json, dates
 
-_OPTIONS: Final = ("delimiter", "header", "sheet", "escape_formulas")
+_OPTIONS: Final = ("delimiter", "header", "sheet", "escape_formulas", "bare")
 _PAIR: Final = (ResultColumn(KEY, Type.TEXT), ResultColumn(VALUE))
 _FIRST: Final = "main"
 _PAGE_ROWS: Final = 1000
@@ -110,6 +111,13 @@ class _Export:
 
     def write(self, path: str, destination: Destination) -> None:
         chosen, definition = self._options, self._definition
+        is_geojson = formats.is_geojson(destination.name, self._statement.format)
+        if chosen.bare:
+            self._write_bare(path, is_geojson=is_geojson)
+            return
+        if is_geojson:
+            hint = "to write a FeatureCollection of the values, add WITH (bare = TRUE)"
+            self.notices.append(Notice("the file is an array of rows, which is not GeoJSON", hint))
         is_rows = self._form != formats.KVQL and (definition.view or definition.hides_pair or self._omits_key)
         if is_rows or self._statement.query or self._form == formats.XLSX or chosen.delimiter or chosen.header is False:
             self._write_rows(path)
@@ -178,6 +186,23 @@ class _Export:
             if foreign is not None:
                 foreign.exact, foreign.skips_expiring_fields = False, True
 
+    @contextmanager
+    def _bare_values(self) -> Iterator[Iterator[Any]]:
+        """Yield the values of the pairs, or the one column of a query or a view."""
+        own = self._statement.query
+        if own is None and not self._definition.view:
+            with self._query() as pages:
+                yield (value for page in pages for _, value, _ in page)
+            return
+        with self._result(own or self._select(ast.Star()), self._source if own else None, tells_expiry=False) as result:
+            columns = result.columns or ()
+            if (error := bare.refusal([column.name for column in columns], "option bare")) is not None:
+                raise error
+            rows: Iterable[tuple[Any, ...]] = chain.from_iterable(self._pages(result.rows))
+            if self._host.session.declared_types:
+                rows = dates.as_texts([column.declared for column in columns], rows)
+            yield (row[-1] for row in rows)
+
     def _pages(self, rows: Any) -> Iterator[list[tuple[Any, ...]]]:
         every = iter(rows)
         more = getattr(rows, "more", lambda: list(islice(every, _PAGE_ROWS)))
@@ -225,6 +250,15 @@ class _Export:
             yield from batches(keys, values)
 
     # ── writing ───────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _write_bare(self, path: str, *, is_geojson: bool) -> None:
+        with self._bare_values() as values, text_file(path) as file:
+            if is_geojson:
+                bare.write_features(values, file.write)
+            elif self._form == formats.JSONL:
+                bare.write_lines(values, file.write)
+            else:
+                bare.write_array(values, file.write)
 
     def _write_rows(self, path: str) -> None:
         """Write the result of the statement's query, or else the pairs with a column for each field."""

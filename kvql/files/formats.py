@@ -42,6 +42,11 @@ def by_ending(path: str) -> str | None:
     return ending if ending in FORMATS else _OTHER_NAMES.get(ending)
 
 
+def is_geojson(path: str, word: ast.Name | None) -> bool:
+    """Return whether the word after FORMAT, or else the end of a name, promises GeoJSON."""
+    return (_ending(path) if word is None else word.text.lower()) == "geojson"
+
+
 def binary_ending(path: str) -> str | None:
     """Return the end of a name, such as ``xlsx``, if a text must not be written under it."""
     return ending if (ending := _ending(path)) in _NOT_TEXT else None

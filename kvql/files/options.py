@@ -53,6 +53,7 @@ class Options:
     sheet: str | int | None = None
     strict: bool = False
     escape_formulas: bool = True
+    bare: bool = False
     quote: str | None = None
     escape: str | None = None
     comment: str | None = None
@@ -191,11 +192,11 @@ _READERS: Final[dict[str, tuple[Callable[[Any], Any], str]]] = {
     "comment": (_comment, "the start of a comment, such as '#', or '' for none"),
     "layout": (_one_of(*LAYOUTS), "'members', 'record', 'columns' or 'arrays'"),
     **dict.fromkeys(("fill", "row_names", "totals", "merged", "generate_keys"), (_switch, "true or false")),
-    **dict.fromkeys(("hive_partitioning", "filename"), (_switch, "true or false")),
+    **dict.fromkeys(("hive_partitioning", "filename", "bare"), (_switch, "true or false")),
 }
 """For each option, the function that reads its value, and what the value must be."""
-OF_QUERIES: Final = tuple(_READERS)
-OF_IMPORT: Final = tuple([name for name in _READERS if name not in ("hive_partitioning", "filename")])
+OF_QUERIES: Final = tuple([name for name in _READERS if name != "bare"])
+OF_IMPORT: Final = tuple([name for name in OF_QUERIES if name not in ("hive_partitioning", "filename")])
 
 
 def read(nodes: Sequence[ast.Option], allowed: Collection[str] = OF_IMPORT) -> Options:
