@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from kvql.parser.hints import misread
 from kvql.parser.loop import Check
-from kvql.parser.scripts import _blank, _start, extent, unended_start
+from kvql.parser.scripts import _blank, _start, extent, preamble_end, unended_start
 from kvql.parser.tables import KEYWORDS, NAMES, ROWS, RULES, SYMBOLS
 from kvql.parser.trace import Seen, Trace, possible, skip, trace
 
@@ -55,8 +55,8 @@ def tokens(text: str, check: Check | None = None) -> list[Token]:
     A text with syntax errors is allowed: the kinds of the words after an error are a guess. A server passes
     ``check``, which is called before each statement and may raise an error. Then no text is kept in the cache.
     """
-    found: list[Token] = []
-    at = 0
+    at = preamble_end(text)
+    found = [Token("comment", 0, at)] if at else []
     while at < len(text):
         if check is not None:
             check()
@@ -195,12 +195,17 @@ _GROWS: Final = frozenset({"NAME", "ALIAS", "LABEL", "WORD", "BAREWORD"})
 def expected(text: str, cursor: int) -> Expected:
     """Return the keywords and kinds of names that the grammar accepts at the position ``cursor``, for completion."""
     before = text[:cursor]
-    at = 1 if before.startswith("\ufeff") else 0
+    at = preamble_end(before)
     at, _ = _last(before, at)
     start = _blank(before, at).end()
     seen = trace(before, start)
     if _in_comment(before, seen.tokens[-1].end if seen.tokens else at):
         return Expected((), (), cursor)
+    if before[-1:].isspace() and before.rstrip()[-6:].upper() == "REMOVE":
+        # this word is a keyword only before a name, which the user has not typed yet
+        ahead = trace(before + "x", start)
+        if [NAMES[token.term] for token in ahead.tokens[-2:-1]] == ["_REMOVE"]:
+            return _expected(ahead.before, cursor)
     stack, place = seen.stack, cursor
     last = seen.tokens[-1] if seen.tokens else None
     if seen.complete or seen.at >= cursor:

@@ -117,6 +117,7 @@ _blank: Final = total(BETWEEN)
 # the end of its line has arrived.
 _blank_lines: Final = total(r"(?:[\s;]++|--[^\n]*+\n|/\*[^*]*+\*++(?:[^/*][^*]*+\*++|(?!))*+/|(?!))*+")
 _closed: Final = re.compile(rf"{SKIP};").match
+SHEBANG: Final = "#!"
 _LEADING_MARK: Final = "\ufeff"
 
 # To find the `;` that ends a statement, the text is read in pieces: quoted texts, comments, and other characters. A
@@ -283,8 +284,14 @@ def parse_script(text: str) -> Iterator[Parsed]:
 
 
 def _start(text: str) -> int:
-    at = 1 if text.startswith(_LEADING_MARK) else 0
-    return _blank(text, at).end()
+    return _blank(text, preamble_end(text)).end()
+
+
+def preamble_end(text: str) -> int:
+    """Return the end of the byte order mark or the ``#!`` line with which a script begins, or 0."""
+    if text.startswith(SHEBANG):
+        return len(text.partition("\n")[0])
+    return 1 if text.startswith(_LEADING_MARK) else 0
 
 
 def _check(node: Any, text: str, start: int, end: int, tokens: int, check: Check | None = None) -> None:
@@ -380,8 +387,12 @@ class Reader:
     def _own(self) -> Iterator[Parsed | Columns]:
         while not self.text and self.more():
             pass
-        if not self.at and self.text.startswith(_LEADING_MARK):
-            self.at = 1
+        if not self.at:
+            while (
+                SHEBANG.startswith(self.text[:2]) and "\n" not in self.text and len(self.text) < _LONG and self.more()
+            ):
+                pass
+            self.at = preamble_end(self.text)
         run, blank, firsts = shapes.run, _blank, self._firsts
         while True:
             text, before = self.text, self.at

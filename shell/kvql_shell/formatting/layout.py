@@ -196,7 +196,7 @@ class _Layout:
             for comment in head.above:
                 yield margin + inner + comment
             remark = self._words[end - 1].remark
-            line = margin + head.text + "".join([word.space + word.text for word in rest])
+            line = margin + head.at_margin(margin) + "".join([word.space + word.at_margin(margin) for word in rest])
             yield f"{line}  {remark}" if remark else line
 
     def _outer(self, first: int, last: int) -> Iterator[int]:

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterator
 from typing import Final
 
 from kvql import ast, errors
 from kvql.errors import Error
+from kvql.migrations.scripts import version_of
 from kvql.parser import Parsed
-from kvql.parser.scripts import parse_one
+from kvql.parser.scripts import SHEBANG, parse_one, preamble_end
 from kvql.scripts.reading import Text
 from kvql.span import Span
 from kvql_shell.formatting.layout import laid_out
@@ -20,11 +22,13 @@ _BLANK: Final = re.compile(r"(?:[\s;\ufeff]++|--[^\n]*+|/\*(?:(?!/\*|\*/).|(?!))
 _GAP_PIECE: Final = re.compile(r"--[^\n]*|/\*.*?\*/|\n", re.DOTALL)
 
 
-def reformat(chunks: Iterator[str]) -> tuple[str, str]:
+def reformat(chunks: Iterator[str], path: str = "") -> tuple[str, str]:
     """Return a text as it is, and in the standard format. Raise the first syntax error, and read no further.
 
     The parts of a dump that are not plain statements, such as settings and the rows of COPY, stay as they are.
+    So does JSON if ``path`` names a migration, because its recorded fingerprint includes that white space.
     """
+    aligns_json = version_of(os.path.basename(path)) is None
     kept: list[str] = []
     trees: list[ast.Statement] = []
     statements: list[tuple[Span, str, str]] = []
@@ -34,7 +38,7 @@ def reformat(chunks: Iterator[str]) -> tuple[str, str]:
             raise _moved(parsed.error, parsed.span.start, "".join(kept))
         assert parsed.statement is not None
         trees.append(parsed.statement)
-        if (formatted := _formatted(parsed, script.reading.rules)) is not None:
+        if (formatted := _formatted(parsed, script.reading.rules, aligns_json=aligns_json)) is not None:
             statements.append((parsed.span, parsed.text, formatted))
     text = "".join(kept)
     result = _joined(text, statements)
@@ -57,7 +61,7 @@ def _moved(error: Error, start: int, text: str) -> Error:
     return error
 
 
-def _formatted(parsed: Parsed, rules: str) -> str | None:
+def _formatted(parsed: Parsed, rules: str, *, aligns_json: bool) -> str | None:
     """Return a statement in the standard format with its ``;``, or None if it must stay as it is."""
     postgres = rules == "postgres"
 
@@ -69,7 +73,7 @@ def _formatted(parsed: Parsed, rules: str) -> str | None:
     if postgres and not means_the_same(parsed.text):  # the reader has translated it
         return None
     for respell in (True, False):
-        text = laid_out(words(parsed.text, postgres=postgres, respell=respell))
+        text = laid_out(words(parsed.text, postgres=postgres, respell=respell, aligns_json=aligns_json))
         if text[:-1] == parsed.text or means_the_same(text[:-1]):
             return text
     return None
@@ -89,6 +93,9 @@ def _joined(text: str, statements: list[tuple[Span, str, str]]) -> str:
 
 def _between(gap: str, *, first: bool) -> str:
     """Format the text between two formatted statements. From its first statement on, it stays as it is."""
+    if first and gap.startswith(SHEBANG):
+        end = preamble_end(gap)
+        return gap[:end].rstrip() + _between(gap[end:], first=False)
     blank = _BLANK.match(gap)
     assert blank is not None
     rest = gap[blank.end() :]

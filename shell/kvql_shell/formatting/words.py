@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from typing import Final
 
@@ -17,6 +18,7 @@ _BEFORE_BRACKET: Final = frozenset(
 )  # fmt: skip
 """The keywords that have a space before a bracket. Others can be written like a function, as ``CAST(`` is."""
 _BEFORE_TABLE: Final = frozenset({"EXISTS", "INTO", "NAMESPACE", "ON", "REFERENCES", "TABLE", "VIEW"})
+_JSON_PIECE: Final = re.compile(r'"(?:[^"\\]|\\.)*"|[][{}]')
 
 
 @dataclass(slots=True)
@@ -37,9 +39,15 @@ class Word:
     """The comment that ends the line after the word."""
     is_infix: bool = False
     is_table: bool = False
+    is_aligned: bool = False
+    """Whether the word is JSON whose further lines move with its first."""
+
+    def at_margin(self, margin: str) -> str:
+        """Return the text for a line that is indented by ``margin``."""
+        return self.text.replace("\n", "\n" + margin) if self.is_aligned else self.text
 
 
-def words(statement: str, *, postgres: bool, respell: bool) -> list[Word]:
+def words(statement: str, *, postgres: bool, respell: bool, aligns_json: bool) -> list[Word]:
     """Return the words of a correct statement, and a last one for its ``;``.
 
     Without ``respell``, keywords keep their letter case, and words that touch each other stay so.
@@ -55,6 +63,9 @@ def words(statement: str, *, postgres: bool, respell: bool) -> list[Word]:
             continue
         sign = text.upper() if kind in ("keyword", "punctuation", "operator") else ""
         word = Word(sign if sign and respell else text, kind, sign, " " if gap else "", "\n" in gap)
+        if kind == "json" and aligns_json and "\n" in text:
+            word.text = _indent_json(text)
+            word.is_aligned = True
         if found and respell:
             word.is_infix = kind == "operator" and sign != "::" and _ends_operand(found[-1])
             word.is_table = kind == "name" and found[-1].sign in _BEFORE_TABLE
@@ -66,6 +77,23 @@ def words(statement: str, *, postgres: bool, respell: bool) -> list[Word]:
             above.clear()
         found.append(word)
     return [*found, Word(";", "punctuation", ";")]
+
+
+def _indent_json(text: str) -> str:
+    """Indent each line by one step more than the line of its opening bracket."""
+    lines = []
+    opened: list[int] = []  # for each open bracket, the level of its line
+    for line in filter(None, map(str.strip, text.split("\n"))):
+        level = opened[-1] + 1 if opened else 0
+        if line[0] in "]}":
+            level -= 1
+        lines.append("  " * level + line)
+        for piece in _JSON_PIECE.findall(line):
+            if piece in ("[", "{"):
+                opened.append(level)
+            elif piece in ("]", "}"):
+                opened.pop()
+    return "\n".join(lines)
 
 
 def _add_comment(comment: str, before: Word, above: list[str], *, begins_line: bool) -> None:

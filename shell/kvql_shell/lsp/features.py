@@ -60,7 +60,7 @@ def colours(document: Document) -> types.SemanticTokens:
 def formatting(document: Document) -> list[types.TextEdit]:
     """Return the change to the standard format. A document with a syntax error stays as it is."""
     try:
-        text, formatted = reformat(iter([document.text]))
+        text, formatted = reformat(iter([document.text]), document.path or "")
     except Error:
         return []
     return [] if formatted == text else [types.TextEdit(document.range(0, len(text)), formatted)]

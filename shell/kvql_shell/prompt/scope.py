@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterator
+from itertools import takewhile
 from typing import Final, NamedTuple
 
 from kvql.full_names import full_name
@@ -19,7 +20,7 @@ _BEFORE_SOURCE: Final = frozenset({"FROM", "JOIN", "USING", "UPDATE", "INTO", "W
 _SETS: Final = frozenset({"UNION", "INTERSECT", "EXCEPT"})
 _AFTER_SOURCES: Final = _SETS | {
     "BATCHES", "FETCH", "GROUP", "HAVING", "LIMIT", "OFFSET", "ORDER", "RETURNING", "SELECT", "SET", "TO", "VALUES",
-    "WHERE", "WINDOW",
+    "REMOVE", "WHERE", "WINDOW",
 }  # fmt: skip
 _NOT_NAMES: Final = _BEFORE_SOURCE | _AFTER_SOURCES | {
     "AS", "CROSS", "FULL", "INNER", "LEFT", "NATURAL", "OF", "ON", "RIGHT", "TABLESAMPLE", "WITH",
@@ -34,7 +35,7 @@ class Source(NamedTuple):
     namespace: str | None = None
     """The namespace whose fields it has. None means the one in use."""
     path: tuple[str, ...] = ()
-    """For a function such as ``unnest(items)``, the field whose items are its rows."""
+    """For a function such as ``unnest(items)``, or the variable of FOR, the field whose items are its rows."""
     columns: tuple[str, ...] | None = None
     """The names of its columns, if the statement itself defines them."""
     file: str = ""
@@ -91,7 +92,22 @@ def scope_at(text: str, cursor: int) -> Scope:
         for source in _sources(words[first:last], scope):
             scope.sources.insert(len(scope.own), source)
             scope.own.append(source)
+        if variable := _loop_variable(words, cursor, scope):
+            scope.sources.insert(0, variable)
     return scope
+
+
+def _loop_variable(words: list[_Word], cursor: int, scope: Scope) -> Source | None:
+    """Return the variable of the first ``FOR i IN items … END`` that does not end before the cursor."""
+    for index, (keyword, variable, after) in enumerate(zip(words, words[1:], words[2:], strict=False)):
+        if (keyword.upper, after.upper) != ("FOR", "IN"):
+            continue
+        rest = words[index + 3 :]
+        passed = [word.upper for word in rest if word.start + len(word.text) < cursor]
+        if passed.count("END") <= passed.count("CASE"):
+            path = takewhile(lambda word: word.upper not in ("WHEN", "END"), rest)
+            return _items(variable.name, list(path), scope)
+    return None
 
 
 def _levels(text: str, cursor: int) -> list[list[_Word]]:
@@ -221,9 +237,19 @@ def _file(head: _Word, rest: list[_Word]) -> str:
     return head.text[1:-1].replace("''", "'")
 
 
+def _field_names(path: list[_Word]) -> Iterator[str]:
+    """Yield the names of a path such as ``orders[*].items``, and an empty text for any other word."""
+    depth = 0
+    for word in path:
+        if word.text in ("[", "]"):
+            depth += 1 if word.text == "[" else -1
+        elif not depth and word.text != ".":
+            yield word.name
+
+
 def _items(function: str, arguments: list[_Word], scope: Scope) -> Source:
     """Return the source for a function. Its rows have known fields if its argument is a field of a namespace."""
-    path = tuple(word.name for word in arguments if word.text != ".")
+    path = tuple(_field_names(arguments))
     if not path or not all(path) or path[0].isdigit():
         return Source(function, columns=())
     owner = scope.named(path[0])

@@ -129,7 +129,7 @@ def fmt(name: str, output: Output, *, write: bool, only_check: bool) -> int:
 
     with sources.opener(name) as opened:
         try:
-            text, formatted = reformat(opened.chunks)
+            text, formatted = reformat(opened.chunks, name)
         except Error as e:
             output.error(e, opened.name if e.source is None else name)
             return exits.SYNTAX

@@ -39,7 +39,7 @@ def test_every_offer_parses(text: str) -> None:
         offer = expected(before, len(before))
         head = before[: offer.replace_start]
         for word in (*offer.keywords, *(EXAMPLES[n] for n in offer.notions)):
-            tried = f"{head}{word} "
+            tried = f"{head}{word} n " if word == "REMOVE" else f"{head}{word} "  # a keyword only before a name
             assert understood(tried, len(head)), f"{tried!r} is offered and does not parse"
 
 
