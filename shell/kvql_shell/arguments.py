@@ -110,6 +110,8 @@ class Arguments:
     escape_formulas: bool = False
     declared_types: bool = False
     set: list[str] = field(default_factory=list)
+    set_json: list[str] = field(default_factory=list)
+    set_file: list[str] = field(default_factory=list)
     folders: list[str] = field(default_factory=list)
     limit: list[str] = field(default_factory=list)
     carry_on: bool = False
@@ -237,6 +239,10 @@ def _origin(parser: _Parser) -> None:
 def _scripts(parser: _Parser) -> None:
     add = parser.add_argument
     add("--set", action="append", metavar="NAME=VALUE", help="set the parameter :NAME; may be repeated")
+    add(
+        "--set-json", action="append", metavar="NAME=JSON", help="set it to JSON; @FILE reads a file, @- standard input"
+    )
+    add("--set-file", action="append", metavar="NAME=FILE", help="set it to the text or bytes of FILE, which may be -")
     add(
         "--files",
         dest="folders",

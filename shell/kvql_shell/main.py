@@ -94,7 +94,7 @@ def _shell(options: Arguments) -> int:
     from kvql_shell.scripts import script, sources
 
     interactive = not options.texts and sys.stdin.isatty() and sys.stdout.isatty()
-    parameters = script.parameters_of(options.set)
+    parameters = script.given_parameters(options)
     texts = [sources.argument(text) if option == "-c" else sources.opener(text) for option, text in options.texts]
     file = _data_file(options, settings)
     if file is not None and not texts and _is_standard_input(file):
@@ -250,7 +250,7 @@ def _run(options: Arguments) -> int:
     settings = config.load(os.environ)
     output = _output(options, settings)
     output.messages = False
-    parameters = script.parameters_of(options.set)
+    parameters = script.given_parameters(options)
     start = None if options.start is None else skipping.place(options.start)
     opener = sources.opener(file)
     with closing(Session(_access(options, settings, output))) as session:

@@ -1,4 +1,4 @@
-"""Runs the blocks ``console`` of README and docs/files.md in a shell, in their order, and compares the output.
+"""Runs the blocks ``console`` of README and some other pages in a shell, in their order, and compares the output.
 
 ``$ cat FILE`` shows a file. If it does not exist yet, it is created with the text that the block shows.
 """
@@ -13,7 +13,7 @@ from tests import needs
 from tests.docs.test_documents import BLOCKS, ROOT
 from tests.servers import BIN
 
-PAGES = [ROOT / "README.md", ROOT / "docs" / "files.md"]
+PAGES = [ROOT / "README.md", ROOT / "docs" / "files.md", ROOT / "docs" / "shell.md"]
 
 
 def timeless(text):

@@ -72,6 +72,7 @@ def test_session(
     shown = re.sub(r"(in|for) \d+(\.\d)? s\b", r"\1 … s", t.text()[start:].replace("cancels^C", "cancels")) + "\n"
     shown = re.sub(r"^time: .*\n", "", shown, flags=re.MULTILINE)  # only entries that took long have this line
     shown = re.sub(r"^ \d\d:\d\d:\d\d ", " hh:mm:ss ", shown, flags=re.MULTILINE)
+    shown = re.sub(r"expires in 59m.{4}", "expires in 1h     ", shown)
     t.child.close(force=True)
     if "!first " in text:
         other.child.close(force=True)

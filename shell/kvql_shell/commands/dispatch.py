@@ -33,6 +33,9 @@ from kvql_shell.scripts import script, sources
 from kvql_shell.session import Session
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
+    from kvql_shell.commands.edit import Version
     from kvql_shell.display.waiting import Waiting
 
 _LEAVING: Final = frozenset({"exit", "quit", ".exit", ".quit", "\\q", "\\quit"})
@@ -79,6 +82,7 @@ class Shell:
         self._timing = False
         output.results = Results()
         self._entry = ""
+        self._drafts: dict[Version, Path] = {}
         self._failed = ("", 0)
         self._has_failed = False
         """Whether a part of the entry has failed, so that the rest must not run."""
@@ -93,6 +97,7 @@ class Shell:
             "\\comment": self._comment,
             "\\diff": self._diff,
             "\\e": self._edit,
+            "\\edit": self._edit_value,
             "\\i": self._include,
             "\\o": self._redirect,
             entries.WATCH: self._repeat,
@@ -275,6 +280,17 @@ class Shell:
         if self.edit is None:
             raise Misuse("\\e needs a terminal that can move the cursor")
         self.edit(self._entry)
+
+    def _edit_value(self, key: str) -> None:
+        if not key:
+            self._edit("")
+            return
+        from kvql_shell.commands.edit import Edit
+
+        output = replace(self.output, form=Format.TABLE)  # other formats would hide the difference
+        self.undo = Edit(self.session.client, output, self._drafts).run(key) or self.undo
+        if self.session.file is not None:
+            self.session.file.report_changes(self.output)
 
     def _include(self, name: str) -> None:
         path = _path(name)

@@ -1,4 +1,4 @@
-"""Pass the result of a statement to a program, as in ``SELECT key \\| sort``.
+"""Pass the result of a statement to a program, as in ``SELECT key \\| sort``, or open the user's editor.
 
 Only the prompt may import this module. Statements in a script, in a pipe or in a file that is read may come from
 somebody else, so they must never start a program.
@@ -7,7 +7,9 @@ somebody else, so they must never start a program.
 from __future__ import annotations
 
 import io
+import os
 import re
+import shlex
 import signal
 import subprocess
 from collections.abc import Iterator
@@ -60,6 +62,17 @@ def started(command: str, output: Output) -> Iterator[Output]:
         _wait(process)
         if process.returncode in (-signal.SIGINT, 128 + signal.SIGINT):
             output.out.write("\n")  # the terminal has printed ^C
+
+
+def run_editor(path: str) -> int:
+    """Open a file in the user's editor, and return its exit code. The editor's variable may include options."""
+    is_windows = os.name == "nt"
+    editor = os.environ.get("VISUAL") or os.environ.get("EDITOR") or ("notepad" if is_windows else "vi")
+    # without the trap, Ctrl-C would end the system's shell while the editor goes on
+    command = f'{editor} "{path}"' if is_windows else f"trap : INT; {editor} {shlex.quote(path)}"
+    process = subprocess.Popen(command, shell=True)
+    _wait(process)
+    return process.returncode
 
 
 def _wait(process: subprocess.Popen[bytes]) -> None:

@@ -97,11 +97,21 @@ class Output:
 
     def refusal(self, statement: ast.Statement) -> Error | None:
         """Return an error if the output format cannot show the result of ``statement``. Call this before it runs."""
+        if self.form is Format.RAW:
+            from kvql_shell.render import raw
+
+            return raw.refusal(statement)
         if self.form not in (Format.JSON, Format.JSONL):
             return None
         from kvql_shell.render import objects
 
         return objects.refusal(statement)
+
+    def needs_expiry(self, statement: ast.Statement | None = None) -> bool:
+        """Return whether the result of a statement must include when its pairs expire."""
+        if isinstance(statement, ast.Watch) and self.form is Format.TABLE:
+            return self.results is not None and screen.screen_size(self.out) is not None
+        return self.form is Format.KVQL
 
     def result(
         self,

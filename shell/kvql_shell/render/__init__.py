@@ -28,6 +28,7 @@ class Format(enum.StrEnum):
     JSONL = "jsonl"
     MARKDOWN = "markdown"
     KVQL = "kvql"
+    RAW = "raw"
 
 
 PEOPLE: frozenset[Format] = frozenset({Format.TABLE, Format.VERTICAL})
@@ -92,6 +93,10 @@ def write_rows(
             from kvql.files.writers import script
 
             script.write(columns, counted, write)
+        case Format.RAW:
+            from kvql_shell.render import raw
+
+            raw.write(columns, counted, out)
         case _:
             assert_never(form)
     written = next(numbers)

@@ -11,7 +11,8 @@ from datetime import timedelta
 from decimal import Decimal
 from typing import Any, Final
 
-from kvql.values import display
+from kvql.values import Json, display
+from kvql.visible import UNSAFE
 from kvql_shell.render.screen import safe
 
 SEPARATED_FROM: Final = 10_000
@@ -21,7 +22,7 @@ NUMBERS: Final = frozenset({int, float, Decimal})
 _NAMES: Final = frozenset({"key", "id", "revision", "version", "port", "code", "zip"})
 """Columns whose numbers name something. People copy them into statements, so they get no separators."""
 _UNITS: Final = (("d", 86_400), ("h", 3_600), ("m", 60))
-_text = json.JSONEncoder(ensure_ascii=False).encode
+_encode = json.JSONEncoder(ensure_ascii=False).encode
 
 
 def separated(name: str, values: Sequence[Any]) -> bool:
@@ -43,8 +44,19 @@ def brief(value: Any, characters: int, *, separators: bool = False) -> str:
     if kind is timedelta:
         return _interval(value)
     if kind is dict or kind is list:
-        return safe(on_one_line(value, characters))
+        return on_one_line(value, characters)
+    if kind is Json:
+        return safe_json(value.text[: characters + 1])
     return safe(display(value)[: characters + 1])
+
+
+def safe_json(line: str) -> str:
+    """Replace the same characters as ``safe``, but by escapes that JSON has, so that the line can be pasted back."""
+    return line if line.isprintable() else UNSAFE.sub(lambda found: json.dumps(found[0])[1:-1], line)
+
+
+def _text(value: Any) -> str:
+    return safe_json(_encode(value))
 
 
 def _separate(number: str) -> str:
@@ -69,7 +81,7 @@ def _interval(value: timedelta) -> str:
 
 
 def on_one_line(value: Any, characters: int) -> str:
-    """Return the content of a JSON value as text.
+    """Return the content of a JSON value as text that is safe to show on a terminal.
 
     Stop after ``characters``. Then the returned text is longer than that, and its end is missing.
     """

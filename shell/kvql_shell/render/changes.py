@@ -1,6 +1,6 @@
 """Show the old and the new values of pairs that change.
 
-For JSON objects, one column contains only the fields that differ. If all pairs are deleted, or all are new, their
+For JSON values, one column contains only the paths that differ. If all pairs are deleted, or all are new, their
 fields are columns.
 """
 
@@ -10,9 +10,11 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from kvql.names import VALUE
-from kvql.values.json_text import is_object
+from kvql.values import Json
+from kvql.values.json_text import length_of
 from kvql_shell.render import Row
 from kvql_shell.render.brief import UNLIMITED, brief
+from kvql_shell.render.differences import Change
 from kvql_shell.render.fields import fields_of
 
 CHANGE: Final = "change"
@@ -20,24 +22,27 @@ DELETE: Final = "DELETE"
 NEW: Final = frozenset({"INSERT", "PUT"})
 OLD_VALUE: Final = "old_value"
 NEW_VALUE: Final = "new_value"
+_SHORT: Final = 30
+"""Two texts of this length fit side by side."""
 
 
 class Changes:
     """Replaces the columns ``old_value`` and ``new_value`` of each row by the column ``changes``.
 
-    ``found`` tells whether a JSON object has become another one. Otherwise the two columns are easier to read.
+    ``found`` tells whether JSON or a long text is replaced. Otherwise the two columns are easier to read.
     """
 
     def __init__(self, names: Sequence[str], sample: Sequence[Row]) -> None:
         self._change, self._old, self._new = map(names.index, (CHANGE, OLD_VALUE, NEW_VALUE))
-        self.found = any(is_object(row[self._old]) and is_object(row[self._new]) for row in sample)
+        replaced = [row for row in sample if row[self._change] != DELETE and row[self._old] is not None]
+        self.found = any(_is_large(row[self._old]) or _is_large(row[self._new]) for row in replaced)
         self.names = [name for name in names if name != NEW_VALUE]
         self.names[self.names.index(OLD_VALUE)] = "changes"
 
     def split(self, row: Row) -> Row:
         cells = list(row)
         deleted = row[self._change] == DELETE
-        cells[self._old] = _text(row[self._old]) if deleted else change(row[self._old], row[self._new])
+        cells[self._old] = brief(row[self._old], UNLIMITED) if deleted else Change(row[self._old], row[self._new])
         del cells[self._new]
         return tuple(cells)
 
@@ -68,26 +73,20 @@ class OneSided:
     def _one_value(self, row: Row) -> Row:
         cells = list(row)
         if row[self._left] is not None:
-            cells[self._kept] = change(row[self._old], row[self._new])
+            cells[self._kept] = str(Change(row[self._old], row[self._new]))
         del cells[self._left]
         return tuple(cells)
 
 
-def change(old: Any, new: Any) -> str:
-    """Return the difference between two values, such as ``5 → 6`` or ``status: open → paid, + paid_at: 2026-01-02``."""
-    if not (is_object(old) and is_object(new)):
-        return _text(new) if old is None else f"{_text(old)} → {_text(new)}"
-    before, after = old.load(), new.load()
-    parts = []
-    for name in [*before, *(name for name in after if name not in before)]:
-        if name not in before:
-            parts.append(f"+ {name}: {_text(after[name])}")
-        elif name not in after:
-            parts.append(f"- {name}: {_text(before[name])}")
-        elif (was := _text(before[name])) != (now := _text(after[name])) or before[name] != after[name]:
-            parts.append(f"{name}: {was} → {now}")
-    return ", ".join(parts) or "unchanged"
+def changes_of(names: Sequence[str], sample: Sequence[Row]) -> Changes | None:
+    """Return the columns with the differences, if the rows are changes that are easier to read so."""
+    changes = Changes(names, sample) if are_changes(names) else None
+    return changes if changes is not None and changes.found else None
 
 
-def _text(value: Any) -> str:
-    return brief(value, UNLIMITED)
+def are_changes(names: Sequence[str]) -> bool:
+    return {CHANGE, OLD_VALUE, NEW_VALUE} <= set(names)
+
+
+def _is_large(value: Any) -> bool:
+    return type(value) is Json or length_of(value) > _SHORT

@@ -1,6 +1,6 @@
 """Write results for a screen: either the part that fits on it, or everything for a pager.
 
-A single row that is too wide for a table is written over several lines.
+A single row that is too wide for a table is written over several lines, and so are rows with indented JSON.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Final
 
 from kvql_shell.render import Format, Row, Style, Write
 from kvql_shell.render.fitted import Table
-from kvql_shell.render.readable import Record
+from kvql_shell.render.readable import Record, has_indented_json
 
 ROWS_MAX: Final = 40
 """The maximum number of rows of a table, and of lines if a row needs several lines."""
@@ -34,13 +34,16 @@ class Excerpt:
 
 def excerpt(form: Format, names: Sequence[str], first: Sequence[Row], style: Style, columns: int) -> Excerpt:
     """Return the part of a result that fits on a screen. ``first`` are its first rows, at most ``ROWS_MAX``."""
-    if form is Format.TABLE:
+    if form is Format.TABLE and not has_indented_json(first):
         table = Table(names, first, style, columns)
-        text = (table.heading() if style.header else "") + "".join(map(table.line, first))
+        body = list(map(table.line, first))
+        while sum(row.count("\n") for row in body) > ROWS_MAX:  # a change can have several lines
+            body.pop()
+        text = (table.heading() if style.header else "") + "".join(body)
         hidden = f"{table.shown} of {table.columns:,} columns" if table.shown < table.columns else ""
         is_useful = len(first) != 1 and (table.shown > 1 or not hidden)
         if is_useful or not (table.cut or hidden):
-            return Excerpt(text, len(first), hidden, table.cut)
+            return Excerpt(text, len(body), hidden, table.cut)
     record = Record(style, columns)
     lines: list[str] = []
     rows = 0
@@ -62,7 +65,7 @@ def write_whole(
     """Write all rows, and cut nothing. ``columns`` is the width of the screen."""
     source = iter(rows)
     sample = list(islice(source, _SAMPLE_ROWS))
-    if form is Format.TABLE:
+    if form is Format.TABLE and not has_indented_json(sample):
         table = Table(names, sample, style, more=len(sample) == _SAMPLE_ROWS)
         if len(sample) != 1 or table.width <= columns:
             if style.header:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import timedelta
-from typing import Final
+from typing import Any, Final
 
+from kvql.values import Json
 from kvql_shell.render import Row, Style
 from kvql_shell.render.brief import UNLIMITED, brief, separated
-from kvql_shell.render.changes import CHANGE, NEW_VALUE, OLD_VALUE, Changes, OneSided
+from kvql_shell.render.changes import Changes, OneSided, are_changes
+from kvql_shell.render.differences import Change
 from kvql_shell.render.fields import ABSENT, OTHERS, Fields, fields_of
 from kvql_shell.render.fit import CUT, PER_COLUMN, clip, fit
 from kvql_shell.render.screen import safe, width
@@ -18,7 +20,7 @@ _LEAST: Final = 10
 """Columns with longer cells are hidden before they become narrower than this."""
 _PADDED_MAX: Final = 200
 """In a table of any width, a longer cell does not make the other cells of its column wider."""
-_SHORTENED: Final = frozenset({timedelta, dict, list})
+_SHORTENED: Final = frozenset({timedelta, dict, list, Json})
 """Types of values whose text differs from that in other formats."""
 
 
@@ -82,17 +84,25 @@ class Table:
         return self._layout.heading([name or "" for name in self._chosen(self._names)]) + self._layout.rule()
 
     def line(self, row: Row) -> str:
-        """Return the line for a row of the result."""
+        """Return the line for a row of the result. A change that does not fit into its cell gets further lines."""
         if self._as_is:
             return self._layout.line(row)
-        cells = self._texts(row if self._fields is None else self._fields.split(row))
-        return self._layout.line(tuple(self._chosen(cells)))
+        row = row if self._fields is None else self._fields.split(row)
+        cells = list(self._chosen(self._texts(row)))
+        for at, (i, columns) in enumerate(self._places):
+            if i is not None and type(row[i]) is Change and not self._whole:
+                return self._layout.lines(cells, at, row[i].in_cell(columns))
+        return self._layout.line(tuple(cells))
 
     def _texts(self, row: Row) -> list[str | None]:
-        return [
-            None if value is None else "" if value is ABSENT else brief(value, self._characters, separators=separators)
-            for value, separators in zip(row, self._separated, strict=True)
-        ]
+        return [self._text(value, separators) for value, separators in zip(row, self._separated, strict=True)]
+
+    def _text(self, value: Any, separators: bool) -> str | None:
+        if value is None:
+            return None
+        if value is ABSENT:
+            return ""
+        return brief(str(value) if type(value) is Change else value, self._characters, separators=separators)
 
     def _chosen(self, cells: Sequence[str | None]) -> Sequence[str | None]:
         """Return the cells of the columns that are shown. Cut those that are too long."""
@@ -108,7 +118,7 @@ class Table:
 
 def _new_columns(names: Sequence[str], sample: Sequence[Row], *, more: bool) -> Fields | Changes | OneSided | None:
     """Return what to show instead of the values of a result, or None if it is shown as it is."""
-    if {CHANGE, OLD_VALUE, NEW_VALUE} <= set(names):
+    if are_changes(names):
         made = (Changes(names, sample), OneSided(names, sample, more=more))
         return next((columns for columns in made if columns.found), None)
     return fields_of(names, sample, more=more)

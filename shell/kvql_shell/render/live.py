@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable, Sequence
+from datetime import UTC, datetime, timedelta
 from typing import Final, TextIO
 
 from kvql import ast
@@ -15,8 +16,9 @@ from kvql.files.writers import objects
 from kvql.files.writers.script import pair
 from kvql.printer import unparse
 from kvql.values.times import EPOCH
-from kvql_shell.render import PEOPLE, Format, Row, Style, Write, begin_delimited, markdown, plural, vertical
-from kvql_shell.render.changes import change
+from kvql_shell.render import PEOPLE, Format, Row, Style, Write, begin_delimited, markdown, plural, raw, vertical
+from kvql_shell.render.brief import UNLIMITED, brief
+from kvql_shell.render.differences import Change
 from kvql_shell.render.fit import BORDER, clip
 from kvql_shell.render.rows import ROW, title
 from kvql_shell.render.screen import cell
@@ -25,6 +27,8 @@ from kvql_shell.render.table import Layout
 _WIDTHS: Final = (7, 8, 16, 12, 12, 0)
 """Widths of the columns event, revision, key, old_value, value and by, in characters."""
 _REVISION: Final = 1
+_KEY: Final = 2
+_VALUE: Final = 4
 _NARROW: Final = 80
 _REMOVALS: Final = frozenset({"DELETE", "LEAVE"})
 Page = Sequence[Row]
@@ -89,6 +93,9 @@ class Live:
                 return lambda page: markdown.write_rows(page, out)
             case Format.KVQL:
                 return lambda page: out("".join(map(_statement, page)))
+            case Format.RAW:
+                # the event LIVE has no pair
+                return lambda page: raw.write_values([row[_VALUE] for row in page if row[_KEY] is not None], self._out)
 
     def _table(self, out: Write) -> Callable[[Page], object]:
         columns = self._columns
@@ -99,7 +106,7 @@ class Live:
         return lambda page: out("".join(map(layout.line, page)))
 
     def _short_table(self, out: Write, screen: int) -> Callable[[Page], object]:
-        """Write each event on one line, with the difference between the old and the new value.
+        """Write each event with the difference between the old and the new value.
 
         The column ``time`` contains the local time at which an event arrived. It is empty for INITIAL events. A narrow
         screen has neither this column nor ``revision``, so that the difference fits.
@@ -115,18 +122,30 @@ class Live:
             out(layout.heading(names) + layout.rule())
 
         def line(row: Row) -> str:
-            event, revision, key, old_value, value, by, *_ = row
+            event, revision, key, old_value, value, by, *expiry = row
             now = "" if event == "INITIAL" else time.strftime("%H:%M:%S")
-            cells = [now, event, revision, title(self._naming, key, value, old_value), change(old_value, value), by]
+            cells = [now, event, revision, title(self._naming, key, value, old_value), "", by]
+            change = Change(old_value, value)
+            changes = change.in_cell(widths[-2])
+            if event == "UPDATE" and expiry and (not change.differences or old_value is value is None):
+                changes = [clip(_time_to_live(expiry[0]), widths[-2])]
             if key is None:  # LIVE separates the pairs of WITH INITIAL from later changes
                 cells[3:] = "", "", ""
+                changes = [""]
             for column in left_out:
                 del cells[column]
-            return layout.line(
-                tuple([None if c is None else clip(cell(c), w) for c, w in zip(cells, widths, strict=True)])
-            )
+            shown = [None if c is None else clip(cell(c), w) for c, w in zip(cells, widths, strict=True)]
+            return layout.lines(shown, names.index("changes"), changes)
 
         return lambda page: out("".join(map(line, page)))
+
+
+def _time_to_live(expires_at: datetime | None) -> str:
+    if expires_at is None:
+        return "same value, no expiry"
+    seconds = round((expires_at - datetime.now(UTC)).total_seconds())
+    length = brief(timedelta(seconds=abs(seconds)), UNLIMITED)
+    return f"expires in {length}" if seconds >= 0 else f"expiry was {length} ago"
 
 
 def _statement(row: Row) -> str:

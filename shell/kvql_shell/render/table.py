@@ -71,6 +71,14 @@ class Layout:
         text = self._pattern % cells
         return text if text.isascii() else self._padded(list(cells))
 
+    def lines(self, row: Sequence[Any], at: int, texts: Sequence[str]) -> str:
+        """Format a row whose column ``at`` has the lines ``texts``."""
+        lines = []
+        for text in texts:
+            lines.append(self.line((*row[:at], text, *row[at + 1 :])))
+            row = [""] * len(row)
+        return "".join(lines)
+
     def rule(self) -> str:
         """Return the line that separates the names of the columns from the rows."""
         return "-" + "-+-".join(["-" * width for width in self._widths]) + "-\n"

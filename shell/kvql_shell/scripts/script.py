@@ -24,12 +24,13 @@ from kvql_shell.display.output import Output
 from kvql_shell.display.progress import Progress
 from kvql_shell.exits import Misuse
 from kvql_shell.interrupt import Interrupt
-from kvql_shell.render import Format, plural
+from kvql_shell.render import plural
 from kvql_shell.render.screen import cell, is_dumb, safe
 
 if TYPE_CHECKING:
     from kvql.client import Client
     from kvql.parser import Parsed
+    from kvql_shell.arguments import Arguments
     from kvql_shell.render.rows import Naming
 
 ROLLED_BACK: Final = "the open transaction is rolled back"
@@ -101,7 +102,7 @@ class Runner(runner.Runner):
 
         With ``start``, skip the statements before this place, except those that only prepare the session.
         """
-        self.client.tells_expiry = self.output.form is Format.KVQL
+        self.client.tells_expiry = self.output.needs_expiry()
         self.progress.position = text.position
         text.reading.may_be_dump &= text.name is not None
         with Interrupt(self.client.cancel) as self.interrupt:
@@ -171,7 +172,11 @@ class Runner(runner.Runner):
         # from here on, the client handles every Ctrl-C, even before the statement is sent
         with self.waiting, self.client.shield:
             self.interrupt.check()
-            return super().result(statement, source)
+            self.client.tells_expiry = self.output.needs_expiry(statement)
+            try:
+                return super().result(statement, source)
+            finally:
+                self.client.tells_expiry = self.output.needs_expiry()
 
     def query(self, select: ast.Statement, source: str | None) -> Result:
         result = self.result(select, source)
@@ -325,10 +330,20 @@ def place(client: Client, before: str) -> str:
     return f" in namespace {now}" if now == before else f"; the namespace in use is now {now}"
 
 
+def given_parameters(options: Arguments) -> dict[str, Any]:
+    """Return the parameters that the command line sets."""
+    parameters = parameters_of(options.set)
+    if options.set_json or options.set_file:
+        from kvql_shell.scripts import given_values
+
+        given_values.add_to(parameters, options)
+    return parameters
+
+
 def parameters_of(settings: Iterable[str]) -> dict[str, Any]:
     """Parse the values of the option ``--set name=value``.
 
-    The value has the type that it has in ``PUT name value``; quotes make it text.
+    A number, true and false have their types. Anything else is text, also JSON and a number in quotes.
     """
     out: dict[str, Any] = {}
     for setting in settings:

@@ -70,7 +70,7 @@ class Command:
         self._client = client
         self._options = options
         self._output = output
-        self._parameters: dict[str, Any] = script.parameters_of(options.set)
+        self._parameters: dict[str, Any] = script.given_parameters(options)
         self._outcome = ""
         """The line after the error of --undo."""
         self._migrator = Migrator(client, migrations, options.table, self._run)

@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from kvql_shell.render import Format, Style
 from kvql_shell.render.brief import brief, on_one_line
-from kvql_shell.render.changes import change
+from kvql_shell.render.differences import Change
 from kvql_shell.render.excerpt import ROWS_MAX, excerpt, write_whole
 from kvql_shell.render.fit import BORDER, CUT, clip, fit
 from kvql_shell.render.fitted import Table
@@ -177,12 +177,12 @@ def test_numbers_are_never_cut() -> None:
     [
         ({"a": 1, "b": "x"}, {"a": 2, "b": "x"}, "a: 1 → 2"),
         ({"a": 1, "b": "x"}, {"b": "x", "c": [1]}, "- a: 1, + c: [1]"),
-        ({"a": 5}, {"a": "5"}, "a: 5 → 5"), ({"a": True}, {"a": 1}, "a: true → 1"), ({"a": 1}, {"a": 1}, "unchanged"),
+        ({"a": 5}, {"a": "5"}, 'a: 5 → "5"'), ({"a": True}, {"a": 1}, "a: true → 1"), (1, 1, "unchanged"),
         ({"a": 1}, None, '{"a": 1} → NULL'), (None, {"a": 1}, '{"a": 1}'), (5, 6, "5 → 6"),
     ],
 )  # fmt: skip
 def test_the_difference_between_two_values(old: Any, new: Any, text: str) -> None:
-    assert change(*[Json.dump(value) if isinstance(value, dict) else value for value in (old, new)]) == text
+    assert str(Change(*[Json.dump(value) if isinstance(value, dict) else value for value in (old, new)])) == text
 
 
 def test_a_dry_run_shows_the_fields_that_change() -> None:
@@ -204,7 +204,7 @@ def test_a_dry_run_of_a_delete_shows_the_fields_that_are_lost() -> None:
     assert "5 → 6" in table.line(("UPDATE", "b", 5, 6)), "a later row can be another change"
 
 
-def test_the_events_of_a_watch_fit_on_a_line() -> None:
+def test_the_events_of_a_watch_fit_on_the_screen() -> None:
     out = io.StringIO()
     live = Live(Format.TABLE, ("event", "revision", "key", "old_value", "value", "by"), out, Style(), 60)
     live.write([[("UPDATE", 17, "order:0001", Json.dump({"n": 1, "s": "x" * 99}), Json.dump({"n": 2}), "ann")]])
@@ -213,7 +213,8 @@ def test_the_events_of_a_watch_fit_on_a_line() -> None:
     assert out.getvalue() == (
         "  event  |     key      |         changes          |   by\n"
         "---------+--------------+--------------------------+--------\n"
-        " UPDATE  | order:0001   | n: 1 → 2, - s: xxxxxxxx… | ann\n"
+        " UPDATE  | order:0001   | n: 1 → 2                 | ann\n"
+        "         |              | - s: xxxxxxxxxxxxxxxxxx… | \n"
         " LIVE    |              |                          | \n"
         "(2 events)\n"
     )
@@ -241,11 +242,9 @@ def test_a_json_value_stays_on_its_line_if_it_fits() -> None:
         "-[ row 1 ]---------------\n"
         "key   | a\n"
         'price | {"net": 1.50}\n'
-        "stock | [  2 objects\n"
-        "   n |  at\n"
-        "  ---+------\n"
-        "   1 | Ulm\n"
-        "   2 | Gent\n"
+        "stock | [\n"
+        '  {"n": 1, "at": "Ulm"},\n'
+        '  {"n": 2, "at": "Gent"}\n'
         "]\n"
         "tags  | [1, 2]\n"
     )
