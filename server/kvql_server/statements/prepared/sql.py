@@ -47,6 +47,7 @@ from kvql_server.statements.write.runs import DEFAULT_TTL
 from kvql_server.statements.write.update_delete import Change
 from kvql_server.transaction.direct import Reader
 
+_ROW_BYTES_MAX: Final = 16_384
 _RETURNED_BYTES_MAX: Final = 65_536
 
 
@@ -103,7 +104,7 @@ class Statements(ByKeys):
                     code.add(f"writes.append(Delete({self._storage}, k))")
                 else:
                     code.add(f"v, ends = {made}.apply(k, e, {change.assignments.projection.code})")
-                    code.add(f"writes.append(Put({self._storage}, k, v, ends))")
+                    self._put_row()
                 if returning is not None:
                     self._returning(returning, loops, deletes=change.assignments is None)
         # the executor searches the namespace for a field that these pairs lack
@@ -116,6 +117,12 @@ class Statements(ByKeys):
         return self._ending(returning, made)
 
     delete_rows = update_rows
+
+    def _put_row(self) -> None:
+        """Write the pair ``k``. A function counts no memory, so it leaves several long values to the executor."""
+        code = self._code
+        code.unless(f"writes and {code.bind(weight)}(v) > {_ROW_BYTES_MAX}")
+        code.add(f"writes.append(Put({self._storage}, k, v, ends))")
 
     def _assigning(self, assignments: Assignments | None, builder: Builder) -> str:
         """Let SET begin again, and return its variable."""
@@ -137,6 +144,7 @@ class Statements(ByKeys):
         if has_ttl:
             code.add("later, ttl_of = ttl_of, ttl_at(now)")
         loops.each(feed.last)
+        code.unless(f"rows and {code.bind(weight)}(rows[-1]) > {_ROW_BYTES_MAX}")
         code.add(f"rows.append({returning.projection.code})")
         if has_ttl:
             code.add("ttl_of = later")
@@ -195,7 +203,8 @@ class Statements(ByKeys):
                     code.add(f"if (row := {conflicts.updates.projection.code}) is None: {skip}")
                     code.unless(f"not {_all_found(deciding, record)}")
                     code.add(f"v, ends = {made}.apply(k, e, row)")
-            code.add(f"writes.append(Put({self._storage}, k, v, ends))", "count += 1")
+            self._put_row()
+            code.add("count += 1")
             code.add("if e is not None: replaced += 1")
             if returning is not None:
                 code.add(f"{_variables(returning.plan.old)} = None if e is None else k, e")

@@ -396,10 +396,11 @@ class Values:
         if self._convert.counted and self._call.dialect.numbers_rows_in_turn and any(map(_reads_numbers, given)):
             await self._read_in_turn(values)
             return
-        for at, value in enumerate(values if given else ()):
-            await self._work.turn()
-            if type(value) is pb.Expression:
-                values[at] = await self._computed(value, at)
+        with Unwritten(self._call.lane.account) as unwritten:
+            for at, value in enumerate(values if given else ()):
+                await self._work.turn()
+                if type(value) is pb.Expression:
+                    values[at] = unwritten.add(await self._computed(value, at))
         rows = list(zip(*[iter(values)] * len(self._convert.named), strict=True))
         self._rows = await self._convert.rows(self._transaction, self._call, rows, 1)
 
@@ -427,14 +428,15 @@ class Values:
         convert, width = self._convert, len(self._convert.named)
         # PostgreSQL computes one row in the order of the table, and several in the order of the statement
         order = [field.name for field in self._declared] if len(values) == width else convert.named
-        for start in range(0, len(values), width):
-            row = values[start : start + width]
-            await self._take_defaults(row, order, _reads_numbers)
-            for at, cell in enumerate(row):
-                await self._work.turn()
-                if type(cell) is pb.Expression:
-                    row[at] = await self._computed(cell, at)
-            self._rows += await convert.rows(self._transaction, self._call, [tuple(row)], 1)
+        with Unwritten(self._call.lane.account) as unwritten:
+            for start in range(0, len(values), width):
+                row = values[start : start + width]
+                await self._take_defaults(row, order, _reads_numbers)
+                for at, cell in enumerate(row):
+                    await self._work.turn()
+                    if type(cell) is pb.Expression:
+                        row[at] = unwritten.add(await self._computed(cell, at))
+                self._rows += await convert.rows(self._transaction, self._call, [tuple(row)], 1)
 
     async def _adapted(self) -> list[Any]:
         """Return the values, after the first step of the assignment for those that are constants."""

@@ -17,6 +17,7 @@ from kvql.values import Json, Value, literal, sum_in, type_of
 from kvql_server.catalog.records import Field
 from kvql_server.engines.base import Entry
 from kvql_server.request.context import Call
+from kvql_server.request.memory import Unwritten
 from kvql_server.sql import expressions
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import Scope
@@ -39,32 +40,33 @@ async def fill_in(
     in place of their expressions. Return notices for likely mistakes."""
     notices: list[Notice] = []
     steps = 0
-    for at, (key, value) in enumerate(zip(statement.keys, statement.values, strict=True)):
-        if type(value) is not pb.Expression:
-            if len(statement.keys) == 1:
-                notices += _became_text(key, value, await transaction.get(namespace, key))
-            continue
-        statement.values[at] = None
-        entry = await transaction.get(namespace, key)
-        # an UPDATE of a missing key needs no new value: it fails later, with an error that names the key
-        if entry is not None or statement.mode != UPDATE:
-            scope = Scope(namespace, fields, nullable=entry is None)
-            try:
-                new, builder = await value_of(call, transaction.time, value, scope, key, entry)
-                if type(new) is Glued:
-                    new = unglued(new, None if entry is None else entry.value, ())
-                check_pair(builder, value, key, None if entry is None else entry.value)
-                statement.values[at] = new
-            except Error as e:
-                statement.fail(0, e, at, steps)
-                break
-            notices += expressions.notices(builder)
-            old = None if entry is None else entry.value
-            if old is None and new is None:
-                notices.append(WarningNotice(f"key {key} had no value, so the result is NULL", _FROM_NOTHING))
-            if builder.paths:
-                notices += _lost_fields(namespace, key, value, old, new)
-        steps += count_steps(value)
+    with Unwritten(call.lane.account) as unwritten:
+        for at, (key, value) in enumerate(zip(statement.keys, statement.values, strict=True)):
+            if type(value) is not pb.Expression:
+                if len(statement.keys) == 1:
+                    notices += _became_text(key, value, await transaction.get(namespace, key))
+                continue
+            statement.values[at] = None
+            entry = await transaction.get(namespace, key)
+            # an UPDATE of a missing key needs no new value: it fails later, with an error that names the key
+            if entry is not None or statement.mode != UPDATE:
+                scope = Scope(namespace, fields, nullable=entry is None)
+                try:
+                    new, builder = await value_of(call, transaction.time, value, scope, key, entry)
+                    if type(new) is Glued:
+                        new = unglued(new, None if entry is None else entry.value, ())
+                    check_pair(builder, value, key, None if entry is None else entry.value)
+                    statement.values[at] = unwritten.add(new)
+                except Error as e:
+                    statement.fail(0, e, at, steps)
+                    break
+                notices += expressions.notices(builder)
+                old = None if entry is None else entry.value
+                if old is None and new is None:
+                    notices.append(WarningNotice(f"key {key} had no value, so the result is NULL", _FROM_NOTHING))
+                if builder.paths:
+                    notices += _lost_fields(namespace, key, value, old, new)
+            steps += count_steps(value)
     return notices
 
 

@@ -7,7 +7,7 @@ values.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
@@ -211,6 +211,13 @@ async def compute(call: Call, run: Run, now: int) -> None:
     run."""
     if not call.request.write.values.expressions or pb.Expression not in set(map(type, run.values)):
         return
+    from kvql_server.request.memory import Unwritten
+
+    with Unwritten(call.lane.account) as unwritten:
+        await _compute_each(call, run, now, unwritten.add)
+
+
+async def _compute_each(call: Call, run: Run, now: int, counted: Callable[[Any], Any]) -> None:
     for index, (start, end) in enumerate(run.bounds()):
         steps = 0
         for at in range(start, end):
@@ -225,7 +232,8 @@ async def compute(call: Call, run: Run, now: int) -> None:
                     from kvql_server.sql.expressions import Scope
                     from kvql_server.statements.write.pair_values import value_of
 
-                    run.values[at], _ = await value_of(call, now, value, Scope())
+                    new, _ = await value_of(call, now, value, Scope())
+                    run.values[at] = counted(new)
                 except Error as e:
                     if e.sqlstate == errors.UNKNOWN_COLUMN:
                         e.hint = _no_pair(value)

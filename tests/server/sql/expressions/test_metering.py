@@ -2,9 +2,11 @@
 
 import pytest
 from kvql_server.sql.expressions.metering import BATCH_BYTES, Meter
+from kvql_server.system.accounts import Account
 from kvql_server.system.settings import Settings
 
 import kvql
+from kvql import errors
 from tests.memory import memory_below
 from tests.server.busy import BusyStore
 
@@ -69,3 +71,20 @@ def test_long_values_come_in_small_batches_and_spill(store):
     ):
         with memory_below(22_000_000):
             assert store.run(query).rows == [(100,)]
+
+
+@pytest.mark.long
+@pytest.mark.alone
+def test_a_write_is_refused_before_it_has_computed_all_values(store):
+    store.run("CREATE TABLE filled (id int, s text DEFAULT repeat('a', 200000))")
+    store.lane.account = Account("ann", 4_000_000)
+    for statement, sqlstate in (
+        ("UPDATE texts SET s = repeat(s, 3000)", errors.INVALID),
+        ("INSERT INTO texts VALUES " + many("({}, repeat('a', 900000))"), errors.LIMIT),
+        ("INSERT INTO filled (id) VALUES " + many("({})", 400), errors.LIMIT),
+        ("INSERT INTO filled (id) SELECT * FROM generate_series(1, 400)", errors.LIMIT),
+        ("PUT " + many("k{} (repeat('a', 900000))"), errors.LIMIT),
+    ):
+        with memory_below(50_000_000):
+            assert store.refused(statement).sqlstate == sqlstate, statement[:40]
+        assert store.lane.account.used == 0
