@@ -81,8 +81,9 @@ def test_a_write_is_refused_before_it_has_computed_all_values(store):
     for statement, sqlstate in (
         ("UPDATE texts SET s = repeat(s, 3000)", errors.INVALID),
         ("INSERT INTO texts VALUES " + many("({}, repeat('a', 900000))"), errors.LIMIT),
-        ("INSERT INTO filled (id) VALUES " + many("({})", 400), errors.LIMIT),
-        ("INSERT INTO filled (id) SELECT * FROM generate_series(1, 400)", errors.LIMIT),
+        ("INSERT INTO filled (id) VALUES " + many("({})", 200), errors.LIMIT),
+        ("INSERT INTO filled (id) SELECT * FROM generate_series(1, 200)", errors.LIMIT),
+        ("ALTER TABLE texts ALTER s TYPE text USING repeat(s, 3000)", errors.INVALID),
         ("PUT " + many("k{} (repeat('a', 900000))"), errors.LIMIT),
     ):
         with memory_below(50_000_000):

@@ -16,6 +16,7 @@ from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Entry
 from kvql_server.request.time_slices import aside
 from kvql_server.sql.expressions.library.ordering import json_python
+from kvql_server.sql.expressions.metering import BATCH_BYTES
 from kvql_server.statements import formats
 from kvql_server.statements.admin.tables.schema import Schema, field_of
 from kvql_server.statements.write.admission import Admission
@@ -94,9 +95,7 @@ async def rewrite(
     transaction, record = schema.transaction, await schema.get(table)
     has_changed = False
     moved: MutableMapping[str, tuple[str, Json, int | None, int]] = {}
-    async for piece, cost in _pieces(schema, table, steps):
-        await transaction.writing.spill_ahead(len(piece), schema.call.work)
-        values = await aside(schema.call.work, cost, partial(_new_values, schema, record, change, piece))
+    async for piece, values in _changed_pieces(schema, table, steps, partial(_new_values, schema, record, change)):
         changed = []
         for (key, entry), value in zip(piece, values, strict=True):
             if moves and (new_key := _key_of(record, value)) != key:
@@ -117,6 +116,19 @@ async def rewrite(
     return has_changed or bool(moved)
 
 
+async def _changed_pieces(
+    schema: Schema, table: str, steps: int, compute: Callable[[list[tuple[str, Any]]], list[Json]]
+) -> AsyncIterator[tuple[list[tuple[str, Any]], list[Json]]]:
+    """Yield some rows with their new values. ``compute`` returns only the first values if they are long."""
+    async for piece, cost in _pieces(schema, table, steps):
+        rest = piece
+        while rest:
+            await schema.transaction.writing.spill_ahead(len(rest), schema.call.work)
+            values = await aside(schema.call.work, cost, partial(compute, rest))
+            yield rest[: len(values)], values
+            rest = rest[len(values) :]
+
+
 async def _pieces(schema: Schema, table: str, steps: int) -> AsyncIterator[tuple[list[tuple[str, Any]], int]]:
     """Yield the rows in pieces that take about a millisecond, each with the cost of its longest row."""
     async for page in schema.transaction.scan(table):
@@ -132,12 +144,16 @@ def _new_values(
     names = [field.name for field in record.fields]
     admission = Admission.anywhere()
     texts, values = [], []
+    size = 0
     try:
         for key, entry in rows:
             members = change(key, entry, members_of(entry.value.text))
             texts.append(msgspec.json.encode({name: members[name] for name in names if name in members}).decode())
+            size += len(texts[-1])
+            if size > BATCH_BYTES:
+                break
         parsed = Json.parse_many(texts)
-        for key, _ in rows:  # noqa: B007 - an error names the key
+        for key, _ in rows[: len(texts)]:  # noqa: B007 - an error names the key
             values.append(admission.value(formats.check_row(schema.call.engine, record.fields, next(parsed)), 0))
     except Error as e:
         e.message, e.item, e.part = f"key {key}: {e.message}", 0, pb.PART_UNSPECIFIED
