@@ -126,10 +126,10 @@ def _token(text: str, token: Seen, out: list[Token]) -> None:
 
 def _by_rule(text: str, token: Seen, kind: str) -> str:
     """Return whether a word is a key, a value, a name or a type. This depends on the grammar rule that accepts it."""
-    for action in ROWS[token.shifted_to].values():
-        if action >= 0:
-            continue
-        symbol, _, what, _ = RULES[~action]
+    rules = [RULES[~action] for action in dict.fromkeys(ROWS[token.shifted_to].values()) if action < 0]
+    # the word after UPDATE can be a key or a namespace; its colour must not depend on the order of the tables
+    rules.sort(key=lambda rule: SYMBOLS[rule[0]] == "target")
+    for symbol, _, what, _ in rules:
         if what == "bare_value":
             word = text[token.start : token.end]
             return "constant" if word in ("true", "false") else "number" if _NUMBER.fullmatch(word) else "text"
