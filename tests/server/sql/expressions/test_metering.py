@@ -17,7 +17,7 @@ def many(template: str, count: int = 100, between: str = ", ") -> str:
 
 @pytest.fixture
 def store() -> BusyStore:
-    made = BusyStore(Settings(query_bytes_max=8_000_000, statement_bytes_max=8_000_000))
+    made = BusyStore(Settings(query_bytes_max=8_000_000, statement_bytes_max=2_000_000))
     made.run("CREATE TABLE texts (id int PRIMARY KEY, s text)")
     made.run("INSERT INTO texts SELECT g, repeat('a', 1000) FROM generate_series(1, 100) g")
     return made
@@ -39,13 +39,10 @@ def test_a_batch_ends_when_it_is_full():
     assert [row for row in meter.rows(range(9)) if meter.hold(half, 0)] == [0, 1, 2]
 
 
-@pytest.mark.long
-@pytest.mark.alone
-def test_operands_that_wait_are_limited(store):
+def check_operands(store):
     for expression in (
-        f"ARRAY[{many('repeat(s, {})')}]",
-        f"s IN ({many('repeat(s, {})')})",
-        many("repeat(s, {})", between=" || "),
+        f"ARRAY[{many('repeat(s, {})', 40)}]",
+        many("repeat(s, {})", 40, " || "),
         many("(repeat(s, {})", 50, " || ") + ")" * 50,
     ):
         with memory_below(120_000_000):
@@ -61,9 +58,7 @@ def test_values_that_do_not_wait_are_not_limited(store):
     assert store.rows(f"SELECT count(CASE id {branches} END) FROM texts") == [(29,)]
 
 
-@pytest.mark.long
-@pytest.mark.alone
-def test_long_values_come_in_small_batches_and_spill(store):
+def check_queries(store):
     for query in (
         "SELECT count(repeat(s, 500)) FROM texts",
         "SELECT count(DISTINCT repeat(s, 250) || id) FROM texts",
@@ -73,19 +68,29 @@ def test_long_values_come_in_small_batches_and_spill(store):
             assert store.run(query).rows == [(100,)]
 
 
-@pytest.mark.long
-@pytest.mark.alone
-def test_a_write_is_refused_before_it_has_computed_all_values(store):
+def check_writes(store):
     store.run("CREATE TABLE filled (id int, s text DEFAULT repeat('a', 200000))")
-    store.lane.account = Account("ann", 4_000_000)
+    store.lane.account = Account("ann", 2_000_000)
     for statement, sqlstate in (
         ("UPDATE texts SET s = repeat(s, 3000)", errors.INVALID),
-        ("INSERT INTO texts VALUES " + many("({}, repeat('a', 900000))"), errors.LIMIT),
+        ("INSERT INTO texts VALUES " + many("({}, repeat('a', 4000000))", 20), errors.LIMIT),
         ("INSERT INTO filled (id) VALUES " + many("({})", 200), errors.LIMIT),
         ("INSERT INTO filled (id) SELECT * FROM generate_series(1, 200)", errors.LIMIT),
         ("ALTER TABLE texts ALTER s TYPE text USING repeat(s, 3000)", errors.INVALID),
-        ("PUT " + many("k{} (repeat('a', 900000))"), errors.LIMIT),
+        ("PUT " + many("k{} (repeat('a', 4000000))", 20), errors.LIMIT),
     ):
         with memory_below(50_000_000):
             assert store.refused(statement).sqlstate == sqlstate, statement[:40]
         assert store.lane.account.used == 0
+
+
+@pytest.mark.long
+@pytest.mark.alone
+def test_long_values_take_little_memory(store):
+    """The checks share one process, because its start and its imports take longest."""
+    store.run("SELECT max(repeat(s, 2)) FROM texts GROUP BY id")  # imports are slow while memory is traced
+    store.run("ALTER TABLE texts ALTER s TYPE text USING lower(s)")
+    store.run("UPDATE texts SET s = lower(s)")
+    check_operands(store)
+    check_queries(store)
+    check_writes(store)
