@@ -183,11 +183,11 @@ def _parts(statement: ast.Statement, dialect: Dialect) -> Iterator[ast.Expressio
                 yield from _parts(statement.select, dialect)
             conflict = statement.on_conflict
             if conflict is not None:
-                yield from (assigned_value(assignment) for assignment in conflict.assignments)
+                yield from _of_assignments(conflict.assignments)
                 yield from filter(None, [conflict.where])
             yield from (item.expression for item in statement.returning)
         case ast.Update():
-            yield from (assigned_value(assignment) for assignment in statement.assignments)
+            yield from _of_assignments(statement.assignments)
             yield from filter(None, [statement.where])
             yield from (item.expression for item in statement.returning)
             yield from _of_sources(statement.source)
@@ -201,6 +201,15 @@ def _parts(statement: ast.Statement, dialect: Dialect) -> Iterator[ast.Expressio
             yield from (pair.value for pair in pairs if not _is_plain(pair.value))
         case ast.UpdateKey(pair=pair):
             yield pair.value
+
+
+def _of_assignments(changes: Sequence[ast.Assignment | ast.Removal]) -> Iterator[ast.Expression | ast.Select]:
+    for change in changes:
+        target = change.target if change.loop is None else change.loop.array
+        nested: list[Any] = []
+        step_spans(target, nested)  # its own steps have no numbers, but those of its subqueries do
+        yield from nested
+        yield assigned_value(change)
 
 
 def _of_sources(source: From | None) -> Iterator[ast.Expression | ast.Select]:

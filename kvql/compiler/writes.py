@@ -222,9 +222,9 @@ def _assignments(changes: Iterable[ast.Assignment | ast.Removal], bound: Paramet
         if isinstance(target, ast.Column):
             out.path.extend([encodable(part, change.span) for part in target.parts])
         else:
-            _place(target, bound, out.target)
+            compile_expression(target, bound, out.target)
         if change.loop is not None:
-            _place(change.target, bound, out.in_item)
+            compile_expression(change.target, bound, out.in_item)
         if isinstance(change, ast.Removal):
             out.remove = True
             bound.nested.has_paths = True
@@ -238,11 +238,3 @@ def assigned_value(change: ast.Assignment | ast.Removal) -> ast.Expression:
     from kvql.compiler import loops
 
     return loops.value_of(change)
-
-
-def _place(target: ast.Expression, bound: Parameters, into: pb.Expression) -> None:
-    compile_expression(target, bound, into)
-    if any(step.op == pb.OP_SUBQUERY or pb.OP_EXISTS <= step.op < pb.OP_EACH for step in into.steps):
-        hint = "write SET items = jsonb_set(items, ARRAY[(SELECT …), 'name'], …)"
-        message = "a position in SET cannot contain a subquery"
-        raise errors.error(errors.NOT_SUPPORTED, message, hint=hint, span=target.span)

@@ -27,6 +27,7 @@ from kvql_server.engines.index_guards import dropping, sharing
 from kvql_server.engines.management import file_reading
 from kvql_server.engines.sorted_texts import SortedTexts
 from kvql_server.engines.unique import Check
+from kvql_server.transaction.interfaces import Decided
 from kvql_server.transaction.reading import Reading
 from kvql_server.transaction.scratch import lightened
 from kvql_server.transaction.write_set import PAGE_WRITES
@@ -94,6 +95,13 @@ class IndexUse:
         found = None if storage in self._writes.cleared else await self._snapshots.current.find(storage, search)
         found = found and self.with_own(storage, search, found)
         return found and self.found(namespace, search, found)
+
+    async def find_before(self, namespace: str, search: Search, decided: Decided) -> Found | None:
+        """Do the same as ``find``, but for the moment at which the transaction had only these writes."""
+        if decided.cleared or len(decided.writes) > search.changed_max:
+            return None
+        found = await self._snapshots.current.find(self._names.storage(namespace), search)
+        return found and self.found(namespace, search, found._replace(changed=[*found.changed, *decided.writes]))
 
     def own_index(self, storage: str, definition: Definition) -> OwnIndex:
         if (own := self._own.get((storage, definition.form))) is None:

@@ -8,6 +8,8 @@ from typing import Any, NamedTuple
 from kvql_server.request import time_slices
 from kvql_server.sql.expressions import Item
 from kvql_server.sql.expressions.generated import row_cells
+from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, NULL_TYPE
+from kvql_server.sql.expressions.metering import may_be_long
 from kvql_server.sql.expressions.trees import Node, Slot
 from kvql_server.sql.operators.base import Batches, Operator
 from kvql_server.sql.operators.batches import Batch
@@ -51,8 +53,12 @@ class Projection(Evaluator):
         if condition is not None:
             self.code = f"({self.code} if {condition.truth} else None)"
         self.nodes = [feed.row]
-        self.items = [Item(self.code)]
-        self.prepare_values([0])
+        # the type decides whether the length of each row is counted
+        is_long = any(may_be_long(item.type) for item in items)
+        self.items = [Item(self.code, type=ANY_TYPE if is_long else NULL_TYPE)]
+        self._is_quick = feed.is_direct and not time_slices.goes_aside(self._work, self.steps)
+        if not context.is_prepared:  # a prepared statement needs only the code
+            self.prepare_values([0])
 
     def batches(self, rows: Batch) -> Batches:
         """Yield the rows with their values. If one fails, the rows before it come first."""
@@ -72,8 +78,11 @@ class Projection(Evaluator):
 
     async def of_row(self, cells: dict[Slot, Sequence[Any]]) -> Any:
         """Return the values for a single row, or None if a condition rejects it."""
-        row = Batch(cells, 1)
-        if self.feed.is_direct and not time_slices.goes_aside(self._work, self.steps):
-            return (await self._computed(row, _FIRST_ROW))[0]  # an upsert comes here for each of its rows
-        found = [batch[self.added][0] async for batch in self.batches(row)]
+        if self._is_quick:  # an upsert comes here for each of its rows
+            variables = self._builder.variables
+            for slot in self.slots:
+                variables[slot.variable] = cells[slot]
+            self._builder.skipped.next_row()
+            return self._function(_FIRST_ROW)[0]
+        found = [batch[self.added][0] async for batch in self.batches(Batch(cells, 1))]
         return found[0] if found else None

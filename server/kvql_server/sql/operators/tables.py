@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Entry, Order, Page, Pause
 from kvql_server.engines.index_entries import Found, Search
-from kvql_server.sql.expressions.access_path import Path
+from kvql_server.sql.expressions.access_path import Path, point
 from kvql_server.sql.history import as_of
 from kvql_server.sql.reading import indexed, pairs
 from kvql_server.sql.reading.index_choice import Lookup
@@ -53,6 +53,8 @@ class Table:
         """The types that the planning has taken from ``seen``, by parent and name."""
         self._transaction = transaction
         self._decided: Decided | None = None
+        self.is_written = False
+        """Whether the statement writes to the frozen table while it reads it."""
         self._looked_up = 0
         self.sampled: dict[int, float] = {}
         """The result of ``planning.samples.distinct``."""
@@ -100,11 +102,29 @@ class Table:
             return as_of.read(self.reader, self.namespace, path, order)
         if lookup is not None and path.keys is None and self.can_search:
             return indexed.read(transaction, self.namespace, path, order, lookup, rows)
+        if lookup is not None and path.keys is None and self.is_written and lookup.search.order == "all":
+            return self._read_as_before(path, order, lookup.search)
         return pairs.read(self, self.namespace, path, order)
+
+    async def _read_as_before(self, path: Path, order: Order, search: Search) -> AsyncIterator[Page]:
+        """Read by the index of the snapshot, which the statement's own writes have not changed."""
+        indexes = self._transaction.indexes
+        for fetch in indexes.complete(self.namespace, search):
+            if fetch is not None:
+                await fetch()
+            yield Page((), ())  # other requests can run after each page
+        found = await indexes.find_before(self.namespace, search, self.freeze())
+        if found is not None:
+            path = point(*filter(path.holds, (*found.keys, *found.changed)))
+        async for page in pairs.read(self, self.namespace, path, order):
+            yield page
 
     @property
     def can_search(self) -> bool:
         """Whether the indexes show the pairs that the statement must read, and no later writes."""
+        own = self._transaction.writes.of(self._transaction.storage(self.namespace)) if self.is_written else ()
+        if self._decided and len(own) > len(self._decided.writes):
+            return False  # this saves a copy of all writes for each row of an upsert
         return not self._decided or self._transaction.reading.decided(self.namespace) == self._decided
 
     async def search(self, search: Search, work: Work, *, is_guarded: bool = True) -> Found | None:

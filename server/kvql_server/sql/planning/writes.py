@@ -109,6 +109,17 @@ def expressions_in(command: Command) -> list[pb.Expression]:
     return [*found, *[one.expression for one in command.returning]]
 
 
+def targets_in(command: Command) -> list[pb.Expression]:
+    """Return the left sides of SET that have brackets. Their steps have no numbers."""
+    if isinstance(command, pb.MergeCommand):
+        assignments = [one for clause in command.clauses for one in clause.assignments]
+    elif isinstance(command, pb.InsertCommand):
+        assignments = [*command.on_conflict.assignments]
+    else:
+        assignments = [*getattr(command, "assignments", ())]
+    return [one.target for one in assignments if one.HasField("target")]
+
+
 def first_step(command: Command) -> int:
     """Return the number of steps before ``expressions_in``."""
     return steps_of(command.select) if isinstance(command, pb.InsertCommand) and command.HasField("select") else 0

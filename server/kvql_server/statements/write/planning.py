@@ -43,7 +43,7 @@ async def plan_write(
     else:  # the constant rows of an INSERT make the request long, but not its planning
         queries = {STATEMENT: Query(query, (), base, {}, tells_expiry=call.request.tell_expiry)}
         weight = end
-    await opening.load_if_needed(transaction, call, expressions)
+    await opening.load_if_needed(transaction, call, [*expressions, *writes.targets_in(command)])
     planner, made = await planned.of_opened(transaction, call, queries, weight, closing, plan)
     planner.context.prepare()
     return planner, made
@@ -77,3 +77,4 @@ def freeze_for(planner: Planner, feeds: Iterable[Feed]) -> None:
     for table in planned.tables_of(planner):
         if table.namespace == planner.context.changed:
             table.freeze()
+            table.is_written = True

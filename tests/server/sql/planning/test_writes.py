@@ -1,0 +1,125 @@
+"""Every expression has the same value in each clause of a write as in a query."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+import kvql
+
+SETUP = """
+CREATE TABLE t (id int PRIMARY KEY, uid int, tags text[], result text, doc jsonb);
+CREATE TABLE u (id int PRIMARY KEY, name text);
+CREATE TABLE other (id int PRIMARY KEY, result text);
+INSERT INTO u VALUES (1, 'ann'), (2, 'bob');
+INSERT INTO t VALUES (1, 2, '{b,a,b}', NULL, '{}'), (2, 1, '{c}', NULL, '{}');
+"""
+EXPRESSIONS = [
+    "@.uid * 10",
+    "to_jsonb(@) -> 'tags'",
+    "(SELECT max(name) FROM u)",
+    "(SELECT name FROM u WHERE u.id = @.uid)",
+    "(SELECT count(*) FROM t x)",
+    "(SELECT sum(x.uid) FROM t x WHERE x.id <= @.id AND x.result IS NULL)",
+    "(SELECT coalesce(x.result, 'as before') FROM t x WHERE x.id = @.uid)",
+    "(SELECT to_jsonb(@) ->> 'uid')",
+    "(SELECT (SELECT u.name || @.id) FROM u ORDER BY u.id = @.id LIMIT 1)",
+    "(WITH w AS (SELECT @.uid AS n UNION SELECT 1) SELECT sum(n) FROM w)",
+    "EXISTS (SELECT 1 FROM u WHERE u.id > @.uid)",
+    "@.uid IN (SELECT u.id FROM u WHERE name = 'bob')",
+    "@.uid >= ALL (SELECT u.id FROM u WHERE u.id >= @.id)",
+    "ARRAY(SELECT DISTINCT x FROM unnest(@.tags) x ORDER BY 1)",
+    "CASE WHEN @.id = 1 THEN 0 ELSE (SELECT 6 / (@.id - 1)) END",
+    "format_type(22 + @.id, NULL) || 'u'::regclass::text",
+]
+"""``@`` stands for a row of ``t``."""
+
+UPSERT = "INSERT INTO t SELECT * FROM t ON CONFLICT (id) DO UPDATE SET"
+MERGE = "MERGE INTO t USING u s ON s.id = t.id WHEN MATCHED"
+RESULTS = "; SELECT result FROM t ORDER BY id"
+CLAUSES = [
+    ("t", "UPDATE t SET result = {value}" + RESULTS),
+    ("t", "UPDATE t SET doc[{value}] = 1; SELECT jsonb_object_keys(doc) FROM t ORDER BY id"),
+    ("t", "UPDATE t SET result = {right} WHERE {value} = {right}" + RESULTS),
+    ("s", "UPDATE t SET result = {value} FROM t s WHERE s.id = t.id" + RESULTS),
+    ("t", "UPDATE t SET result = 'x' RETURNING {value}"),
+    ("new", "UPDATE t SET result = 'x' RETURNING {value}"),
+    ("old", "UPDATE t SET uid = 0, tags = NULL RETURNING {value}"),
+    ("t", "DELETE FROM t RETURNING {value}"),
+    ("s", "DELETE FROM t USING t s WHERE s.id = t.id RETURNING {value}"),
+    ("t", "INSERT OR REPLACE INTO t SELECT id, uid, tags, 'x' FROM t RETURNING {value}"),
+    ("t", UPSERT + " result = {value}" + RESULTS),
+    ("excluded", UPSERT + " result = {value}" + RESULTS),
+    ("excluded", UPSERT + " result = {right} WHERE {value} = {right}" + RESULTS),
+    ("old", UPSERT + " uid = 0, result = 'x' RETURNING {value}"),
+    ("t", MERGE + " THEN UPDATE SET result = {value}" + RESULTS),
+    ("t", MERGE + " AND {value} <> {right} THEN DELETE WHEN MATCHED THEN UPDATE SET result = {right}" + RESULTS),
+    (
+        "t",
+        "MERGE INTO other USING t ON other.id = t.id WHEN NOT MATCHED THEN INSERT VALUES (t.id, {value})"
+        "; SELECT result FROM other ORDER BY id",
+    ),
+    ("t", "WITH c AS (UPDATE t SET result = 'x' RETURNING {value} AS v) SELECT v FROM c"),
+]
+"""The name of the row, and statements that end with the value for each row."""
+
+
+@pytest.fixture
+def con() -> Iterator[kvql.Connection]:
+    with kvql.connect(":memory:", autocommit=True) as connection:
+        connection.executescript(SETUP)
+        yield connection
+
+
+def tried(con: kvql.Connection, script: str) -> list[Any]:
+    """Return the rows of the last statement, and undo all."""
+    *first, last = script.split("; ")
+    for statement in ("BEGIN", *first):
+        con.execute(statement)
+    rows = con.execute(last).fetchall()
+    con.execute("ROLLBACK")
+    return rows
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("expression", EXPRESSIONS)
+def test_each_expression_in_each_clause(con: kvql.Connection, expression: str) -> None:
+    value = f"({expression})::text"
+    expected = tried(con, f"SELECT {value.replace('@', 't')} FROM t ORDER BY id")
+    (first,), (second,) = expected
+    right = f"CASE t.id WHEN 1 THEN '{first}' ELSE '{second}' END"
+    for row, clause in CLAUSES:
+        script = clause.format(value=value.replace("@", row), right=right)
+        assert tried(con, script) == expected, script
+
+
+def test_each_version_of_a_row_has_its_own_key(con: kvql.Connection) -> None:
+    con.execute("CREATE TABLE p (name text PRIMARY KEY, mail text UNIQUE, note text)")
+    con.execute("INSERT INTO p VALUES ('a', 'm')")
+    upsert = "INSERT INTO p VALUES ('c', 'm') ON CONFLICT (mail) DO UPDATE SET note = excluded.key RETURNING key, note"
+    for _ in range(5):  # the later ones are prepared
+        assert tried(con, "UPDATE p SET name = 'b' RETURNING old.key, key, (SELECT new.key)") == [("a", "b", "b")]
+        assert tried(con, upsert) == [("a", "c")]
+
+
+def test_a_subquery_sees_earlier_statements_but_not_its_own(con: kvql.Connection) -> None:
+    con.execute("CREATE INDEX ON u (name)")
+    con.execute("INSERT INTO u SELECT n, 'n' || n FROM generate_series(10, 400) n")
+    earlier = "INSERT INTO u VALUES (3, 'cy'); UPDATE u SET name = 'di' WHERE id = 2"
+    names = "CASE id WHEN 1 THEN 'cy' WHEN 2 THEN 'ann' WHEN 3 THEN 'di' ELSE 'bob' END"
+    update = f"UPDATE u SET name = {names} WHERE id <= 10 RETURNING (SELECT x.id FROM u x WHERE x.name = u.name)"
+    assert tried(con, f"{earlier}; {update}") == [(3,), (1,), (2,), (None,)]
+
+
+def test_an_error_in_a_subquery_has_its_position(con: kvql.Connection) -> None:
+    for text in (
+        "INSERT INTO t VALUES (2 + 1, (SELECT 1)) RETURNING id, (SELECT 1 / (t.id - 3))",
+        "UPDATE t SET doc[(SELECT 'a' || 'b')] = 1, id = 3 WHERE id = 1 RETURNING (SELECT 1 / (t.id - 3))",
+    ):
+        with pytest.raises(kvql.DataError) as caught:
+            con.execute(text)
+        assert caught.value.span is not None
+        assert text[caught.value.span.start :].startswith("1 / (t.id - 3")
+    assert con.execute("SELECT id FROM t").fetchall() == [(1,), (2,)]
