@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from kvql_server.request import time_slices
 from kvql_server.sql.expressions import Item
@@ -16,7 +16,8 @@ from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.operators.evaluation import Evaluator
 from kvql_server.sql.operators.sources import Given
 
-_FIRST_ROW = time_slices.ShortPage((), [0])
+_ROWS: Final = 4096
+_FIRST_ROW: Final = time_slices.ShortPage((), [0])
 
 
 class Feed(NamedTuple):
@@ -60,21 +61,15 @@ class Projection(Evaluator):
         if not context.is_prepared:  # a prepared statement needs only the code
             self.prepare_values([0])
 
-    def batches(self, rows: Batch) -> Batches:
+    async def batches(self, rows: Batch) -> Batches:
         """Yield the rows with their values. If one fails, the rows before it come first."""
-        return self._projected(rows) if self.feed.is_direct else self._fed(rows)
-
-    async def _fed(self, rows: Batch) -> Batches:
         first, last, _ = self.feed
-        first.rows = [rows]
+        first.rows = [rows.part(start, start + _ROWS) for start in range(0, rows.size, _ROWS)]
         async for whole in last.batches():
             async for listed in whole.listed(last.wanted, self._work):
-                async for batch in self._projected(listed):
-                    yield batch
-
-    async def _projected(self, rows: Batch) -> Batches:
-        async for batch, (values,) in self.values(rows):
-            yield batch.beside({self.added: values})
+                async for batch, (values,) in self.values(listed):
+                    yield batch.beside({self.added: values})
+        first.rows = ()
 
     async def of_row(self, cells: dict[Slot, Sequence[Any]]) -> Any:
         """Return the values for a single row, or None if a condition rejects it."""

@@ -55,6 +55,8 @@ class Written(NamedTuple):
 
     rows: dict[int, Computed]
     before: dict[str, Decided]
+    is_inside: bool = False
+    """Whether the running write is one of those, so that its rows do not go to the client."""
 
 
 class View(NamedTuple):

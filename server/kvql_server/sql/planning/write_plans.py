@@ -155,7 +155,8 @@ def change(planner: Planner, command: pb.UpdateRowsCommand | pb.DeleteRowsComman
         flow.last.detail = "on key"
 
     slots = frozenset(target.slots)
-    setting = returning = None
+    setting: SetPlan | None = None
+    returning: ReturningPlan | None = None
     if assignments:
         assignments = _lowered(assignments, flow.with_subqueries)
         setting = SetPlan(_direct(context, _nodes_in(assignments)), target, assignments)
@@ -173,7 +174,9 @@ def insert(planner: Planner, command: pb.InsertCommand, table: Table, cells: dic
     """Plan ON CONFLICT and RETURNING, and these ``cells`` of VALUES."""
     context = planner.context
     binder = WriteBinder(planner, command, planner.top, table=table)
-    values = conflict = returning = None
+    values: ValuesPlan | None = None
+    conflict: ConflictPlan | None = None
+    returning: ReturningPlan | None = None
     if cells:
         flow = Flow(OneRow(context, []))
         nodes = {base: flow.with_subqueries(binder.value(cell)) for base, cell in cells.items()}

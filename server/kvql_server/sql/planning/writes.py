@@ -313,7 +313,7 @@ class WriteBinder:
                 items += without(self._star(star.parts, names), projection.excluded)
             except Error as e:
                 raise blamed(e, star) from None
-        tells_expiry = self._query.tells_expiry and isinstance(own, Pairs)
+        tells_expiry = self._query.tells_expiry and not self.context.describes
         if tells_expiry and expiry.is_missing([name for name, _ in items]):
             items.append((expiry.COLUMN.name, own.column(expiry.PARTS, expiry.PARTS)))
         return Returned(old, new, items)

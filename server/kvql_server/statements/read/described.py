@@ -296,7 +296,8 @@ class _Planning:
             return write_plans.described(binder)
 
         context.describes = True
-        planner.writes = {index: partial(of_write, index) for index in self.writes}
+        finished = {} if context.call.written is None else context.call.written.rows  # these are plain rows by now
+        planner.writes = {index: partial(of_write, index) for index in self.writes if index not in finished}
         planner.binder.parameter = lambda node: parameters.node(context.nodes, node)
         try:
             plan = of_write(STATEMENT, planner.top) if STATEMENT in self.writes else planner.statement()

@@ -49,7 +49,7 @@ async def run(function_of: Callable[[str | None], Statement], transaction: Trans
             is_declared = bool(record.fields)
             written.before.setdefault(namespace, transaction.reading.decided(namespace))
         part = call.other(own, call.lane, call.principal, call.work)
-        part.places, part.written = {}, written
+        part.places, part.written = {}, written._replace(is_inside=True)
         try:
             columns = await columns_of(transaction, part)
             result = await function_of(kind)(transaction, part)

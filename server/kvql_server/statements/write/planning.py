@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
 from typing import TypeVar
@@ -37,13 +37,14 @@ async def plan_write(
     base = writes.first_step(command) + total_steps(expressions)
     end = base + total_steps([one for source in sources for one in source.expressions])
     query = pb.SelectCommand(sources=sources)
-    if sources or call.statement.queries:
+    expressions += writes.targets_in(command)
+    if sources or any(uses(one, QUERIES) for one in expressions):
         queries = await opening.opened(transaction, call, query, base, end, closing)
         weight = planned.weight_of(call, queries, end)
     else:  # the constant rows of an INSERT make the request long, but not its planning
         queries = {STATEMENT: Query(query, (), base, {}, tells_expiry=call.request.tell_expiry)}
         weight = end
-    await opening.load_if_needed(transaction, call, [*expressions, *writes.targets_in(command)])
+    await opening.load_if_needed(transaction, call, expressions)
     planner, made = await planned.of_opened(transaction, call, queries, weight, closing, plan)
     planner.context.prepare()
     return planner, made
@@ -65,14 +66,16 @@ async def plan_insert(
     plan = partial(write_plans.insert, command=command, table=table, cells=cells)
     planner, made = await plan_write(transaction, call, command, [], closing, plan)
     planner.context.builder.scope.fields = record.fields
-    clauses = [made.returning, None if made.conflict is None else made.conflict.setting]
-    freeze_for(planner, [one.feed for one in clauses if one is not None])
+    if made.conflict is not None:
+        freeze_for(planner, made.conflict.setting.feed)
+    if made.returning is not None:
+        freeze_for(planner, made.returning.feed)
     return planner, made
 
 
-def freeze_for(planner: Planner, feeds: Iterable[Feed]) -> None:
+def freeze_for(planner: Planner, feed: Feed) -> None:
     """Hide the statement's own writes from the subqueries that run between them."""
-    if planner.context.is_prepared or all(feed.is_direct for feed in feeds):
+    if planner.context.is_prepared or feed.is_direct:
         return  # a prepared statement applies its writes at its end
     for table in planned.tables_of(planner):
         if table.namespace == planner.context.changed:

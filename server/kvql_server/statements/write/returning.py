@@ -61,9 +61,8 @@ class Returning:
         for start in range(0, len(keys), size):
             end = start + size
             rows = await self._with_states(keys[start:end], olds[start:end], sources.part(start, end))
-            if rows.size:
-                async for batch in self.projection.batches(rows):
-                    self._keep(list(batch[self.projection.added]))
+            async for batch in self.projection.batches(rows):
+                self._keep(list(batch[self.projection.added]))
         variables["ttl_of"] = of_set
 
     async def _with_states(self, keys: Sequence[str], olds: Sequence[Entry | None], rows: Batch) -> Batch:
@@ -102,6 +101,7 @@ def _shown(context: Context, node: Node) -> Item:
     """Translate a result column. As after SELECT, a type such as ``regclass`` is shown as a name."""
     item = context.builder.translate(node)
     sql = item.type.declared
-    if sql is None or not class_of(sql.element or sql).names_objects:
+    is_passed_on = context.call.written is not None and context.call.written.is_inside
+    if is_passed_on or sql is None or not class_of(sql.element or sql).names_objects:
         return item
     return context.builder.translate(context.nodes.operator(pb.OP_CAST, [node], "text"))

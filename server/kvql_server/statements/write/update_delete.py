@@ -83,7 +83,7 @@ class Change:
         planning = partial(write_plans.change, command=command, is_given=has_batches or of_history)
         planner, plan = await plan_write(transaction, call, command, sources, closing, planning)
         if plan.returning is not None:
-            freeze_for(planner, [plan.returning.feed])
+            freeze_for(planner, plan.returning.feed)
         return await time_slices.aside(call.work, _steps(command), lambda: cls(planner, plan, command))
 
     def stages(self) -> list[Stage]:

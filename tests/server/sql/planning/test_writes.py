@@ -123,3 +123,14 @@ def test_an_error_in_a_subquery_has_its_position(con: kvql.Connection) -> None:
         assert caught.value.span is not None
         assert text[caught.value.span.start :].startswith("1 / (t.id - 3")
     assert con.execute("SELECT id FROM t").fetchall() == [(1,), (2,)]
+
+
+def test_a_subquery_in_returning_uses_the_index_of_the_written_table(con: kvql.Connection) -> None:
+    """A scan of the table would conflict with the other writer."""
+    con.execute("INSERT INTO t SELECT n, n FROM generate_series(10, 400) n")
+    con.execute("BEGIN")
+    found = con.execute("INSERT INTO t VALUES (3, 20) RETURNING (SELECT x.uid FROM t x WHERE x.id = t.uid)").fetchall()
+    with kvql.Connection(con._client.sibling(), autocommit=True) as other:
+        other.execute("DELETE FROM t WHERE id = 300")
+    con.execute("COMMIT")
+    assert found == [(20,)]

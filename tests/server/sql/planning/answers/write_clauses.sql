@@ -9,6 +9,7 @@ INSERT INTO p VALUES (3, 1) RETURNING (SELECT name FROM u WHERE u.id >= uid) -- 
 UPDATE p SET tags[(SELECT max(id) FROM u)] = 'c' WHERE id = 1 RETURNING tags::text, 'u'::regclass -- {a,c}|u
 WITH c AS (UPDATE p SET id = id WHERE id = 1 RETURNING *) SELECT coalesce(y, ''::bpchar), y || '.', n FROM c -- a  |a.|1.0
 WITH c AS (UPDATE p SET id = id WHERE id = 1 RETURNING 'u'::regclass AS r) SELECT r, r = 'u'::regclass FROM c -- u|t
+WITH a AS (UPDATE p SET id = id WHERE id = 1 RETURNING uid + 1 AS more), b AS (UPDATE u SET id = id FROM a WHERE id = 1 RETURNING more, name) SELECT * FROM b -- 3|ann
 CREATE VIEW v AS SELECT id, uid AS author FROM p
 INSERT INTO v VALUES (3, 1) RETURNING (SELECT name FROM u WHERE u.id = author) -- ann
 INSERT INTO v VALUES (3, 2) ON CONFLICT (id) DO UPDATE SET author = (SELECT v.author + excluded.author) RETURNING author -- 3
