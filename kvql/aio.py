@@ -26,7 +26,7 @@ from kvql._async import AsyncCursor as Cursor
 from kvql._async.connection import SESSION
 from kvql._async.watch import AsyncWatch
 from kvql.client.events import Event
-from kvql.client.lane import TransactionState, deadline_ms, ends_transaction, located
+from kvql.client.lane import TransactionState, deadline_ms, ends_transaction
 from kvql.client.messages import Tally
 from kvql.client.opening import access_of, check_folder_options, folder_of, is_read_committed, place_of
 from kvql.client.tasks import AsyncClient, Shared
@@ -101,7 +101,7 @@ class Connection(AsyncConnection):
                 result = await submit(single, self.namespace, limit_ms, self._client.claims)
                 return self._shared.last_commit.note(result)
             except Error as e:
-                raise located(e, statement if isinstance(statement, str) else None) from None
+                raise self._client.explained(e, statement if isinstance(statement, str) else None) from None
         parsed, source = self._client.read(statement)
         if isinstance(parsed, SESSION):
             raise _refused(parsed, source)

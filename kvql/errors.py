@@ -106,6 +106,8 @@ class Facts(TypedDict, total=False):
     """The name of the parameter that has no value."""
     is_large_commit: bool
     """Whether a commit was refused for its size, so that smaller ones can succeed."""
+    is_translated: bool
+    """Whether ``kvql.hints`` has replaced the hint."""
     retry_after_s: int
     """The seconds after which the same request may succeed, if waiting helps."""
     setting: str

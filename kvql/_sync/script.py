@@ -39,7 +39,7 @@ def execute(
     cursor: Cursor, script: programs.Script, parameters: Mapping[str, Any] | None, timeout: float | None
 ) -> None:
     variables = programs.variables_of(parameters)
-    checked = programs.Checked(script)
+    checked = programs.Checked(script, cursor.connection.namespace)
     with cursor.connection._for_script() as connection:
         if checked.plain is not None:
             _execute_plain(connection, cursor, checked, variables or None, timeout)
@@ -63,10 +63,13 @@ def _execute_plain(
         statement = item.text if item.text in cached else item.statement
         cursor._begin()
         try:
-            cursor.take(connection._run(statement, parameters, timeout), item.statement)
+            result = connection._run(statement, parameters, timeout)
+            connection._client.add_advice(result, item.text)
+            cursor.take(result, item.statement)
         except Error as e:
             e.statement = checked.index(item.span.start)
-            raise programs.placed(located(e, item.text or None), checked.plain, item.span.start) from None
+            connection._client.explained(e, item.text or None)
+            raise programs.placed(e, checked.plain, item.span.start) from None
 
 
 class _Session:
@@ -91,6 +94,12 @@ class _Session:
     def query(self, statement: ast.Statement, parameters: Given, source: str | None) -> Result:
         """Run a query for the runner, and read the rows that LET needs."""
         return self._wait(partial(self._query, statement, parameters, source))
+
+    def explained(self, error: Error, source: str | None) -> Error:
+        return self._connection._client.explained(error, source) if self.dialect is KVQL else error
+
+    def add_advice(self, result: Result, source: str) -> None:
+        self._connection._client.add_advice(result, source)
 
     def take(self, result: Result) -> None:
         self._wait(partial(self._take, result))

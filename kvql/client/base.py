@@ -183,21 +183,27 @@ class BaseClient:
 
         Fail with a syntax error (42601) if it has none or several.
         """
-        return self._texts.one(text)
+        try:
+            return self._texts.one(text)
+        except Error as e:
+            raise self.explained(e, text) from None
 
     def read(self, statement: str | ast.Statement) -> tuple[ast.Statement, str | None]:
         """Parse a statement that is given as text. Return the syntax tree and the text.
 
         If a syntax tree is given instead, return it with None.
         """
-        return (self._texts.one(statement), statement) if isinstance(statement, str) else (statement, None)
+        return (self.parse_one(statement), statement) if isinstance(statement, str) else (statement, None)
 
     def single_key(self, statement: str | ast.Statement, parameters: Given) -> SingleKeyStatement | None:
         """Return the short form of a statement on one key, such as ``GET a``. One request can contain many of them.
 
         Return None if the statement needs a request of its own.
         """
-        shape = self._texts.single_key(statement)
+        try:
+            shape = self._texts.single_key(statement)
+        except Error as e:
+            raise self.explained(e, statement if isinstance(statement, str) else None) from None
         return None if shape is None else shape.bind(parameters)
 
     def check(self, statement: ast.Statement, parameters: Given, source: str | None) -> None:
@@ -209,7 +215,7 @@ class BaseClient:
             if self.files is None or not uses_file(statement, source):
                 self._texts.request(statement, parameters, source)
         except Error as e:
-            raise located(e, source) from None
+            raise self.explained(e, source) from None
 
     @property
     def is_ready(self) -> bool:
@@ -240,7 +246,7 @@ class BaseClient:
             if lane.transaction == "open":  # a signal handler may have interrupted a write
                 lane.transaction, lane.unsent = "failed", True
             if isinstance(e, Error) and text != GET_TEXT:
-                raise located(e, text) from None
+                raise self.explained(e, text) from None
             raise
 
     def _request(
@@ -264,7 +270,7 @@ class BaseClient:
             if key is not None:
                 request.idempotency_key = _checked(key)
         except Error as e:
-            raise located(e, source) from None
+            raise self.explained(e, source) from None
         return request
 
     def _ahead(self, request: pb.Request) -> Iterator[Any]:
@@ -283,7 +289,7 @@ class BaseClient:
         try:
             request = compile_statement(as_watch(parsed, source), parameters)
         except Error as e:
-            raise located(e, source) from None
+            raise self.explained(e, source) from None
         request.namespace = self.namespace
         request.watch.MergeFrom(options)
         if after is not None:
@@ -292,7 +298,9 @@ class BaseClient:
 
     def _events(self, request: pb.Request, source: str | None) -> AsyncEvents:
         return AsyncEvents(
-            lambda: cast(Watched, self._transport.submit(request, own_stream=True)), source, self.check_open
+            lambda: cast(Watched, self._transport.submit(request, own_stream=True)),
+            partial(self.explained, source=source),
+            self.check_open,
         )
 
     def _failed(self, statement: ast.Statement, error: Error, source: str | None) -> Error:
@@ -301,7 +309,24 @@ class BaseClient:
         Return the error with its position in the statement's text.
         """
         self._lane.failed(statement, error)
-        return located(error, source)
+        return self.explained(error, source)
+
+    def explained(self, error: Error, source: str | None) -> Error:
+        """Add to an error its position in ``source``, and the statement that was probably meant."""
+        located(error, source)
+        if source is None or self._lane.dialect is not KVQL:
+            return error
+        from kvql.hints import improve
+
+        return improve(error, source, self.namespace)
+
+    def add_advice(self, result: Result, source: str) -> None:
+        """Add to the notices of a statement that has run, if a part of it means something else in another system."""
+        text = getattr(source, "with_options", source)
+        if " --" in text or (result.notices and ("'$" in text or " RAW " in text.upper())):
+            from kvql.hints import notices_for
+
+            result.notices = notices_for(text, self.namespace, result.notices)
 
 
 def _itself(request: pb.Request) -> pb.Request:

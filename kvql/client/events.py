@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, NamedTuple
 
 from kvql import ast, errors
-from kvql.client.lane import deadline_ms, located
+from kvql.client.lane import deadline_ms
 from kvql.client.rows import as_python
 from kvql.errors import Error
 from kvql.hosts import process
@@ -47,7 +47,7 @@ class AsyncEvents:
     """The events of one watch, for asyncio. Only one task may read them."""
 
     def __init__(
-        self, open_exchange: Callable[[], Watched], source: str | None, check_open: Callable[[], None]
+        self, open_exchange: Callable[[], Watched], explained: Callable[[Error], Error], check_open: Callable[[], None]
     ) -> None:
         """Prepare a watch; the method ``open`` starts it.
 
@@ -56,7 +56,7 @@ class AsyncEvents:
         self.check_open = check_open
         self.convert = as_python
         self._open_exchange = open_exchange
-        self._source = source
+        self._explained = explained
         self._exchange: Watched | None = None
         self._rows: list[tuple[Any, ...]] = []
         """Events that have arrived, but were not returned to the caller yet. The next event is the last item."""
@@ -82,7 +82,7 @@ class AsyncEvents:
             first = (await exchange.result()).rows
         except Error as e:
             self.closed = True
-            raise located(e, self._source) from None
+            raise self._explained(e) from None
         except BaseException:
             self.close()
             raise
@@ -106,7 +106,7 @@ class AsyncEvents:
                 self._rows = self.convert(await exchange.more())[::-1]
             except Error as e:
                 self.close()
-                raise located(e, self._source) from None
+                raise self._explained(e) from None
         return self.taken()
 
     def taken(self) -> Event | None:

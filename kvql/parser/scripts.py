@@ -43,6 +43,13 @@ class Parsed(NamedTuple):
     start of this text."""
 
 
+class WithOptions(str):
+    """The text of a statement whose last comment looks like an option, as in ``GET k --rev=1``."""
+
+    with_options: str
+    """The text with that comment."""
+
+
 class Rows(str):
     """The text of many rows of a dump that are inserted at once. They stand for ``statements`` statements."""
 
@@ -523,7 +530,11 @@ def parse_one(text: str, where: Span, *, postgres: bool = False) -> Parsed:
             # the parser found an earlier `;` than the function ``extent``; this means that a quote in the statement is
             # wrong
             raise Refused
-        return Parsed(node, None, Span(where.start, where.start + end), text[:end])
+        own = text[:end]
+        if text.startswith(" --", end) and text[end + 3 : end + 4].isalpha():
+            own = WithOptions(own)
+            own.with_options = text
+        return Parsed(node, None, Span(where.start, where.start + end), own)
     except Refused:
         from kvql.parser.explain import explain
 

@@ -37,6 +37,10 @@ class Session(Protocol):
         self, statement: ast.Statement, parameters: Mapping[str, Any] | None = None, *, source: str | None = None
     ) -> Result: ...
 
+    def explained(self, error: Error, source: str | None) -> Error: ...
+
+    def add_advice(self, result: Result, source: str) -> None: ...
+
     def run_many(
         self,
         statements: Iterable[tuple[ast.Statement, str | None] | Columns],

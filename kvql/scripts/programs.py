@@ -26,7 +26,8 @@ Script = str | os.PathLike[str] | ast.Statement | Iterable[ast.Statement]
 class Checked:
     """A script without syntax errors. The constructor raises the first one."""
 
-    def __init__(self, script: Script) -> None:
+    def __init__(self, script: Script, namespace: str | None = None) -> None:
+        self._namespace = namespace
         self._starts = array("q")
         """The offset of each statement."""
         self.plain: Text | None = None
@@ -52,7 +53,13 @@ class Checked:
     def _checked(self, text: Text) -> Iterator[Parsed]:
         count = 0
         for item in text.statements():
+            if isinstance(item.statement, ast.Use):
+                self._namespace = item.statement.namespace.text
             if item.error is not None:
+                if text.reading.rules == "kvql":
+                    from kvql.hints import improve
+
+                    improve(item.error, item.text, self._namespace)
                 if text.name is None and not count and item.text.endswith((".kvql", ".sql")):
                     item.error.hint = "to run a file, pass a pathlib.Path"
                 item.error.statement = count

@@ -17,6 +17,8 @@ from dataclasses import dataclass
 from itertools import chain
 from typing import Any
 
+from msgspec.structs import replace
+
 from kvql import ast, errors
 from kvql.compiler.parameters import Parameters, text_of
 from kvql.compiler.statements import has_files, transfers
@@ -24,7 +26,7 @@ from kvql.dialects import KVQL, POSTGRES
 from kvql.errors import Error
 from kvql.names import short
 from kvql.parser import Parsed
-from kvql.parser.scripts import CopyRows, Rows
+from kvql.parser.scripts import CopyRows, Rows, WithOptions
 from kvql.result import Notice, Result
 from kvql.scripts.in_flight import Flight, Interrupts, Session
 from kvql.scripts.reading import DEPTH_MAX, Text, open_file
@@ -147,6 +149,8 @@ class Runner(ABC):
         error.at(None, source or None)
         if isinstance(source, Rows):
             source.blame(error, self.text.positions.at(start).line)
+        elif source:
+            self.client.explained(error, source)
         if not self.carry_on:
             self.outcome.ended = True
         self.report(error, start, source)
@@ -206,6 +210,7 @@ class Runner(ABC):
             result = self.transfer(statement, source)
         else:
             result = self.result(statement, source)
+            self.client.add_advice(result, source)
             self._answered(statement, result, source.statements if isinstance(source, Rows) else 1)
             return result
         if not self.outcome.ended:
@@ -301,6 +306,9 @@ class Runner(ABC):
                     self.outcome.done += size
                 else:
                     try:
+                        if result.notices or type(source) is WithOptions:
+                            result = replace(result)  # the statements of a run share their result
+                            self.client.add_advice(result, source)
                         self._answered(statement, result, size)
                     except Error as e:
                         # if Ctrl-C stopped the output, the statement itself has run, and perhaps later ones, too

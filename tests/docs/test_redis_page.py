@@ -13,6 +13,7 @@ import pytest
 import redis
 from kvql_server.frontends.redis.commands import COMMANDS
 
+from kvql.hints import redis as translator
 from tests.docs.test_documents import ROOT, logged_in, transcript
 from tests.golden.harness import KVQL
 from tests.server.frontends.redis.redis_server import redis_server
@@ -83,10 +84,15 @@ def copies(command: str, server: Server, new: str, password: str) -> None:
 
 def commands() -> str:
     """Return the list of commands as the page must contain it."""
-    same, alone = dict[str, list[str]](), list[str]()
-    for name, command in COMMANDS.items():
-        (same.setdefault(command.statement, []) if command.statement else alone).append(f"`{name.decode()}`")
-    rows = [f"| {', '.join(names)} | `{statement}` |".replace("||", r"\|\|") for statement, names in same.items()]
+    rows = []
+    for names, example in translator.COMMANDS:
+        served = [f"{name} {example}".rstrip(" …") for name in names.split() if name.encode() in COMMANDS]
+        if served:
+            advice = translator.translate(served[0], "main")
+            assert advice is not None
+            rows.append(f"| `{'`, `'.join(served)}` | `{advice.statement}` |".replace("||", r"\|\|"))
+    translated = {name for names, _ in translator.COMMANDS for name in names.split()}
+    alone = [f"`{name.decode()}`" for name in COMMANDS if name.decode() not in translated]
     others = fill(f"Other commands: {', '.join(alone)}.", 120)
     return "\n".join(["| Redis | KVQL |", "|---|---|", *rows, "", others, ""])
 

@@ -28,7 +28,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-import kvql
 from kvql import ast
 from kvql.errors import Error
 from kvql.result import Result, ResultColumn
@@ -201,7 +200,7 @@ def _execute(connection: Any, text: str, parameters: dict[str, Any] | None) -> B
     output = Output(out, notices, Format.TABLE, Style())
     block = Block(text)
     try:
-        (statement,) = kvql.parse(text)
+        statement, _ = connection._client.read(text)  # unlike kvql.parse, it gives the hints of a connection
         if isinstance(statement, ast.Watch):
             output.events(Result(columns=WATCH, rows=_events(connection, text, parameters)), lambda: False)
             block.rows, block.errors = out.getvalue(), notices.getvalue()

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from kvql import ast, errors
 from kvql.dialects import KVQL, POSTGRES
 from kvql.errors import Error
+from kvql.hints import improve
 from kvql.node import changed
 from kvql.parser import Parsed
 from kvql.parser.scripts import Rows
@@ -45,6 +46,8 @@ class Checker:
         self._exported: set[str | None] = set()
         """The files that the script writes. None stands for one whose name is a parameter."""
         self._refusal: Refusal | None = None
+        self._namespace: str | None = None
+        """The namespace of the last USE, for hints."""
 
     def close(self) -> None:
         self._rehearsal.close()
@@ -64,6 +67,7 @@ class Checker:
                 self._rehearsal.close()
                 self._rehearsal = Rehearsal(self._schema)
         self._refusal = refusal
+        self._namespace = None
         return self._in_text(text, ())
 
     def _in_text(self, text: Text, readers: tuple[str, ...]) -> Iterator[Mistake]:
@@ -80,7 +84,11 @@ class Checker:
                         found = self._in_statement(item, text)
                 except Error as e:
                     found = [e.at(None, item.text)]
+                if isinstance(item.statement, ast.Use):
+                    self._namespace = item.statement.namespace.text
                 for error in found:
+                    if text.reading.rules == "kvql":
+                        improve(error, item.text, self._namespace)
                     yield Mistake(error, text, start, text.positions.at(start))
             text.positions.release(start)
 

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from kvql_shell.render.rows import Naming
 
 ROLLED_BACK: Final = "the open transaction is rolled back"
-_HINTED: Final = (errors.NO_SUCH_KEY, errors.NO_SUCH_NAMESPACE, errors.SYNTAX)
+_HINTED: Final = (errors.NO_SUCH_KEY, errors.SYNTAX)
 """The errors whose hints are better at the prompt."""
 _NOT_KEPT: Final = "nothing since BEGIN was kept"
 Ask = Callable[[str], bool]

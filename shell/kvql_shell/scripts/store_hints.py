@@ -1,6 +1,6 @@
 """Improve hints at the prompt by what the store contains.
 
-They say where a missing key is, that the name of a missing namespace is a key, and which namespace is in use.
+They say where a missing key is, and that Enter has run the line before.
 """
 
 from __future__ import annotations
@@ -13,8 +13,6 @@ from typing import Final
 from kvql import ast, errors
 from kvql.client import Client
 from kvql.errors import Error
-from kvql.parser import parse_script
-from kvql.printer import unparse
 
 _NAMESPACES_MAX: Final = 20
 _SEARCH_S: Final = 0.5
@@ -23,7 +21,6 @@ _CLAUSE: Final = re.compile(
     r"|OFFSET|UNION|INTERSECT|EXCEPT|QUALIFY|WINDOW)(?:\s|\(|\Z)"
 )
 """Matches the beginning of a line that continues a query."""
-_IN_USE: Final = re.compile(r"\b(FROM|UPDATE) ns\b")
 
 
 def hint(client: Client, error: Error, source: str) -> str | None:
@@ -31,35 +28,7 @@ def hint(client: Client, error: Error, source: str) -> str | None:
     if error.sqlstate == errors.SYNTAX and _CLAUSE.match(source):
         advice = "Enter has already run the line before; to make SQL wait for its ;, type \\multiline"
         return f"{error.hint}. {advice}" if error.hint else advice
-    if error.sqlstate == errors.SYNTAX:
-        # the parser does not know the namespace in use, and writes ``ns``
-        return _IN_USE.sub(lambda found: f"{found[1]} {client.namespace}", error.hint or "")
-    if error.sqlstate == errors.NO_SUCH_KEY:
-        return _namespace_of(client, error)
-    return _update_of_key(client, source) if error.sqlstate == errors.NO_SUCH_NAMESPACE else None
-
-
-def _update_of_key(client: Client, source: str) -> str | None:
-    """Return the correct statement for ``UPDATE k SET …``, or None if ``k`` is not a key of the namespace in use."""
-    statement = next(iter(parse_script(source))).statement
-    if (
-        not isinstance(statement, ast.Update)
-        or statement.where
-        or statement.source
-        or statement.alias
-        or statement.with_
-    ):
-        return None
-    name = statement.namespace.text
-    key = ast.Literal(name)
-    with suppress(Error), client.sibling() as other:
-        other.namespace = client.namespace
-        ((_, exists),) = other.run(ast.Has((key,)), timeout=_SEARCH_S).rows
-        if exists:
-            where = ast.Compare("=", ast.Column(("key",)), key)
-            meant = ast.Update(ast.Name(client.namespace), statement.assignments, where, returning=statement.returning)
-            return f"{name} is a key; write {unparse(meant)}"
-    return None
+    return _namespace_of(client, error) if error.sqlstate == errors.NO_SUCH_KEY else None
 
 
 def _namespace_of(client: Client, missing: Error) -> str | None:

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import io
 from collections.abc import Callable
+from contextlib import closing
 
 import pytest
+from kvql_shell.checking.script import Checker
 from kvql_shell.commands.dispatch import Shell
 from kvql_shell.config import Target
 from kvql_shell.display.output import Output
 from kvql_shell.render import Format, Style
 from kvql_shell.session import Access, Session
 
+import kvql
+from kvql.scripts.reading import Text
 from tests.servers import PASSWORDS, Server
 
 
@@ -33,9 +37,7 @@ def test_the_hint_names_the_namespace(statement: str) -> None:
 
 def test_an_update_of_a_key_as_if_it_were_a_namespace() -> None:
     shown = typed(":memory:", """USE notes; PUT big {"title": "a"}; UPDATE big SET title = 'b', lines.n = 1;""")
-    assert "HINT: big is a key; write UPDATE notes SET title = 'b', lines.n = 1 WHERE key = 'big'\n" in shown
-    shown = typed(":memory:", "USE notes; PUT big {}; UPDATE small SET title = 'b';")
-    assert "3F000" in shown and "is a key" not in shown
+    assert "if big is a key, write UPDATE notes SET title = 'b', lines.n = 1 WHERE key = 'big'\n" in shown
 
 
 @pytest.mark.parametrize("mistake", ["GET s7 AS OF REVISION 1", "SHOW DATA AS OF REVISION 1"])
@@ -49,7 +51,7 @@ def test_an_earlier_state_in_a_statement_that_shows_only_the_newest(mistake: str
 
 def test_the_hint_names_the_namespace_in_use() -> None:
     shown = typed(":memory:", "USE notes; PUT big {}; UPDATE 'big' SET title = 'b'")
-    assert "HINT: to change a field of one pair, write UPDATE notes SET title = … WHERE key = 'big'\n" in shown
+    assert "HINT: if big is a key, write UPDATE notes SET title = 'b' WHERE key = 'big'\n" in shown
 
 
 def test_a_key_that_is_nowhere_and_one_that_other_namespaces_refuse() -> None:
@@ -69,3 +71,26 @@ def test_only_keys_that_the_user_may_read(server_of: Callable[[str], Server]) ->
     login = {"user": "user", "password": PASSWORDS["user"], "ca": str(server.ca)}
     assert "USE " not in typed(f"{server.url}/own", "USE own; UPSERT a 1; GET apples", **login)
     assert "write USE partly" in typed(f"{server.url}/own", "USE own; GET pears", **login)
+
+
+@pytest.mark.parametrize(
+    ("text", "meant"),
+    [
+        ("HDEL k a", "UPDATE shop REMOVE a WHERE key = 'k'"),
+        ("SELECT json_extract(value, '$.a') FROM shop", "SELECT a FROM shop"),
+    ],
+)
+def test_a_first_try_gets_one_hint_everywhere(text: str, meant: str) -> None:
+    script = f"USE shop; PUT k {{}}; {text}; USE other"
+    assert f"HINT: write {meant}\n" in typed(":memory:", script)
+    with closing(Checker()) as checker:
+        assert [one.error.hint for one in checker.mistakes(Text(iter([script])))] == [f"write {meant}"]
+    with kvql.connect(":memory:", autocommit=True) as connection, pytest.raises(kvql.Error) as raised:
+        connection.executescript(script)
+    assert raised.value.hint == f"write {meant}"
+
+
+def test_an_option_that_is_read_as_a_comment() -> None:
+    assert "HINT: write UPSERT k 'v' TTL 60s\n" in typed(":memory:", "PUT k v --ttl=60")
+    assert "HINT: write SELECT * FROM main WHERE key ^= 'a'\n" in typed(":memory:", "PUT ab 1; GET a --prefix")
+    assert "HINT" not in typed(":memory:", "PUT k ' --ttl=60' --revised")

@@ -123,6 +123,10 @@ class Decoder:
         return self.decoded
 
 
+IN_TEXT: Final = -1
+"""The key in ``FieldPath.names`` which records that a TEXT value seems to be JSON with the field."""
+
+
 class FieldPath:
     """Reads one field, such as ``address.city``, from the JSON values of many rows. It remembers whether any row has
     this field. If no row has it, a notice suggests a similar name."""
@@ -151,7 +155,10 @@ class FieldPath:
         """Return the value that the field has in this JSON value, or MISSING if the field is absent."""
         self.asked = True
         if type(value) is not Json:
-            self.looks -= self.looks > 0
+            if self.looks:
+                self.looks -= 1
+                if type(value) is str and value.startswith("{") and self.steps and f'"{self.steps[0]}"' in value:
+                    self.names[IN_TEXT] = {}
             return MISSING
         decode = self.decode
         at = decode.decoded if value is decode.last else decode(value)

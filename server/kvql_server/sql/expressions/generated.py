@@ -13,7 +13,7 @@ from kvql.values.texts import shorten
 from kvql_server.engines.base import Page
 from kvql_server.request.memory import WIDE_CELLS, row_bytes_max
 from kvql_server.sql.expressions.builder import Builder
-from kvql_server.sql.expressions.fields import FieldPath, shown
+from kvql_server.sql.expressions.fields import IN_TEXT, FieldPath, shown
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.metering import Meter, may_be_long
 from kvql_server.sql.expressions.scope import Scope, nearest_column
@@ -100,6 +100,10 @@ def notices(builder: Builder) -> list[Notice]:
 
 def absent(path: FieldPath, scope: Scope) -> Notice:
     """Return the notice for the user that a field exists in no row. Its hint suggests the most similar name."""
+    if IN_TEXT in path.names:  # clients of Redis store JSON in this way
+        field = short(shown(path.steps))
+        cast = f"(CASE WHEN value::text ^= '{{' THEN value::jsonb END).{field.removeprefix('value.')}"
+        return Notice(ABSENT_FIELD + field, f"a value is TEXT that contains JSON; to read its field, write {cast}")
     dotted = ".".join(map(str, path.steps))
     near = shown((dotted,)) if len(path.steps) > 1 and dotted in path.names.get(0, ()) else None
     for depth, step in enumerate(path.steps):

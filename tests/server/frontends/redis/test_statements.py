@@ -1,4 +1,4 @@
-"""The KVQL statements that the tables of commands and the errors name are valid."""
+"""The KVQL statements that the errors name are valid."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from kvql_server.frontends.redis.unsupported import STATEMENTS
 
 from tests.server.frontends.redis.wire import Door
 
-NAMED = sorted({*STATEMENTS.values(), *(command.statement for command in COMMANDS.values())} - {""})
+NAMED = sorted(set(STATEMENTS.values()) - {""})
 HERE = ("02000", "23505", "25P01")
 """The errors of valid statements: the example names a key that is missing or exists, or no transaction is open."""
 

@@ -1,0 +1,120 @@
+"""Translate the commands of etcdctl. KVQL reads their options as comments, so some of them run without an error."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from kvql.hints.reading import QUOTED, command_words, duration, integer, typed
+from kvql.hints.writing import Advice, Query, Untranslatable, constant, has_key, key_word, where
+from kvql.values import quote
+
+_RANGE: Final = {"prefix", "from-key"}
+_OPTIONS: Final = {
+    "get": {*_RANGE, "rev", "limit", "keys-only", "print-value-only", "count-only", "order", "sort-by", "write-out"},
+    "del": {*_RANGE, "prev-kv"},
+    "put": {"ttl", "prev-kv"},
+    "watch": {*_RANGE, "rev", "prev-kv"},
+}
+_VERBS: Final = {"delete": "del", "rm": "del", "set": "put", "upsert": "put"}
+_VALUED: Final = {"rev", "limit", "order", "sort-by", "write-out", "ttl", "lease"}
+_COMMAND: Final = re.compile(rf"(?i)\s*(?:{'|'.join([*_OPTIONS, *_VERBS])}) (?!\s*FROM\s)")
+_OPTION: Final = re.compile(rf"--(?:{'|'.join(sorted(_VALUED.union(*_OPTIONS.values())))})(?![\w-])")
+_COLUMNS: Final = {"keys-only": "key", "print-value-only": "value", "count-only": "count(*)"}
+_ORDERS: Final = {
+    "KEY": "key",
+    "VALUE": "value",
+    "VERSION": "key.version",
+    "CREATE": "key.created_at",
+    "MODIFY": "key.updated_at",
+}
+_NO_LEASES: Final = "each pair has its own time to live, as in PUT k v TTL 60s"
+
+
+def ignored_option(text: str) -> str | None:
+    """Return the option with which the first comment of a short statement begins."""
+    bare = re.sub(QUOTED, "''", text)
+    found = _OPTION.match(bare, max(bare.find("--"), 0))
+    return found[0] if found and _COMMAND.match(text) else None
+
+
+def translate(text: str, namespace: str) -> Advice | None:
+    command = re.sub(r"^\s*(?:ETCDCTL_API=3 +)?etcdctl +", "", text)
+    if re.match(r"(?i)\s*lease\s", command):
+        raise Untranslatable("a lease", _NO_LEASES)
+    command = re.sub(r" -w[ =](\w+)$", r" --write-out=\1", command)
+    if not _COMMAND.match(command) or (command == text and not ignored_option(text)):
+        return None
+    if re.search(r"""['"]--""", command):  # a quoted key would be taken for an option
+        return None
+    verb, *words = command_words(command)
+    verb = _VERBS.get(verb.lower(), verb.lower())
+    operands, options = _split(words)
+    for name in sorted(options.keys() - _OPTIONS[verb]):
+        raise Untranslatable(f"the option --{name}", _NO_LEASES if name == "lease" else "")
+    if verb == "put":
+        return Advice(_put(operands, options))
+    conditions = _range(operands, options)
+    if verb == "get":
+        return Advice(_get(namespace, conditions, options))
+    if verb == "del":
+        returning = " RETURNING *" if "prev-kv" in options else ""
+        return Advice(f"DELETE FROM {namespace}{where(conditions)}{returning}")
+    start = f" FROM REVISION {integer(options['rev'])}" if "rev" in options else ""
+    return Advice(f"WATCH {namespace}{where(conditions)}{start}")
+
+
+def _split(words: list[str]) -> tuple[list[str], dict[str, str]]:
+    operands = []
+    options = {}
+    rest = iter(words)
+    for word in rest:
+        name, _, value = word[2:].partition("=")
+        if not word.startswith("--"):
+            operands.append(word)
+        elif name in _VALUED:
+            options[name] = value or next(rest, "")
+        elif value in ("", "true"):
+            options[name] = ""
+        elif value != "false":
+            raise Untranslatable(word)
+    return operands, options
+
+
+def _range(operands: list[str], options: dict[str, str]) -> list[str]:
+    match operands, sorted(_RANGE & options.keys()):
+        case [""], [_]:
+            return []
+        case [key], ["prefix"]:
+            return [f"key ^= {quote(key)}"]
+        case [key], ["from-key"]:
+            return [f"key >= {quote(key)}"]
+        case [key], []:
+            return [has_key(key)]
+        case [first, end], []:
+            return [f"key >= {quote(first)}", f"key < {quote(end)}"]
+    raise Untranslatable
+
+
+def _put(operands: list[str], options: dict[str, str]) -> str:
+    if len(operands) != 2:
+        raise Untranslatable
+    key = operands[0]
+    value = constant(typed(operands[1]))
+    ttl = f" TTL {duration(options['ttl'])}" if "ttl" in options else ""
+    if "prev-kv" in options:
+        return f"INSERT OR REPLACE VALUES ({quote(key)}, {value}){ttl} RETURNING old.value"
+    return f"UPSERT {key_word(key)} {value}{ttl}"
+
+
+def _get(namespace: str, conditions: list[str], options: dict[str, str]) -> str:
+    revision = integer(options.get("rev", "0"))
+    query = Query([f"{namespace} AS OF REVISION {revision}" if revision else namespace], conditions)
+    query.items = next((column for name, column in _COLUMNS.items() if name in options), "*")
+    query.limit = integer(options.get("limit", "0")) or None
+    if options.keys() & {"order", "sort-by"}:
+        column = _ORDERS.get(options.get("sort-by", "key").upper())
+        if column is None:
+            raise Untranslatable
+        query.order = f"{column} DESC" if options.get("order", "").upper() == "DESCEND" else column
+    return str(query)

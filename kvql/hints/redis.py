@@ -1,0 +1,395 @@
+"""Translate the commands of Redis and RedisJSON. ``COMMANDS`` also gives the table in the manual.
+
+A hash is an object, a list or a set is an array, and a sorted set is an object of scores. Commands that change a part
+of a value become INSERT … ON CONFLICT, because UPSERT would remove the time to live.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from decimal import Decimal
+from functools import partial
+from typing import Final
+
+from kvql.hints.reading import QUOTED, command_words, duration, integer, json_path, literal, typed
+from kvql.hints.writing import (
+    Advice,
+    Untranslatable,
+    at_path,
+    constant,
+    has_key,
+    json_text,
+    key_word,
+    matches_glob,
+    short_value,
+)
+from kvql.values import quote
+
+_Words = Sequence[str]
+_Template = str | Callable[[_Words], str]
+"""A text for ``str.format``, or a function that chooses one for the arguments.
+
+``{0}`` is the first argument, ``{all}`` are all, ``{rest}`` those after the first, and ``{more}`` those after the
+second. The name of a spelling follows the colon.
+"""
+
+
+def _number(word: str) -> str:
+    if not isinstance(typed(word), int | Decimal):
+        raise Untranslatable
+    return word
+
+
+def _json(word: str) -> object:
+    """Read a JSON argument. Plain words have lost their only quotes, as in ``JSON.SET k $.name "Ann"``."""
+    return word if word[:1].isalpha() and word not in ("true", "false", "null") else literal(word)
+
+
+def _one_path(word: str) -> str:
+    path = json_path(word)
+    if ... in path:
+        raise Untranslatable("[*] in this command", "use FOR item IN array … END")
+    return at_path(path)
+
+
+def _json_read(word: str) -> str:
+    if part := re.fullmatch(r"(.*)\[(-?[0-9]+)?:(-?[0-9]+)?\]", word):
+        bounds = ", ".join(filter(None, [part[2] or "0", part[3]]))
+        return f"slice({_one_path(part[1])}, {bounds})"
+    if not re.search(r"\?|\.\.|\.\*|[0-9],", word):
+        return at_path(json_path(word))
+    word = re.sub(r"'([\w -]*)'", r'"\1"', word)
+    if re.search(r"'|=~|\[[-0-9]*:", word):
+        raise Untranslatable(f"the path {word}")
+    path = re.sub(r"\[\?(\(.*?\))\]", r"[*] ? \1", word)
+    if ".." in path:  # the lax mode would find the members of an array's items twice
+        path = "strict " + re.sub(r"\.\.(\w+)", r".** ? (exists(@.\1)).\1", path)
+    return f"jsonb_path_query_array(value, {quote(path)})"
+
+
+_SPELLINGS: Final[dict[str, Callable[[str], str]]] = {
+    "key": key_word,
+    "text": quote,
+    "name": json_text,
+    "glob": matches_glob,
+    "number": _number,
+    "int": lambda word: str(integer(word)),
+    "negated": lambda word: str(-integer(word)),
+    "end": lambda word: "" if word == "-1" else f", {integer(word) + 1}",
+    "s": duration,
+    "ms": lambda word: duration(f"{word}ms"),
+    "value": lambda word: constant(typed(word)),
+    "item": lambda word: json_text(typed(word)),
+    "field": lambda word: at_path([word]),
+    "path": _one_path,
+    "paths": lambda word: at_path(json_path(word)),
+    "read": _json_read,
+    "json": lambda word: short_value(_json(word)),
+    "json_item": lambda word: json_text(_json(word)),
+}
+
+
+class _Arguments:
+    def __init__(self, *words: str) -> None:
+        self._words = words
+
+    def __format__(self, spelling: str) -> str:
+        return ", ".join(map(_SPELLINGS[spelling], self._words))
+
+
+_ONE: Final = " WHERE key = {0:text}"
+_SCORES: Final = "FROM {ns} AS z, jsonb_each(z.value) AS e WHERE z.key = {0:text}"
+_EXPIRY: Final = {"EX": "s", "PX": "ms"}
+
+
+def _read(items: str) -> str:
+    return f"SELECT {items}{_ONE}"
+
+
+def _change(clause: str) -> str:
+    return f"UPDATE {{ns}} {clause}{_ONE}"
+
+
+def _create_or_set(new: str, assignments: str) -> str:
+    return f"INSERT VALUES ({{0:text}}, {new}) ON CONFLICT DO UPDATE SET {assignments}"
+
+
+def _count(amount: str) -> str:
+    return _create_or_set(amount, f"value = value + {amount} RETURNING value")
+
+
+def _pairs(words: _Words, start: int, template: str) -> str:
+    """Repeat a template for each two arguments, which it calls A and B."""
+    if (len(words) - start) % 2:
+        raise Untranslatable
+    return ", ".join(template.replace("A", str(at)).replace("B", str(at + 1)) for at in range(start, len(words), 2))
+
+
+def _members(member: str, assignment: str, words: _Words) -> str:
+    return _create_or_set("{{" + _pairs(words, 1, member) + "}}", _pairs(words, 1, assignment))
+
+
+def _options(words: _Words, start: int, flags: str, valued: str) -> dict[str, int]:
+    """Return the options from ``start`` on, each with the position of its last word."""
+    found = {}
+    at = start
+    while at < len(words):
+        name = words[at].upper()
+        if name in valued.split() and at + 1 < len(words):
+            at += 1
+        elif name not in flags.split():
+            raise Untranslatable
+        found[name] = at
+        at += 1
+    return found
+
+
+def _set(words: _Words) -> str:
+    options = _options(words, 2, "NX XX GET KEEPTTL", "EX PX")
+    times = [f"{{{options[name]}:{unit}}}" for name, unit in _EXPIRY.items() if name in options]
+    if len(times) + ("KEEPTTL" in options) > 1 or ("NX" in options and options.keys() & {"XX", "GET"}):
+        raise Untranslatable
+    ttl = f" TTL {times[0]}" if times else ""
+    insert = "INSERT VALUES ({0:text}, {1:value})" + ttl
+    if "NX" in options:
+        return insert + " ON CONFLICT DO NOTHING"
+    if options.keys() <= _EXPIRY.keys():
+        return "UPSERT {0:key} {1:value}" + ttl
+    change = "SET value = {1:value}"
+    if "KEEPTTL" not in options:
+        change += f", key.ttl = {times[0] if times else 'NULL'}"
+    returning = " RETURNING old.value" if "GET" in options else ""
+    return (_change(change) if "XX" in options else f"{insert} ON CONFLICT DO UPDATE {change}") + returning
+
+
+def _getex(words: _Words) -> str:
+    (name, at), *others = _options(words, 1, "PERSIST", "EX PX").items()
+    if others:
+        raise Untranslatable
+    ttl = f"{{{at}:{_EXPIRY[name]}}}" if name in _EXPIRY else "NULL"
+    return _change(f"SET key.ttl = {ttl}") + " RETURNING value"
+
+
+def _scan(words: _Words) -> str:
+    integer(words[0])
+    options = _options(words, 1, "", "MATCH COUNT")  # COUNT is the size of a page, and not a limit
+    return f"SELECT key WHERE {{{options['MATCH']}:glob}}" if "MATCH" in options else "SHOW KEYS"
+
+
+def _getrange(words: _Words) -> str:
+    first, last = map(integer, words[1:])
+    text = "value::text" if last == -1 else f"left(value::text, {last + 1})"
+    start = first + 1 if first >= 0 else f"length(value::text) - {-first - 1}"
+    return _read(f"substr({text}, {start})")
+
+
+def _ranked(direction: str, words: _Words) -> str:
+    first, last = map(integer, words[1:3])
+    if "REV" in _options(words, 3, "WITHSCORES REV", ""):
+        direction = " DESC"
+    if first < 0 or last < -1:
+        raise Untranslatable
+    limit = "" if last == -1 else f" LIMIT {max(last - first + 1, 0)}"
+    offset = f" OFFSET {first}" if first else ""
+    return f"SELECT e.key, e.value {_SCORES} ORDER BY e.value{direction}, e.key{direction}{limit}{offset}"
+
+
+def _json_set(words: _Words) -> str:
+    options = _options(words, 3, "NX XX", "")
+    if not json_path(words[1]) and "XX" not in options:
+        action = "NOTHING" if options else "UPDATE SET value = excluded.value"
+        return "INSERT VALUES ({0:text}, {2:json}) ON CONFLICT DO " + action
+    tests = {"NX": " AND {1:path} IS MISSING", "XX": " AND {1:path} IS NOT MISSING"}
+    return _change("SET {1:paths} = {2:json}") + "".join(tests[name] for name in options)
+
+
+def _json_delete(words: _Words) -> str:
+    return _change("REMOVE {1:paths}") if json_path(words[1]) else "DELETE FROM {ns}" + _ONE
+
+
+def _json_mget(words: _Words) -> str:
+    statement = f"SELECT key, {_json_read(words[-1])} WHERE {has_key(*words[:-1])}"
+    return statement.replace("{", "{{").replace("}", "}}")
+
+
+def _lrem(words: _Words) -> str:
+    count = integer(words[1])
+    if count not in (0, 1):
+        raise Untranslatable
+    if count == 0:
+        return _change("SET value = array_remove(value, {2:value})")
+    return _change("SET value = value - index_of(value, {2:value})") + " AND {2:value} IN value"
+
+
+COMMANDS: Final[dict[tuple[str, str], _Template]] = {
+    # strings
+    ("GET HGETALL SMEMBERS", "k"): "GET {0:key}",
+    ("MGET", "k …"): "SELECT key, value WHERE key IN ({all:text})",
+    ("STRLEN", "k"): _read("octet_length(value::text)"),
+    ("GETRANGE SUBSTR", "k 0 4"): _getrange,
+    ("SET", "k v …"): _set,
+    ("SETEX", "k 60 v"): "UPSERT {0:key} {2:value} TTL {1:s}",
+    ("PSETEX", "k 500 v"): "UPSERT {0:key} {2:value} TTL {1:ms}",
+    ("SETNX", "k v"): lambda words: _set([*words, "NX"]),
+    ("GETSET", "k v"): lambda words: _set([*words, "GET"]),
+    ("GETDEL", "k"): "DELETE {0:key}",
+    ("GETEX", "k PERSIST …"): _getex,
+    ("MSET", "k v …"): lambda words: "UPSERT " + _pairs(words, 0, "{A:key} {B:value}"),
+    ("MSETNX", "new v …"): lambda words: "PUT " + _pairs(words, 0, "{A:key} {B:value}"),
+    ("APPEND", "k v"): _create_or_set("{1:text}", "value = value || {1:text}"),
+    ("INCR", "n"): _count("1"),
+    ("DECR", "n"): _count("-1"),
+    ("INCRBY INCRBYFLOAT", "n 5"): _count("{1:number}"),
+    ("DECRBY", "n 5"): _count("{1:negated}"),
+    # keys
+    ("DEL UNLINK", "k …"): "DELETE FROM {ns} WHERE key IN ({all:text})",
+    ("EXISTS TOUCH", "k …"): "HAS {all:key}",
+    ("TYPE", "k"): _read("key.type"),
+    ("RENAME RENAMENX", "k new"): "RENAME KEY {0:key} TO {1:key}",
+    ("COPY", "k new"): "INSERT INTO {ns} (key, value, key.expires_at) SELECT {1:text}, value, key.expires_at FROM {ns}"
+    + _ONE,
+    ("KEYS", "k*"): "SELECT key WHERE {0:glob}",
+    ("SCAN", "0 …"): _scan,
+    ("RANDOMKEY", ""): "SELECT key FROM {ns} ORDER BY random() LIMIT 1",
+    ("DBSIZE", ""): "COUNT",
+    ("FLUSHDB", ""): "DELETE FROM {ns}",
+    # expiry
+    ("EXPIRE", "k 60"): "EXPIRE {0:key} {1:s}",
+    ("PEXPIRE", "k 500"): "EXPIRE {0:key} {1:ms}",
+    ("EXPIREAT", "k 4000000000"): _change("SET key.expires_at = to_timestamp({1:int})"),
+    ("PEXPIREAT", "k 4000000000000"): _change("SET key.expires_at = to_timestamp({1:int} / 1000.0)"),
+    ("PERSIST", "k"): "PERSIST {0:key}",
+    ("TTL PTTL", "k"): _read("key.ttl"),
+    ("EXPIRETIME PEXPIRETIME", "k"): _read("key.expires_at"),
+    # hashes and sorted sets
+    ("HGET HMGET ZSCORE", "h f …"): _read("{rest:field}"),
+    ("HKEYS", "h"): _read("json_keys(value)"),
+    ("HVALS", "h"): "SELECT e.value " + _SCORES,
+    ("HLEN LLEN SCARD ZCARD", "h"): _read("json_length(value)"),
+    ("HEXISTS", "h f"): _read("{1:field} IS NOT MISSING"),
+    ("HSTRLEN", "h f"): _read("octet_length({1:field}::text)"),
+    ("HSET HMSET", "h f v …"): partial(_members, "{A:name}: {B:item}", "{A:field} = {B:value}"),
+    ("HSETNX", "h f v"): _create_or_set("{{{1:name}: {2:item}}}", "{1:field} = {2:value} WHERE {1:field} IS MISSING"),
+    ("HDEL ZREM", "h f …"): _change("REMOVE {rest:field}"),
+    ("HINCRBY HINCRBYFLOAT", "h f 5"): _create_or_set(
+        "{{{1:name}: {2:number}}}", "{1:field} = coalesce({1:field}, 0) + {2:number}"
+    ),
+    ("ZADD", "h 5 f …"): partial(_members, "{B:name}: {A:number}", "{B:field} = {A:number}"),
+    ("ZINCRBY", "h 5 f"): _create_or_set("{{{2:name}: {1:number}}}", "{2:field} = coalesce({2:field}, 0) + {1:number}"),
+    ("ZRANGE", "h 0 9 …"): partial(_ranked, ""),
+    ("ZREVRANGE", "h 0 9 …"): partial(_ranked, " DESC"),
+    ("ZRANGEBYSCORE", "h 1 5"): "SELECT e.key "
+    + _SCORES
+    + " AND e.value BETWEEN {1:number} AND {2:number} ORDER BY e.value, e.key",
+    # lists and sets
+    ("RPUSH", "l v …"): _create_or_set("[{rest:item}]", "value = array_cat(value, excluded.value)"),
+    ("LPUSH", "l v …"): _create_or_set("[{reversed:item}]", "value = array_cat(excluded.value, value)"),
+    ("LPOP", "l"): _change("REMOVE value[0]") + " RETURNING old.value[0]",
+    ("RPOP", "l"): _change("REMOVE value[-1]") + " RETURNING old.value[-1]",
+    ("LRANGE", "l 0 9"): _read("slice(value, {1:int}{2:end})"),
+    ("LTRIM", "l 0 9"): _change("SET value = slice(value, {1:int}{2:end})") + " AND jsonb_typeof(value) = 'array'",
+    ("LINDEX", "l 0"): _read("value[{1:int}]"),
+    ("LPOS", "l v"): _read("index_of(value, {1:value})"),
+    ("LSET", "l 0 v"): _change("SET value[{1:int}] = {2:value}"),
+    ("LREM", "l 0 v"): _lrem,
+    ("SADD", "l v …"): lambda words: _create_or_set(
+        "[{distinct:item}]", f"value = array_cat({_without(words)}, excluded.value)"
+    ),
+    ("SREM", "l v …"): lambda words: _change(f"SET value = {_without(words)}"),
+    ("SUNION", "l …"): "SELECT DISTINCT elem FROM {ns}, unnest(value) AS elem WHERE key IN ({all:text})",
+    ("SINTER", "l …"): lambda words: (
+        "SELECT elem FROM {ns}, unnest(value) AS elem WHERE key IN ({all:text}) GROUP BY elem"
+        f" HAVING count(DISTINCT key) = {len(set(words))}"
+    ),
+    ("SISMEMBER", "l v"): _read("{1:value} IN value"),
+    # RedisJSON
+    ("JSON.GET", "j $.n …"): _read("{rest:read}"),
+    ("JSON.MGET", "j $.n …"): _json_mget,
+    ("JSON.SET", "j $.n 5 …"): _json_set,
+    ("JSON.MERGE", 'j $ {"n":5}'): _change("SET {1:path} = json_patch(coalesce({1:path}, {{}}), {2:json})"),
+    ("JSON.DEL JSON.FORGET", "j $.n"): _json_delete,
+    ("JSON.TYPE", "j $.n"): _read("jsonb_typeof({1:path})"),
+    ("JSON.NUMINCRBY", "j $.n 5"): _change("SET {1:path} = {1:path} + {2:number}") + " AND {1:path} IS NOT NULL",
+    ("JSON.NUMMULTBY", "j $.n 5"): _change("SET {1:path} = {1:path} * {2:number}") + " AND {1:path} IS NOT NULL",
+    ("JSON.TOGGLE", "j $.b"): _change("SET {1:path} = NOT {1:path}") + " AND {1:path} IS NOT NULL",
+    ("JSON.STRLEN", "j $.s"): _read("length({1:path})"),
+    ("JSON.STRAPPEND", """j $.s '"v"'"""): _change("SET {1:path} = {1:path} || {2:json}") + " AND {1:path} IS NOT NULL",
+    ("JSON.OBJKEYS", "j $"): _read("json_keys({1:path})"),
+    ("JSON.ARRLEN JSON.OBJLEN", "j $.a"): _read("json_length({1:path})"),
+    ("JSON.ARRINDEX", "j $.a 5"): _read("index_of({1:path}, {2:json})"),
+    ("JSON.ARRAPPEND", "j $.a 5 …"): _change("SET {1:path} = array_cat({1:path}, [{more:json_item}])"),
+    ("JSON.ARRINSERT", "j $.a 0 5"): _change("SET {1:path} = jsonb_insert({1:path}, [{2:int}], to_jsonb({3:json}))")
+    + " AND {1:path} IS NOT NULL",
+    ("JSON.ARRTRIM", "j $.a 0 9"): _change("SET {1:path} = slice({1:path}, {2:int}{3:end})")
+    + " AND jsonb_typeof({1:path}) = 'array'",
+    ("JSON.ARRPOP", "j $.a"): _change("REMOVE {1:path}[-1]") + " RETURNING old.{1:path}[-1]",
+    ("JSON.ARRPOP", "j $.a 0"): _change("REMOVE {1:path}[{2:int}]") + " RETURNING old.{1:path}[{2:int}]",
+    # the connection
+    ("MULTI", ""): "BEGIN",
+    ("EXEC", ""): "COMMIT",
+    ("DISCARD", ""): "ROLLBACK",
+    ("MONITOR", ""): "WATCH {ns}",
+    ("PING", ""): "SELECT 'PONG'",
+    ("ECHO", "v"): "SELECT {0:text}",
+    ("TIME", ""): "SELECT now()",
+    ("INFO", "…"): "SHOW NAMESPACES",
+}
+"""The template for commands and an example of their arguments. The example gives their number; ``…`` allows more."""
+_SHARED_WORDS: Final = frozenset({"SET", "COPY", "RENAME", "EXPIRE", "PERSIST", "DISCARD", "EXEC", "KEYS", "SCAN"})
+"""The commands that are probably not meant as those of Redis if their arguments do not fit."""
+_SQL: Final = re.compile(
+    r"(?i)\s*(?:SET\s+(?:ROLE|SESSION|LOCAL|TRANSACTION|CONSTRAINTS|SCHEMA|NAMES|PASSWORD|TIME)\s"
+    r"|RENAME\s+(?:KEY|TABLE)\s|.*\s(?:FROM|WHERE|LIKE|TO|=|--\S*)(?:\s[^'\"]*)?$|\S+\s+(?:\S+\s+)?(?:FROM|WHERE|LIKE)\s)"
+)
+_OTHERS: Final = re.compile(r"(?:JSON|FT)\.\w+|B[LR]POP|X(?:ADD|READ|RANGE)|P?SUBSCRIBE|PUBLISH|EVAL|Z(?:REV)?RANK")
+
+
+def _without(words: _Words) -> str:
+    array = "value"
+    for at in range(1, len(words)):
+        array = f"array_remove({array}, {{{at}:value}})"
+    return array
+
+
+def translate(text: str, namespace: str) -> Advice | None:
+    text = text.strip().removeprefix("redis-cli ")
+    if not text or _SQL.match(re.sub(QUOTED, "''", text)):
+        return None
+    name, *words = command_words(text)
+    name = name.upper()
+    if name == "GET":  # it is KVQL's too, and ``short_forms`` corrects it
+        return Advice(text) if len(words) == 1 else None
+    if name == "FLUSHALL" and not words:
+        return Advice(f"DELETE FROM {namespace}", "no statement empties all namespaces; for this one,")
+    if name == "EXPIRE" and len(words) == 3 and words[2].upper() in ("NX", "XX", "GT", "LT"):
+        raise Untranslatable(f"the option {words[2]}", "use UPDATE … SET key.ttl with a condition on key.ttl")
+    if name.startswith("JSON.") and len(words) == 1:
+        words.append("$")
+    forms = {example: template for (names, example), template in COMMANDS.items() if name in names.split()}
+    for example, template in forms.items():
+        least = len(example.removesuffix("…").split())
+        if len(words) == least or (len(words) > least and example.endswith("…")):
+            try:
+                return Advice(_filled(template, words, namespace))
+            except Untranslatable as e:
+                if e.hint:
+                    raise
+    if forms and name not in _SHARED_WORDS:
+        raise Untranslatable(f"this form of {name}", f"the usual form is {name} {next(iter(forms))}".rstrip())
+    if _OTHERS.fullmatch(name):
+        raise Untranslatable(name, "WATCH follows the changes of pairs" if "SUBSCRIBE" in name else "")
+    return None
+
+
+def _filled(template: _Template, words: _Words, namespace: str) -> str:
+    text = template if isinstance(template, str) else template(words)
+    return text.format(
+        *map(_Arguments, words),
+        ns=namespace,
+        all=_Arguments(*words),
+        rest=_Arguments(*words[1:]),
+        more=_Arguments(*words[2:]),
+        reversed=_Arguments(*reversed(words[1:])),
+        distinct=_Arguments(*dict.fromkeys(words[1:])),
+    )

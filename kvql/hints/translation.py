@@ -1,0 +1,85 @@
+"""Choose the translator for a text, and check its answer with the parser."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final
+
+from kvql import ast, errors
+from kvql.errors import Error
+from kvql.hints import etcdctl, jq, mongosh, redis, short_forms, sql, sql_trees
+from kvql.hints.writing import Advice, Untranslatable, bounded
+from kvql.parser import parse
+from kvql.printer import words
+from kvql.redaction import redact
+from kvql.result import Notice
+
+_Translator = Callable[[str, str], Advice | None]
+"""Takes a text, and the namespace in use as a statement spells it."""
+_OF_SYNTAX: Final[tuple[_Translator, ...]] = (
+    mongosh.translate,
+    etcdctl.translate,
+    jq.translate,
+    redis.translate,
+    sql.translate,
+    short_forms.translate,
+)
+_ANY_NAMESPACE: Final = re.compile(r"\b(FROM|UPDATE) ns\b")
+
+
+def hint_for(error: Error, text: str, namespace: str) -> str | None:
+    """Return a better hint than the error has, or None."""
+    if _parses(text):
+        translators: list[_Translator] = [
+            etcdctl.translate,
+            partial(short_forms.correct, error),
+            partial(sql_trees.correct, error),
+        ]
+        if error.sqlstate == errors.INVALID and "`" in error.message:  # the parser reads `name` as a namespace
+            translators.append(sql.translate)
+        return _first_hint(translators, text, namespace)
+    if hint := _first_hint(_OF_SYNTAX, text, namespace):
+        return hint
+    # the parser does not know the namespace in use, and writes ``ns``
+    if error.hint and _ANY_NAMESPACE.search(error.hint) and not _ANY_NAMESPACE.search(text):
+        return _ANY_NAMESPACE.sub(lambda found: f"{found[1]} {namespace}", error.hint)
+    return None
+
+
+def advised(text: str, namespace: str, notices: Sequence[Notice]) -> list[Notice]:
+    """Return the notices of a statement that has run, but means something else in another system."""
+    if option := etcdctl.ignored_option(text):
+        hint = _first_hint([etcdctl.translate], text, namespace)
+        return [*notices, Notice(f"{option} had no effect, because -- begins a comment", hint)]
+    return [
+        one._replace(hint=_first_hint([sql.translate], text, namespace) or one.hint)
+        if sql.MISREAD.search(one.message)
+        else one
+        for one in notices
+    ]
+
+
+def _first_hint(translators: Sequence[_Translator], text: str, namespace: str) -> str | None:
+    if redact(text) != text:  # hints are logged, so they repeat no password
+        return None
+    text = text.rstrip().removesuffix(";").rstrip()
+    for translate in translators:
+        try:
+            advice = translate(text, words.namespace(ast.Name(namespace or "main")))
+            if advice is not None and _parses(bounded(advice.statement)):
+                return str(advice)
+        except Untranslatable as e:
+            if e.hint:
+                return e.hint
+        except (Error, ValueError, RecursionError):  # a part of the text is invalid in KVQL, too
+            continue
+    return None
+
+
+def _parses(text: str) -> bool:
+    try:
+        return len(parse(text)) == 1
+    except Error:
+        return False
