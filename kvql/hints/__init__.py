@@ -10,6 +10,7 @@ This module only decides whether to load the translators, because some errors ar
 from __future__ import annotations
 
 import re
+import sys
 from typing import Final
 
 from kvql import errors
@@ -31,10 +32,15 @@ _OF_HABITS: Final = frozenset(
 )
 
 
+def _can_translate(text: str) -> bool:
+    # while Python exits, ``re.sub`` fails to import its own module
+    return len(text) <= TEXT_MAX and not sys.is_finalizing()
+
+
 def improve(error: Error, source: str | None, namespace: str | None) -> Error:
     """Replace the hint of an error if its statement ``source`` can be translated. Return the error."""
     text = getattr(source, "with_options", source)
-    if not text or len(text) > TEXT_MAX or error.facts.get("is_translated"):
+    if not text or not _can_translate(text) or error.facts.get("is_translated"):
         return error
     is_pattern = error.sqlstate == errors.NO_SUCH_KEY and ("*" in text or " --" in text)
     if is_pattern or error.sqlstate in _OF_HABITS:
@@ -48,7 +54,7 @@ def improve(error: Error, source: str | None, namespace: str | None) -> Error:
 
 def notices_for(text: str, namespace: str, notices: list[Notice]) -> list[Notice]:
     """Return the notices of a statement that has run, with advice if it has an option, a JSON path or SELECT RAW."""
-    if len(text) > TEXT_MAX or not (notices or re.search(r" --[a-z]", text)):
+    if not _can_translate(text) or not (notices or re.search(r" --[a-z]", text)):
         return notices
     from kvql.hints.translation import advised
 
