@@ -46,8 +46,8 @@ def save(folder: Path, count: int) -> None:
                 json.dumps({"id": f"o{number:07}", "n": 0, "customer": customer, "tags": tags, "items": items}),
                 file=file,
             )
-    with kvql.connect(str(folder / "store"), autocommit=True) as connection:
-        connection.executescript(f"IMPORT FROM '{folder}/orders.jsonl' INTO orders KEY id")
+    with kvql.connect(str(folder / "store"), autocommit=True, files=folder) as connection:
+        connection.execute("IMPORT FROM 'orders.jsonl' INTO orders KEY id")
 
 
 def _filter(folder: Path) -> dict[str, float]:
