@@ -1,6 +1,6 @@
 """Made by tools/make_grammar.py from grammar/kvql.lark. Never edit: run `make grammar`."""
 TERMINALS = (
-    ('_REMOVE', '(?i:REMOVE(?=\\s(?:\\s|--[^\n]*\n|\\/\\*[^*]*\\*+(?:[^\\/*][^*]*\\*+)*\\/)*(?:(?!(?:AS|COMMENT|EXCEPT|GROUP|HAVING|INTERSECT|JOIN|LIMIT|OFFSET|ON|ORDER|RETURNING|TTL|UNION|USING|WHERE)(?!\\w)|(?:CROSS|FETCH|FOR|FROM|FULL|INNER|LEFT|NATURAL|RIGHT|WINDOW)(?!\\w)|(?:INTO|QUALIFY|SET|TO|WITH)(?!\\w))[\\w"]|\\w+(?:[.\\[]|(?:\\s|--[^\n]*\n|\\/\\*[^*]*\\*+(?:[^\\/*][^*]*\\*+)*\\/)*(?![^,;)])|\\s+(?:WHERE|RETURNING|FOR\\s+\\w+\\s+IN)\\s))))'),
+    ('_REMOVE', '(?i:REMOVE(?=\\s(?:\\s|--[^\n]*\n|\\/\\*[^*]*\\*+(?:[^\\/*][^*]*\\*+)*\\/)*(?:(?!(?:AS|COMMENT|EXCEPT|GROUP|HAVING|INTERSECT|JOIN|LIMIT|OFFSET|ON|ORDER|RETURNING|TTL|UNION|USING|WHERE)(?!\\w)|(?:CROSS|FETCH|FOR|FROM|FULL|INNER|LEFT|NATURAL|RIGHT|WINDOW)(?!\\w)|(?:INTO|QUALIFY|SET|TO|WITH)(?!\\w))[\\w"\\[]|\\w+(?:[.\\[]|(?:\\s|--[^\n]*\n|\\/\\*[^*]*\\*+(?:[^\\/*][^*]*\\*+)*\\/)*(?![^,;)])|\\s+(?:WHERE|RETURNING|BATCHES\\s+OF|FOR\\s+\\w+\\s+IN)\\s|\\s+COMMENT\\s+\'))))'),
     ('QUALIFIED_TYPE', '(?i:(?!(?:jsonb?|any|record)\\.)(?:[^\\W\\d]\\w*|"[^"]+")\\.\\s*(?:[^\\W\\d]\\w*|"[^"]+"))'),
     ('_SCHEMA', '(?i:(?:pg_catalog|public|information_schema|"pg_catalog"|"public")\\.)'),
     ('TYPED_STRING', "(?<!\\w)'[^']*(?:''[^']*)*'(?!')"),

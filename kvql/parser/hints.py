@@ -480,6 +480,8 @@ def _general(m: Mistake) -> str | None:
 
 def expected(can: Possible) -> str | None:
     """List the words that the grammar accepts next, such as "expected ON or ,". Return None if there are too many."""
+    if "ARRAY" in can.keywords and "CASE" not in can.keywords and "INTERVAL" in can.keywords:  # only after IN
+        return "expected ( or an array"
     words = [_ARTICLES[n] for n in can.notions]
     if not (set(can.notions) & {"expression", "key", "value"}):
         needs_join = "WHERE" not in can.keywords

@@ -168,7 +168,8 @@ def _compile(terms: list[int]) -> tuple[Any, ...]:
             continue
         if looks_up and term in KEYWORDS and term not in _gen.ENDS_AS_WORD:
             word = KEYWORDS[term]
-            depends = words.get(word) is not None or (term in CONDITIONAL and name is not None)
+            # the rules of the grammar imply the conditions of all keywords but REMOVE
+            depends = words.get(word) is not None or (term in CONDITIONAL and (name is not None or word == "REMOVE"))
             words[word] = DEPENDS if depends else term
             continue
         groups.append(term)

@@ -14,7 +14,7 @@ from kvql import errors
 from kvql.names import short
 from kvql.result import WarningNotice
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import VALUE_BYTES_MAX, Json, Type
+from kvql.values import INTEGER_MAX, INTEGER_MIN, VALUE_BYTES_MAX, Json, Type
 from kvql_server.sql.expressions.fields import EACH, MISSING, FieldPath, index, kvql, plain, reach, shown
 from kvql_server.sql.expressions.items import Item, deepest, malformed
 from kvql_server.sql.expressions.library import arrays, glue
@@ -94,7 +94,10 @@ class WildPath(FieldPath):
         if first == len(steps) - 1:
             self.found = True
             return array
-        found = values_at(document, steps, skipped)
+        if first == len(steps) - 2 and type(name := steps[-1]) is str:  # the usual path, in a third of the time
+            found = [item[name] for item in array if type(item) is dict and name in item]
+        else:
+            found = values_at(document, steps, skipped)
         if found:
             self.found = True
         elif array:  # an empty array does not show whether the names after it are right
@@ -113,7 +116,7 @@ class WildPath(FieldPath):
 
     def values(self, value: Any, skipped: Skipped) -> list[Any] | None:
         found = self.decoded(value, skipped)
-        return found and list(map(kvql, found))
+        return found and [one if type(one) is str else kvql(one) for one in found]
 
     def in_item(self, item: Any, names: Steps, value: Any) -> Any:
         """Return a field of one item of ``value``. ``names`` are the last steps of the path."""
@@ -123,7 +126,7 @@ class WildPath(FieldPath):
                 return MISSING
             item = item[name]
         self.found = True
-        return kvql(item)
+        return item if type(item) is str or (type(item) is int and INTEGER_MIN <= item <= INTEGER_MAX) else kvql(item)
 
     def look_around(self, value: Json) -> None:
         if not self.looks:

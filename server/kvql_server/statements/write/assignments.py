@@ -117,6 +117,8 @@ class Assignments:
         targets, fields = self.targets, self._admission.fields
         if len(entries) < _MANY or not self.new_fields.has_compared or (fields and not self._sets_declared):
             return []
+        if len(targets) == 1 and targets[0].in_item is not None:
+            return self._in_all_items(entries, [row[0] for row in rows])
         if any(one.column or one.rest or one.is_edit or int in map(type, one.path) for one in targets):
             return []
         try:
@@ -142,6 +144,21 @@ class Assignments:
         if not values or not rules.values_are_valid(values, False):
             return []
         self.new_fields.found(list(compress(paths, had)))
+        return list(zip(values, [entry.expires_at for entry in entries], strict=True))
+
+    def _in_all_items(self, entries: Sequence[Entry], column: Sequence[Any]) -> list[tuple[Any, int | None]]:
+        """Do the work of ``apply_all`` for a single assignment with FOR."""
+        [target] = self.targets
+        array, inside = target.path[:-1], target.in_item or ()
+        if target.removes or target.rest or int in map(type, array + inside):
+            return []
+        if self._admission.complete is not None or self.new_fields.notices():  # a later pair may have the field
+            return []
+        from kvql_server.statements.write.members import with_items
+
+        values = with_items([entry.value for entry in entries], array, inside, column)
+        if not values or set(map(type, values)) != {Json} or not rules.values_are_valid(values, False):
+            return []
         return list(zip(values, [entry.expires_at for entry in entries], strict=True))
 
     def apply(self, key: str, entry: Entry, values: Sequence[Any]) -> tuple[Any, int | None]:

@@ -1,4 +1,4 @@
-"""Set members in many JSON objects at once. The other members stay texts, and are neither decoded nor encoded."""
+"""Set members in many JSON objects at once. Outside arrays, the other members are neither decoded nor encoded."""
 
 from __future__ import annotations
 
@@ -6,14 +6,22 @@ import re
 from collections.abc import Callable, Iterable, Sequence
 from decimal import Decimal
 from functools import lru_cache
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
 from kvql.errors import Error
 from kvql.values import Json
 from kvql_server.sql.expressions.fields import plain
+<<<<<<< HEAD
 from kvql_server.sql.planning.targets import Path
+=======
+from kvql_server.sql.expressions.library.glue import Glued
+from kvql_server.statements.write.targets import Path
+>>>>>>> 71bda42d (update: apply FOR to a page of documents at once)
+
+if TYPE_CHECKING:
+    from kvql_server.sql.expressions.wildcards import Changes
 
 _SIMPLE: Final = frozenset({int, str, bool, type(None), Decimal})
 _REWRITTEN: Final = re.compile(rb"\\[u/]|\d[eE][-+]?\d+[],}]|-0[],}]|\.0{6}")
@@ -24,6 +32,7 @@ _BETWEEN: Final[Any] = "\0"
 _SHOWN_BETWEEN: Final = ', "\\u0000", '
 """Stands between the objects, which are formatted together."""
 _decode: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode_lines
+_decode_whole: Final = msgspec.json.Decoder(float_hook=Decimal).decode_lines
 _encode: Final = msgspec.json.Encoder(decimal_format="number").encode
 
 
@@ -48,6 +57,45 @@ def with_members(
     except (msgspec.MsgspecError, UnicodeError, Error, RecursionError):
         return None
     return (list(map(Json, texts)), counts) if len(texts) == len(values) else None
+
+
+def with_items(values: Sequence[Any], array: Path, inside: Path, column: Sequence[Changes]) -> list[Json] | None:
+    """Return the objects after ``SET i.inside = … FOR i IN array``. Both paths have only names. Return None if anything
+    is unusual, such as an item that is no object."""
+    out = list(values)
+    chosen = [at for at, changes in enumerate(column) if changes]
+    if not chosen:
+        return out
+    if {type(values[at]) for at in chosen} != {Json} or set(map(type, column)) != {list}:
+        return None
+    text = "\n".join([values[at].text for at in chosen]).encode(errors="surrogatepass")
+    news = [change[2] for changes in column for change in changes]
+    if _is_rewritten(text) or Glued in map(type, news):
+        return None
+    try:
+        pieces = iter(_pieces(news, len(array) + 1 + len(inside)))
+        objects = _decode_whole(text)
+        for document, changes in zip(objects, filter(None, column), strict=True):
+            items = document
+            for name in array:
+                items = items[name]
+            for at, item, _ in changes:
+                if items[at] != item:  # FOR has read the array of another source
+                    return None
+                holder = items
+                place: str | int = at
+                for name in inside:
+                    holder = holder[place]
+                    place = name
+                holder[place] = next(pieces)
+        texts = _formatted(objects).decode().split(_SHOWN_BETWEEN)
+    except (msgspec.MsgspecError, UnicodeError, Error, RecursionError, LookupError, TypeError):
+        return None
+    if len(texts) != len(chosen):
+        return None
+    for at, new in zip(chosen, map(Json, texts), strict=True):
+        out[at] = new
+    return out
 
 
 def _formatted(values: Sequence[Any]) -> bytes:

@@ -1,0 +1,109 @@
+"""REMOVE, ``[*]`` and FOR together with undo, history, indexes, limits and the client's tools."""
+
+from __future__ import annotations
+
+import pytest
+from kvql_server.statements.write import members
+from kvql_shell.formatting.layout import laid_out
+from kvql_shell.formatting.words import words
+
+import kvql
+from kvql.compiler import compile_statement
+from kvql.parser.assist import expected
+
+ORDER = {"items": [{"qty": 1}, {"qty": 5}], "tags": ["a", "b"]}
+EDIT = "UPDATE main SET i.qty = i.qty + ? FOR i IN items WHEN i.qty > ? END REMOVE t FOR t IN tags END, items[*].old"
+
+
+@pytest.fixture
+def con():
+    with kvql.connect(":memory:", autocommit=True) as connection:
+        connection.execute("PUT a ?", [ORDER])
+        yield connection
+
+
+def test_an_edit_has_a_preview_a_text_and_an_undo(con):
+    new = {"items": [{"qty": 1}, {"qty": 7}], "tags": []}
+    assert con.execute(f"DRY RUN {EDIT}", [2, 1]).fetchall() == [("UPDATE", "a", ORDER, new)]
+    assert con.execute(f"{EDIT} RETURNING OLD.value, value", [2, 1]).fetchall() == [(ORDER, new)]
+    revision, *_, text = con.execute("SHOW HISTORY LIMIT 1").fetchone()
+    assert text == EDIT
+    con.execute("RESTORE REVISION ?", [revision])
+    assert con.execute("GET a").fetchall() == [("a", ORDER)]
+
+
+def test_a_repeated_statement_takes_each_name_in_its_brackets(con):
+    for name in "bcdefg":
+        con.execute("UPDATE main SET i[?] = 0 FOR i IN items END WHERE key = 'a'", [name])
+    for name in "bcdef":
+        assert con.execute("SELECT items[*][?] FROM main WHERE key = 'a'", [name]).fetchone() == ([0, 0],)
+        con.execute("UPDATE main REMOVE items[*][?] WHERE key = 'a'", [name])
+    assert con.execute("SELECT items[0] FROM main").fetchone() == ({"qty": 1, "g": 0},)
+
+
+@pytest.mark.parametrize("change", ["tags[*] = ?", "t = ? || t FOR t IN tags END"])
+def test_many_copies_of_a_long_value_are_refused_early(con, change):
+    con.execute("UPDATE main SET tags = ?", [["a"] * 1000])
+    with pytest.raises(kvql.DataError, match="the new items are too large"):
+        con.execute(f"UPDATE main SET {change}", ["x" * 100_000])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("odd", ['{"qty": 2.50}', '{"qty": 1, "far": 1e5}', "null"])
+def test_many_pairs_get_the_same_texts_as_single_ones(con, odd, monkeypatch):
+    con.execute("INSERT INTO main (key, value) SELECT 'k' || n, value FROM main, generate_series(1, 1500) AS n")
+    con.execute(f'PUT z {{"items": [{odd}]}}')
+    with_items, results = members.with_items, []
+
+    def texts():
+        con.execute("BEGIN")
+        con.execute("UPDATE main SET i.qty = coalesce(i.qty, 0) * 1.10 FOR i IN items END")
+        rows = con.execute("SELECT value::text FROM main").fetchall()
+        con.execute("ROLLBACK")
+        return rows
+
+    monkeypatch.setattr(members, "with_items", lambda *given: results.append(with_items(*given)) or results[-1])
+    together = texts()
+    assert any(results)
+    monkeypatch.setattr(members, "with_items", lambda *_: None)
+    assert texts() == together
+
+
+@pytest.mark.parametrize(("indexed", "condition"), [("tags", "'a' IN tags"), ("value", "5 IN items[*].qty")])
+def test_membership_uses_an_index(con, indexed, condition):
+    con.execute(f"CREATE INDEX ON main USING gin ({indexed})")
+    query = f"SELECT key FROM main WHERE {condition}"
+    assert "by members" in con.execute(f"EXPLAIN {query}").fetchone()[1]
+    assert con.execute(query).fetchall() == [("a",)]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "UPDATE t REMOVE a",
+        "DRY RUN UPDATE t SET a[*] = 1",
+        "CHECK ACCESS UPDATE t SET i = 1 FOR i IN a END",
+        "WITH w AS (UPDATE t REMOVE a RETURNING b) SELECT * FROM w",
+        "INSERT INTO t VALUES (1) ON CONFLICT DO UPDATE REMOVE a",
+        "CREATE MATERIALIZED VIEW v AS SELECT a[*] FROM t",
+        "CREATE TABLE t (a jsonb CHECK (1 IN a[*].b))",
+        "CREATE INDEX ON t ((a[*].b))",
+        "WATCH t WHERE 1 IN a[*].b",
+        "UPDATE k (a[*].b)",
+    ],
+)
+def test_an_older_server_cannot_ignore_a_new_form(text):
+    assert compile_statement(kvql.parse_statement(text)).language == 5
+
+
+def test_a_long_loop_is_formatted_in_one_piece():
+    assert laid_out(words(EDIT.lower(), postgres=False, respell=True)).splitlines() == [
+        "UPDATE main",
+        "SET i.qty = i.qty + ? FOR i IN items WHEN i.qty > ? END",
+        "REMOVE t FOR t IN tags END, items[*].old;",
+    ]
+
+
+@pytest.mark.parametrize("text", ["UPDATE t REMOVE ", "UPDATE t SET a = 1 remove "])
+def test_completion_expects_a_field_after_remove(text):
+    assert expected(text, len(text)) == ((), ("name",), len(text))
