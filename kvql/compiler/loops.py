@@ -5,6 +5,7 @@ The client decides which names mean the item. So the server resolves all other n
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
 from kvql import ast, errors
@@ -47,11 +48,25 @@ def _with_items(node: ast.Expression, loop: ast.ForEach) -> ast.Expression:
     return made
 
 
+def check_own_loops(changes: Sequence[ast.Assignment | ast.Removal]) -> None:
+    """Refuse ``SET i.a = 1, i.b = 2 FOR i IN items END``, whose first part would add a field ``i``."""
+    loops = {one.loop.variable: one.loop for one in changes if one.loop is not None}
+    for one in changes:
+        name = _first_name(one.target)
+        if one.loop is None and name in loops and name != _first_name(loops[name].array):
+            message = f"{name} is the variable of another change: FOR applies only to the change before it"
+            hint = f"repeat FOR {name} IN … END after each change; for a field {name}, rename the variable"
+            raise errors.error(errors.SYNTAX, message, hint=hint, span=one.target.span)
+
+
+def _first_name(path: ast.Expression) -> str:
+    while isinstance(path, ast.Index | ast.Field | ast.Each):
+        path = path.operand
+    return exact(path.parts[0]) if isinstance(path, ast.Column) else ""
+
+
 def _check_target(target: ast.Expression, loop: ast.ForEach) -> None:
-    first = target
-    while isinstance(first, ast.Index | ast.Field | ast.Each):
-        first = first.operand
-    if not isinstance(first, ast.Column) or not _is_variable(first, loop):
+    if _first_name(target) != loop.variable:
         message = f"with FOR, the path to change must begin with {loop.variable}"
         hint = "for example: SET i.qty = 0 FOR i IN items END"
         raise errors.error(errors.SYNTAX, message, hint=hint, span=target.span)

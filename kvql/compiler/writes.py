@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from itertools import compress
 from typing import Any
 
@@ -215,7 +215,11 @@ def _revision_of(operand: ast.Operand, bound: Parameters) -> int:
         raise
 
 
-def _assignments(changes: Iterable[ast.Assignment | ast.Removal], bound: Parameters, into: Any) -> None:
+def _assignments(changes: Sequence[ast.Assignment | ast.Removal], bound: Parameters, into: Any) -> None:
+    if any(change.loop for change in changes):
+        from kvql.compiler import loops
+
+        loops.check_own_loops(changes)
     for change in changes:
         out = into.add()
         target = change.target if change.loop is None else change.loop.array

@@ -181,7 +181,7 @@ class Builder(CodeWriter):
         self.wildcards: Wildcards | None = None
         """It is made for the first ``[*]`` or FOR."""
         self.takes_changes = False
-        """Whether the result of FOR goes directly to its assignment, so that it need not be a value."""
+        """Whether the expression is that of an assignment with FOR. The result of FOR is a list, and not a value."""
         self.heavy = False
         """Whether the expressions take longer to compute for rows with longer values."""
         self.extra = 0

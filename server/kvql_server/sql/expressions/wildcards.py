@@ -15,7 +15,7 @@ from kvql.names import short
 from kvql.result import WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import INTEGER_MAX, INTEGER_MIN, VALUE_BYTES_MAX, Json, Type
-from kvql_server.sql.expressions.fields import EACH, MISSING, FieldPath, index, kvql, plain, reach, shown
+from kvql_server.sql.expressions.fields import EACH, MISSING, FieldPath, index, kvql, reach, shown
 from kvql_server.sql.expressions.items import Item, deepest, malformed
 from kvql_server.sql.expressions.library import arrays, glue
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, exactly
@@ -200,7 +200,7 @@ class Wildcards:
         return Item(f"present({raw})", 3, FIELD_TYPE, raw=raw, column=shown(place.steps))
 
     def _loop(self, builder: Builder, operands: Sequence[Item]) -> Item:
-        if builder.call is None:
+        if builder.call is None or not builder.takes_changes:
             raise malformed("FOR belongs to an assignment")
         array, new, *condition = operands
         value, steps, _ = self._place_of_items(array)
@@ -221,23 +221,7 @@ class Wildcards:
             "   changes.append((at, item, new))",
             " return changes",
         ]
-        loop = builder.function("\n".join(lines))
-        if builder.takes_changes:
-            return Item(loop, 1)
-        return Item(f"{builder.bind(_as_value)}({loop})", 2, _ARRAY)
-
-
-def _as_value(changes: Changes) -> Json:
-    """Return the result of FOR as a value, which can pass through a query."""
-    return Json.dump([[at, item, plain(new.value if type(new) is glue.Glued else new)] for at, item, new in changes])
-
-
-def changes_in(value: Any) -> Changes:
-    """Read the result of ``_as_value``."""
-    try:
-        return [(int(at), item, kvql(new)) for at, item, new in json_python(value)]
-    except (AttributeError, TypeError, ValueError):
-        raise malformed("a place in an item needs FOR") from None
+        return Item(builder.function("\n".join(lines)), 1)
 
 
 def _of_each(array: Any, step: Any) -> Json | None:

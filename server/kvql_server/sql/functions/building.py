@@ -378,7 +378,9 @@ define("#-", [Signature([DOCUMENT, TEXTS], JSONB_RESULT, without_path)])
 
 def json_patch(target: Any, patch: Any) -> Any:
     """Apply a merge patch (RFC 7396, section 2)."""
-    return arrays.value_of(_patched(piece_of(target), piece_of(patch)))
+    if type(patch) is not Json:
+        return to_json(patch)
+    return Json(_patched(piece_of(target), patch.text))
 
 
 def _patched(target: str, patch: str) -> str:

@@ -36,6 +36,8 @@ def guards_in(nodes: Nodes, root: Node, known: Container[int]) -> dict[Node, Nod
 
 
 def _longer(way: _Way | None, parent: Node, at: int) -> _Way | None:
+    if parent.op == pb.OP_FOR:  # a guard is computed for a row, and cannot read the items
+        return None
     if parent.op == pb.OP_CASE:
         may_skip = at > bool(parent.step.flags & HAS_OPERAND)
     else:

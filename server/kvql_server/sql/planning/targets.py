@@ -124,7 +124,7 @@ def _check_removable(found: Found) -> None:
 
 def _in_item(assignment: pb.Assignment) -> Path:
     loops = [node.at for node in nodes_with(assignment.expression, (pb.OP_FOR,), 0)]
-    if loops not in ([], [count_steps(assignment.expression)]):
+    if loops != [count_steps(assignment.expression)]:
         raise malformed("FOR must be the last step")
     parts, inside = _steps_of(assignment.in_item)
     fixed = [step for step in inside if not isinstance(step, pb.Expression)]

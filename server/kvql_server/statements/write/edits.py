@@ -17,7 +17,7 @@ from kvql_server.sql.expressions.fields import EACH, MISSING, plain, reach, show
 from kvql_server.sql.expressions.library.glue import Glued, unglued
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.ordering import json_python
-from kvql_server.sql.expressions.wildcards import added_size, changes_in, note_no_array
+from kvql_server.sql.expressions.wildcards import added_size, note_no_array
 from kvql_server.sql.planning.targets import Path, Target, from_one, position
 from kvql_server.statements.write.new_fields import NewFields
 
@@ -88,13 +88,12 @@ def _find(document: Any, target: Target, new: Any, skipped: Skipped) -> list[Edi
     if target.in_item is None:
         existing, further = _split(path, target)
         return [(*place, further, new) for place in _places(document, (), existing, skipped)]
-    changes = new if type(new) is list else changes_in(new)
-    if not changes:
+    if not new:
         return []
     items = _places(document, (), path, skipped)
     existing, further = _split(target.in_item, target)
     edits: list[Edit] = []
-    for at, item, value in changes:
+    for at, item, value in new:
         if not 0 <= at < len(items):
             raise _other_array(path)
         holder, start = items[at]

@@ -13,12 +13,8 @@ import msgspec
 from kvql.errors import Error
 from kvql.values import Json
 from kvql_server.sql.expressions.fields import plain
-<<<<<<< HEAD
-from kvql_server.sql.planning.targets import Path
-=======
 from kvql_server.sql.expressions.library.glue import Glued
-from kvql_server.statements.write.targets import Path
->>>>>>> 71bda42d (update: apply FOR to a page of documents at once)
+from kvql_server.sql.planning.targets import Path
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.wildcards import Changes
@@ -66,7 +62,7 @@ def with_items(values: Sequence[Any], array: Path, inside: Path, column: Sequenc
     chosen = [at for at, changes in enumerate(column) if changes]
     if not chosen:
         return out
-    if {type(values[at]) for at in chosen} != {Json} or set(map(type, column)) != {list}:
+    if {type(values[at]) for at in chosen} != {Json}:
         return None
     text = "\n".join([values[at].text for at in chosen]).encode(errors="surrogatepass")
     news = [change[2] for changes in column for change in changes]

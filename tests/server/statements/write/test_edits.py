@@ -97,7 +97,7 @@ def test_an_older_server_cannot_ignore_a_new_form(text):
 
 
 def test_a_long_loop_is_formatted_in_one_piece():
-    assert laid_out(words(EDIT.lower(), postgres=False, respell=True)).splitlines() == [
+    assert laid_out(words(EDIT.lower(), postgres=False, respell=True, aligns_json=True)).splitlines() == [
         "UPDATE main",
         "SET i.qty = i.qty + ? FOR i IN items WHEN i.qty > ? END",
         "REMOVE t FOR t IN tags END, items[*].old;",
