@@ -290,7 +290,7 @@ def test_an_overgrown_class_is_found() -> None:
 
 _MAY_READ_STEPS = ("sql/costing.py", "sql/expressions/decoding.py", "sql/expressions/encoding.py")
 _WITHOUT_EXPRESSIONS = ("engines/", "tools/", "frontends/redis/")
-_OTHER_STEPS = {"self", "builder", "code", "alias", "path", "field", "node", "both"}
+_OTHER_STEPS = {"self", "builder", "code", "alias", "path", "place", "field", "node", "both"}
 """The names of objects whose ``steps`` are something else: a count, the path to a field, or a part of a syntax tree."""
 
 
