@@ -541,7 +541,7 @@ class Names:
         if not owners or first.lower() in RESERVED:
             return None
         types = [one.type_of(first) for one in owners]
-        has_members = any(Type.JSON in one.stored for one in types)
+        has_members = any(map(can_have_fields, types))
         for outer in level._levels()[1:]:
             if (member := outer.member(first)) is None:
                 continue

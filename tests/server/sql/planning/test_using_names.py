@@ -45,3 +45,13 @@ def test_a_write_fails_if_its_table_has_the_name_too(con, text):
 def test_a_write_runs_if_both_columns_are_equal(con, link):
     con.execute(f"DELETE FROM c USING a JOIN b USING (id) WHERE {link} AND id = 1")
     assert con.execute("SELECT id FROM c").fetchall() == [(2,)]
+
+
+def test_an_array_column_does_not_hide_a_source(con):
+    con.execute("CREATE TABLE t (id int, a int[])")
+    con.execute("INSERT INTO t VALUES (1, '{7}')")
+    assert con.execute("SELECT id FROM a WHERE NOT EXISTS (SELECT 1 FROM t WHERE t.id = a.id)").fetchall() == [(2,)]
+    assert (
+        con.execute("MERGE INTO t USING a ON t.id = a.id WHEN NOT MATCHED THEN INSERT VALUES (a.id, NULL)").rowcount
+        == 1
+    )
