@@ -292,6 +292,7 @@ class Loops:
     def _hashed(self, join: HashJoin, table: str) -> list[Slot]:
         code, left, right = self._code, [one.left for one in join.on], [one.right for one in join.on]
         need(not any(one.reads_times for one in join.on))
+        slots = self._hash_table(join, table) if join.indexed is None else []
         if left:
             code.open(f"if {' and '.join([f'{slot.variable} is not None' for slot in left])}:")
         self._unless_dates([one.left for one in join.dates])
@@ -304,12 +305,18 @@ class Loops:
             slots = self.each(join.inputs[1])
             code.open(f"if {self._key(left)} == {self._key(right)}:")
             return slots
+        code.open(f"for {_names(slots)} in io.counted({table}.get({self._key(left)}, ())):")
+        return slots
+
+    def _hash_table(self, join: HashJoin, table: str) -> list[Slot]:
+        """Read the second input at the first row, even if its key is NULL. The plan does so, and has its notices."""
+        code = self._code
+        right = [one.right for one in join.on]
         with code.block(f"if {table} is None:"):
             code.add(f"{table} = {{}}")
             slots = [slot for slot in self.each(join.inputs[1]) if slot in join.carried]
             self._unless_dates([one.right for one in join.dates])
             code.add(f"{table}.setdefault({self._key(right)}, []).append({_names(slots)})")
-        code.open(f"for {_names(slots)} in io.counted({table}.get({self._key(left)}, ())):")
         return slots
 
     def _unless_dates(self, slots: Sequence[Slot]) -> None:
