@@ -10,8 +10,8 @@ import sys
 from pathlib import Path
 
 from tests.postgres import cluster
-from tests.twin import report, scenes, sides, vocabulary
-from tests.twin.compare import Verdict
+from tests.twin import own_rules, report, scenes, sides, vocabulary
+from tests.twin.compare import FAILURES, Verdict
 from tests.twin.runner import REFUSED_SHARE_MAX, Runner
 
 _ERRORS = {"refuses": Verdict.REFUSES, "accepts": Verdict.ACCEPTS, "other-error": Verdict.OTHER_ERROR}
@@ -26,6 +26,7 @@ def _arguments() -> argparse.Namespace:
     add("--first", type=int, default=0, metavar="N", help="begin with scene N")
     add("--checkout", type=Path, metavar="FOLDER", help="test the server of another checkout, which has a .venv")
     add("--alone", action="store_true", help="check the generator: compare PostgreSQL with itself")
+    add("--own", action="store_true", help="send the statements through Python's client, under KVQL's own rules")
     add("--shrink", nargs="+", default=[], choices=_ERRORS, help="also shrink and print these kinds of differences")
     add("--brief", action="store_true", help="shrink and print only the statements that differ, without their tables")
     add("--messages", type=int, default=15, metavar="N", help="print the N most frequent errors of each kind")
@@ -35,14 +36,17 @@ def _arguments() -> argparse.Namespace:
 def main() -> int:
     arguments = _arguments()
     print(f"-- seed {arguments.seed}", flush=True)
-    shrunk = [Verdict.SILENT, Verdict.INTERNAL, *[_ERRORS[name] for name in arguments.shrink]]
+    shrunk = [*FAILURES, *[_ERRORS[name] for name in arguments.shrink]]
     with contextlib.ExitStack() as stack:
         theirs, mirror = stack.enter_context(sides.postgres(cluster.programs() or sys.exit(cluster.HOW_TO_INSTALL)))
         words = vocabulary.load(theirs.connection)
         if arguments.alone:
             runner = Runner(theirs, mirror, None, shrunk)
+        elif arguments.own:
+            runner = own_rules.runner(theirs, stack.enter_context(sides.kvql(arguments.checkout)), mirror)
+            runner.shrunk = shrunk
         else:
-            ours, _ = stack.enter_context(sides.kvql(arguments.checkout))
+            ours = stack.enter_context(sides.kvql(arguments.checkout)).port
             runner = Runner(theirs, ours, mirror, shrunk)
         runner.shrinks_scripts = not arguments.brief
         with contextlib.suppress(KeyboardInterrupt):
@@ -57,8 +61,9 @@ def main() -> int:
     for verdict in _ERRORS.values():
         print(*report.messages(results, verdict, arguments.messages), sep="\n")
     print(*report.untried(results.coverage, words), sep="\n")
+    print(*report.avoided(), sep="\n")
     print("", *report.summary(results), sep="\n")
-    return int(bool(results.of(Verdict.SILENT, Verdict.INTERNAL)) or results.refused_share > REFUSED_SHARE_MAX)
+    return int(bool(results.of(*FAILURES)) or results.refused_share > REFUSED_SHARE_MAX)
 
 
 if __name__ == "__main__":

@@ -8,25 +8,32 @@ from decimal import Context, Decimal
 from enum import Enum
 from typing import Final, NamedTuple
 
-from tests.twin import tree
+from tests.twin import spelling, tree
 from tests.twin.model import Case
 from tests.twin.sides import TIMEOUT, Answer, Outcome
 from tests.twin.tree import Trait
 
 _NUMBER: Final = re.compile(r"-?\d+(?:\.\d+)?(?:e[-+]?\d+)?")
-_INTERVAL: Final = re.compile(r"(?:([-+]?\d+) (year|mon|day)s? ?)|([-+]?)(\d+):(\d\d):([\d.]+)")
+_INTERVAL: Final = re.compile(r"(?:([-+]?\d+) (year|mon|day)s? ?)|([-+]?)(\d+):(\d+):([\d.]+)")
 _DAYS: Final = {"year": 360, "mon": 30, "day": 1}
+_FORBIDDING: Final = ("21", "22", "23", "42702")
+"""The errors that protect a table: too many rows, a wrong value, a broken constraint, and an ambiguous column."""
 
 
 class Verdict(Enum):
     SAME = "same"
     SILENT = "silent differences"
     INTERNAL = "internal errors"
+    FORBIDDEN = "KVQL accepts a forbidden write"
     REFUSES = "KVQL refuses what PostgreSQL answers"
     ACCEPTS = "KVQL accepts what PostgreSQL refuses"
     OTHER_ERROR = "both refuse, with different codes"
     INTENDED = "intended differences"
     UNDECIDED = "no single right answer"
+
+
+FAILURES: Final = (Verdict.SILENT, Verdict.INTERNAL, Verdict.FORBIDDEN)
+"""One of these makes a run fail."""
 
 
 class Difference(NamedTuple):
@@ -50,6 +57,8 @@ def difference(case: Case, expected: Outcome, found: Outcome) -> Difference | No
             if first.verdict is Verdict.ACCEPTS and "former name" in tree.labels(case.sql):
                 # the statement reads or deletes by something else than the user meant
                 return first._replace(verdict=Verdict.SILENT, aspect="former name")
+            if first.verdict is Verdict.ACCEPTS and case.changes and first.expected.error.startswith(_FORBIDDING):
+                return first._replace(verdict=Verdict.FORBIDDEN)
             if first.verdict is not Verdict.OTHER_ERROR:
                 return first
             other_error = other_error or first
@@ -76,8 +85,21 @@ def _of_answers(expected: Answer, found: Answer, traits: Trait) -> Difference | 
         return Difference(Verdict.REFUSES, _shape(found), expected, found)
     if expected.error:
         return Difference(Verdict.ACCEPTS, _shape(expected), expected, found)
+    if found.values is not None:
+        found = _with_columns_of(expected, found)
+        traits |= Trait.CHOOSES
     aspect = _aspect(expected, found, traits)
     return Difference(Verdict.SILENT, aspect, expected, found) if aspect else None
+
+
+def _with_columns_of(expected: Answer, found: Answer) -> Answer:
+    """Spell Python's values in PostgreSQL's types. KVQL's own rules have fewer types, and other names for results."""
+    if len(found.names) != len(expected.names):
+        return found
+    rows = tuple(tuple(map(spelling.as_text, row, expected.types)) for row in found.values or ())
+    return expected._replace(
+        rows=rows, tag=expected.tag if expected.names else re.sub(r"\d+$", found.tag, expected.tag)
+    )
 
 
 def _aspect(expected: Answer, found: Answer, traits: Trait) -> str:

@@ -14,6 +14,8 @@ from tests.twin.tree import Constant, Spelling, Sql, Trait, joined, listed, opti
 from tests.twin.vocabulary import ARRAYS, FAMILIES, ITEMS, Overload, family, is_ordered, narrower
 
 COMPARISONS: Final = ("=", "=", "=", "<>", "<", "<=", ">", ">=")
+EXISTING: Final = "existing row "
+"""Begins the label of a column in DO UPDATE that lacks the name of its table. This name follows."""
 NUMBERS: Final = FAMILIES[0]
 MODIFIERS: Final = {
     "numeric": ("numeric(6,2)", "numeric(4)", "decimal(30,10)"),
@@ -89,6 +91,9 @@ class Expressions:
             level = None if any(other is source for other in level.sources) else level.outer
         if scope.is_bare or (rivals == 1 and self.dice.chance(0.4)):
             return sql(column.name, type=column.type)
+        is_existing = [one.alias for one in scope.sources] == [source.alias, "excluded"]
+        if is_existing and self.dice.chance(0.1):
+            return sql(column.name, type=column.type, label=f"{EXISTING}{source.alias}")
         return sql(f"{source.alias}.{column.name}", type=column.type)
 
     def columns(self, scope: Scope) -> list[tuple[Source, Column]]:
@@ -276,6 +281,12 @@ class Expressions:
     def _slice(self, type: str, scope: Scope, depth: int) -> Sql:
         low, high = (self.dice.maybe(0.8, self._index) for _ in range(2))
         return sql("(", self.of(type, scope, depth), ")[", low, ":", high, "]", type=type, label="slice")
+
+    def with_query(self, type: str, scope: Scope) -> Sql:
+        """Return an expression that is a subquery, if the type allows it."""
+        if type == "bool":
+            return replace(self.dice.pick((self._exists, self._in_query))(scope, 0), type=type)
+        return self._scalar_subquery(type, scope, 0)
 
     def _scalar_subquery(self, type: str, scope: Scope, depth: int) -> Sql:
         if not is_ordered(type):

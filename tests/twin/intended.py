@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from decimal import Decimal
 from typing import Final, NamedTuple
@@ -211,6 +211,17 @@ def _member_of_column(case: Case, difference: Difference) -> bool:
     return is_missing and "after a JSON column" in tree.labels(case.sql)
 
 
+def _start_is_null(case: Case, difference: Difference) -> bool:
+    return difference.expected.message == "initial position must not be null" and not difference.found.error
+
+
+def _column_of_using(case: Case, difference: Difference) -> bool:
+    """The ambiguous name is one that a join inside a query has merged."""
+    merged = {str(node).strip('"') for node in tree.walk(case.sql) if node.label == "column of USING"}
+    messages = [f'column reference "{name}" is ambiguous' for name in merged]
+    return not difference.found.error and difference.expected.message in messages
+
+
 UNIQUE_AT_END: Final = Entry("11.3", "Uniqueness is checked after the statement", lambda case, difference: False)
 UNCHANGED_KEY: Final = Entry("12.7", "a foreign key with NOT VALID that it leaves", lambda case, difference: False)
 OTHER_KEY_ACTS: Final = Entry("12.7", "and another one would refuse", lambda case, difference: False)
@@ -219,6 +230,12 @@ EXACT_SUM: Final = Entry("12.7", "A sum of floats is rounded only once", lambda 
 RENAMED_ROW: Final = Entry("12.7", "the row `x` has the new names as JSON", lambda case, difference: False)
 ROW_IN_VIEW: Final = Entry(
     "12.7", "the row of a table lacks the columns that were added", lambda case, difference: False
+)
+EXISTING_ROW: Final = Entry("12.7", "In DO UPDATE, a column without its table", lambda case, difference: False)
+OTHER_OVERLOAD: Final = Entry("12.7", "can get another type that fits", lambda case, difference: False)
+UNNEEDED: Final = Entry("12.7", "A value that changes no result need not be computed", lambda case, difference: False)
+WIDE_IN_WRITE: Final = Entry(
+    "12.7", "The range is checked in casts, writes and results", lambda case, difference: False
 )
 """The answers alone cannot show these differences, so the runner asks PostgreSQL again."""
 ENTRIES: Final = (
@@ -229,6 +246,12 @@ ENTRIES: Final = (
     INSIDE_ITEM,
     RENAMED_ROW,
     ROW_IN_VIEW,
+    EXISTING_ROW,
+    UNNEEDED,
+    OTHER_OVERLOAD,
+    Entry("12.7", "`array_position` is NULL if its start is", _start_is_null),
+    WIDE_IN_WRITE,
+    Entry("4.241", "A column of USING or NATURAL wins", _column_of_using),
     Entry("12.7", "`json` without its spaces and repeated names", _json_text),
     Entry("12.7", "Integers are computed in 64 bits", _wide_integers),
     Entry("12.7", "The row of a table is a `jsonb` object", _row_as_object),
@@ -243,5 +266,39 @@ ENTRIES: Final = (
 )
 
 
-def entry_for(case: Case, difference: Difference) -> Entry | None:
-    return next((one for one in ENTRIES if one.covers(case, difference)), None)
+class Omission(NamedTuple):
+    """A difference that no run shows, because the generator avoids it."""
+
+    rule: str
+    words: str
+    avoided: str
+
+
+OMISSIONS: Final = (
+    Omission("11.8", "continues above its highest number", "an id above the next number of its sequence"),
+    Omission("11.8", "ROLLBACK leaves a gap", "the state of a sequence after an error"),
+    Omission("12.7", "The row of a table is a `jsonb` object", "the row of a source as a text"),
+    Omission("12.7", "No `numeric` is NaN or infinite", "such numbers"),
+    Omission("12.7", "An interval is at most 292,000 years long", "longer intervals"),
+    Omission("12.7", "No time is before the year 1", "constants with BC"),
+    Omission("12.7", "Arrays begin at 1", "constants with bounds, and SET of an item before the first"),
+    Omission("12.7", "A column stores `bpchar` of no length", "such columns"),
+    Omission("12.7", "Types with fields, such as `interval hour`", "such types"),
+    Omission("12.16", "Back-references fail", "patterns with them"),
+    Omission("12.5", "neither `.datetime()` nor `.keyvalue()`", "paths with them"),
+    Omission("differences", "an aggregate of only outer columns", "such aggregates"),
+    Omission("differences", "order of texts", "other collations than C"),
+)
+WITHOUT_ONE_ANSWER: Final = (
+    "LIMIT, windows and ordered aggregates without a total order",
+    "UPDATE … FROM with several partners for a row",
+    "later statements on a stored sum of floats",
+    "regressions of fractions, whose variance can be an error of rounding",
+    "constants as keys of grouping sets, which PostgreSQL 15 sorts wrongly",
+    "huge counts, as in repeat, and the smallest integer in right, where PostgreSQL 15 overflows",
+)
+"""The generator also avoids these, because PostgreSQL's answer is not the only right one."""
+
+
+def entry_for(case: Case, difference: Difference, entries: Sequence[Entry] = ENTRIES) -> Entry | None:
+    return next((one for one in entries if one.covers(case, difference)), None)

@@ -160,7 +160,7 @@ class Dice:
 
     def any_type(self) -> str:
         type = self.pick(self.vocabulary.types if self.chance(0.6) else ("int4", "text", "numeric", "jsonb", "float8"))
-        if type in ("jsonpath", "name"):
+        if type in ("jsonpath", "name") or type not in self.vocabulary.types:
             return "text"
         return f"{type}[]" if self.chance(0.15) else type
 

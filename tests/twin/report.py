@@ -5,7 +5,7 @@ from __future__ import annotations
 import textwrap
 from collections.abc import Iterator
 
-from tests.twin import tree
+from tests.twin import intended, tree
 from tests.twin.compare import Verdict
 from tests.twin.coverage import Coverage
 from tests.twin.model import Case
@@ -55,6 +55,12 @@ def summary(results: Results) -> Iterator[str]:
         yield f"{line}, of {kinds} kinds" if kinds else line
         if verdict is Verdict.INTENDED:
             yield from (f"{count:>14}  rule {one.rule}: {one.words}" for one, count in results.intended.most_common())
+
+
+def avoided() -> Iterator[str]:
+    yield "\nthe generator avoids:"
+    yield from (f"    {one.rule}, {one.words}: {one.avoided}" for one in intended.OMISSIONS)
+    yield from (f"    {one}" for one in intended.WITHOUT_ONE_ANSWER)
 
 
 def untried(coverage: Coverage, vocabulary: Vocabulary) -> Iterator[str]:

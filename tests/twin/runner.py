@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from tests.twin import compare, exact_sums, intended, scenes, shrink, tree, whole_rows
+from tests.twin import compare, exact_sums, intended, rewrites, scenes, shrink, tree, whole_rows
 from tests.twin.compare import Difference, Verdict
 from tests.twin.coverage import Coverage
 from tests.twin.model import Case
@@ -64,10 +64,14 @@ class Runner:
     ours: Side
     mirror: Side | None = None
     """A second PostgreSQL. If it disagrees with the first, a case has no single right answer."""
-    shrunk: Collection[Verdict] = (Verdict.SILENT, Verdict.INTERNAL)
+    shrunk: Collection[Verdict] = compare.FAILURES
     """The kinds of differences that are worth the time to shrink them."""
     shrinks_scripts: bool = True
     """Whether the statements before a case are shrunk, too. This takes most of the time."""
+    stops_early: bool = False
+    """Whether a scene ends at the first difference that makes the run fail."""
+    entries: Sequence[intended.Entry] = intended.ENTRIES
+    generate: Callable[..., scenes.Scene] = scenes.scene
     results: Results = field(default_factory=Results)
     _history: list[Case] = field(default_factory=list)
     _is_stale: bool = False
@@ -77,7 +81,7 @@ class Runner:
         """Run scenes, beginning with number ``first``, until ``count`` statements have run."""
         number = first
         while self.results.statements < count:
-            scene = scenes.scene(vocabulary, seed, number, focus)
+            scene = self.generate(vocabulary, seed, number, focus)
             self.play([*scene.setup, *scene.cases], number)
             number += 1
         return self.results
@@ -89,6 +93,8 @@ class Runner:
         for case in cases:
             if not case.item or case.is_bound:
                 self._compare(case, number)
+            if self.stops_early and self.results.of(*compare.FAILURES):
+                return
         for case in self._unsettled([one for one in cases if one.item and not one.is_bound]):
             self._compare(case, number)
 
@@ -144,16 +150,21 @@ class Runner:
             return Verdict.INTENDED
         if self._add_to_known(case, difference):
             return difference.verdict
+        if entry := self._harmless_entry(case, difference):
+            self.results.intended[entry] += 1
+            return Verdict.INTENDED
         finding = Finding(difference, case, [*self._history], number)
         if self.is_shrunk(difference):
             self._shrink_statement(finding)
             if self._is_intended(finding.case, finding.difference):
                 return Verdict.INTENDED
-            if entry := self._proven_entry(case, difference) or self._proven_entry(finding.case, finding.difference):
+            entry = self._proven_entry(case, difference) or self._proven_entry(finding.case, finding.difference)
+            if entry := entry or self._harmless_entry(finding.case, finding.difference):
                 self.results.intended[entry] += 1
                 return Verdict.INTENDED
             # PostgreSQL checks keys and cascades row by row, so its verdict can depend on their order
-            may_vary = difference.verdict is Verdict.SILENT or difference.aspect.startswith(("23503", "23505"))
+            may_vary = difference.verdict in (Verdict.SILENT, Verdict.FORBIDDEN)
+            may_vary |= difference.aspect.startswith(("23503", "23505"))
             if may_vary and self._is_undecided(finding):
                 finding.difference = finding.difference._replace(verdict=Verdict.UNDECIDED)
             elif self._add_to_known(finding.case, finding.difference):
@@ -166,11 +177,11 @@ class Runner:
 
     def is_shrunk(self, difference: Difference) -> bool:
         """A constraint that only one side enforces is always worth a script."""
-        is_about_constraint = difference.verdict in (Verdict.ACCEPTS, Verdict.REFUSES) and difference.aspect[:2] == "23"
+        is_about_constraint = difference.verdict is Verdict.REFUSES and difference.aspect[:2] == "23"
         return is_about_constraint or difference.verdict in self.shrunk
 
     def _is_intended(self, case: Case, difference: Difference) -> bool:
-        entry = intended.entry_for(case, difference)
+        entry = intended.entry_for(case, difference, self.entries)
         if entry is not None:
             self.results.intended[entry] += 1
         return entry is not None
@@ -259,6 +270,25 @@ class Runner:
             finding.history = shrink.script(shorter, still_differs, 12)
         else:
             finding.history = shrink.script(finding.history, still_differs, 30)
+
+    def _harmless_entry(self, case: Case, difference: Difference) -> intended.Entry | None:
+        """Return the entry for a forbidden write, if PostgreSQL has KVQL's outcome once its meaning is spelt out."""
+        if difference.verdict is not Verdict.FORBIDDEN:
+            return None
+        readings = [*rewrites.readings(case.sql, difference.expected)]
+        if not readings:
+            return None
+        self._refresh()
+        case = replace(case, is_undone=True)
+        found = self.ours.run(case)
+
+        def agrees(statement: tree.Sql) -> bool:
+            left = compare.difference(case, self.theirs.run(replace(case, sql=statement)), found)
+            return left is None or intended.entry_for(case, left, self.entries) is not None
+
+        if agrees(case.sql):
+            return None  # it differs only at its commit
+        return next((entry for entry, statements in readings if all(map(agrees, statements))), None)
 
     def _proven_entry(self, case: Case, difference: Difference) -> intended.Entry | None:
         """Return the intended difference that other statements on PostgreSQL show to be the cause."""

@@ -26,6 +26,7 @@ FOCUSES: Final = {
     "queries": 26,
     "pairs": 4,
     "writes": 17,
+    "constraints": 5,
     "repeats": 3,
     "definitions": 5,
     "effects": 2,
@@ -48,7 +49,7 @@ def scene(vocabulary: Vocabulary, seed: int, number: int, focus: Sequence[str] =
     dice = Dice(random, vocabulary, special=random.choice((0.0, 0.1, 0.1, 0.4)))
     for _ in range(3):
         type = dice.any_type()
-        dice.types += [type, dice.pick(family(type))]
+        dice.types += [type, dice.pick([one for one in family(type) if one.removesuffix("[]") in vocabulary.types])]
     dice.types += ["int4", "text"]
     maker = _Maker(dice)
     setup = maker.schema.setup()
@@ -76,6 +77,7 @@ class _Maker:
             "queries": lambda: Case(self.queries.statement(self.schema.tables), kind),
             "pairs": lambda: Case(self.queries.of_pair(), kind),
             "writes": self.writes.write,
+            "constraints": self.writes.risky,
             "repeats": self._repeated,
             "definitions": Definitions(self.schema).change,
             "effects": self.writes.effect,

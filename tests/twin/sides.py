@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import re
 import tempfile
+import warnings
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -12,10 +13,11 @@ from typing import Any, Final, NamedTuple
 import psycopg
 from psycopg import pq
 
+from kvql import Connection, Error
 from kvql.values.sql_types import named
 from tests.postgres import cluster
 from tests.servers import ADMIN, PASSWORD, Server
-from tests.twin import tree
+from tests.twin import spelling, tree
 from tests.twin.model import Case
 from tests.twin.vocabulary import type_name
 
@@ -40,6 +42,8 @@ class Answer(NamedTuple):
     error: str = ""
     """The SQLSTATE."""
     message: str = ""
+    values: list[tuple[Any, ...]] | None = None
+    """From Python's client: the rows as it returns them. ``tag`` is then only their number."""
 
     def column(self, place: int) -> Answer:
         rows = tuple((row[place],) for row in self.rows)
@@ -147,6 +151,35 @@ class Side:
                 raise RuntimeError(f"{text}: {answer}")
 
 
+class Python(Side):
+    """A session of Python's client, which has KVQL's own rules."""
+
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection
+        self._backwards = False
+
+    def ask(self, text: str, parameters: list[tuple[Any, str]] | None = None) -> Answer:
+        given = [spelling.of_bare(value) if type and value else value for value, type in parameters or ()]
+        try:
+            with warnings.catch_warnings(action="ignore"):
+                cursor = self.connection.execute(text, given)
+                values = cursor.fetchall() if cursor.description else []
+        except Error as e:
+            return Answer(error=e.sqlstate, message=e.message)
+        names = tuple(column[0] for column in cursor.description or ())
+        rows = tuple(tuple(None if value is None else repr(value) for value in row) for row in values)
+        return Answer(rows, ("",) * len(names), names, str(cursor.rowcount), values=values)
+
+
+class Ports(NamedTuple):
+    """Sessions with one store of KVQL."""
+
+    port: Side
+    second: Side
+    """Another session on the PostgreSQL port, for another time zone."""
+    python: Python
+
+
 def _answer(result: Any, name_of: Callable[[int], str]) -> Answer:
     if result.status == pq.ExecStatus.FATAL_ERROR:
         code = result.error_field(pq.DiagnosticField.SQLSTATE) or LOST.encode()
@@ -181,7 +214,20 @@ def postgres(programs: Path) -> Iterator[tuple[Side, Side]]:
 
 
 @contextlib.contextmanager
-def kvql(checkout: Path | None = None) -> Iterator[tuple[Side, Server]]:
+def ports(number: int, password: str, own: Connection, log: Path | None = None) -> Iterator[Ports]:
+    """Connect to the PostgreSQL port of the server that ``own`` uses."""
+    options = {"host": "localhost", "port": number, "dbname": "kvql", "sslmode": "disable"}
+    options |= {"user": ADMIN, "password": password}
+    sessions = Ports(Side(options, log=log), Side(options, log=log), Python(own))
+    try:
+        yield sessions
+    finally:
+        sessions.port.connection.close()
+        sessions.second.connection.close()
+
+
+@contextlib.contextmanager
+def kvql(checkout: Path | None = None) -> Iterator[Ports]:
     """Start a server of this checkout, or of another one that has its own ``.venv``."""
     with tempfile.TemporaryDirectory(prefix="kvql-twin-") as folder:
         server = Server(Path(folder), arguments=("--postgres", "localhost:0", "--isolation", "postgres"))
@@ -189,10 +235,8 @@ def kvql(checkout: Path | None = None) -> Iterator[tuple[Side, Server]]:
             server.programs = checkout.resolve() / ".venv" / "bin"
         server.start()
         try:
-            place = {"host": "localhost", "port": server.postgres_port, "dbname": "kvql", "sslmode": "disable"}
-            side = Side(place | {"user": ADMIN, "password": PASSWORD}, log=server.logs[0])
-            yield side, server
-            side.connection.close()
+            with server.connect() as own, ports(server.postgres_port, PASSWORD, own, server.logs[0]) as sessions:
+                yield sessions
         finally:
             server.kill()
             server.stop()

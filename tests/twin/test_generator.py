@@ -14,7 +14,7 @@ from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.signatures import TEXT, Signature
 
 from kvql.values import Type
-from tests.twin import compare, intended, scenes, shrink, tree, vocabulary
+from tests.twin import compare, intended, own_rules, scenes, shrink, tree, vocabulary
 from tests.twin.compare import Verdict
 from tests.twin.coverage import Coverage
 from tests.twin.model import Case
@@ -22,6 +22,7 @@ from tests.twin.sides import Answer, Outcome
 from tests.twin.tree import Constant, Spelling, Trait, listed, optional, sql
 
 ROOT = Path(__file__).parents[2]
+DIFFERENCES = ROOT / "docs/reference/differences.md"
 
 
 def texts(seed, focus=(), count=30):
@@ -123,6 +124,18 @@ def test_verdicts(expected, found, traits, verdict):
     assert (made and made.verdict) == verdict
 
 
+@pytest.mark.parametrize("code", ["21000", "22001", "23514", "42702", "42883"])
+def test_an_accepted_write_fails_the_run_if_the_error_protects_the_table(code):
+    outcomes = [Outcome([one], [], []) for one in (Answer(error=code), Answer(tag="UPDATE 1"))]
+    made = compare.difference(Case(sql("UPDATE"), "writes", changes=True), *outcomes)
+    assert (made.verdict in compare.FAILURES) == (code != "42883")
+
+
+def test_the_own_rules_avoid_only_listed_differences():
+    page = DIFFERENCES.read_text(encoding="utf-8")
+    assert [one.subject for one in own_rules.AVOIDED if f"\n| {one.subject} |" not in page] == []
+
+
 def test_a_wrong_table_after_a_right_answer_is_a_silent_difference():
     case = Case(sql("UPDATE"), "writes", probes=("SELECT * FROM t",))
     expected = Outcome([Answer(tag="UPDATE 1")], [answer("int4", "1")], [])
@@ -193,8 +206,11 @@ def test_a_zero_may_lose_its_sign_only_through_an_array():
     assert not intended.entry_for(*difference(joined, answer("text", "0;0.5"), inner_type="float8[]"))
 
 
-@pytest.mark.parametrize("entry", intended.ENTRIES, ids=lambda entry: entry.words)
+@pytest.mark.parametrize("entry", [*own_rules.ENTRIES, *intended.OMISSIONS], ids=lambda entry: entry.words)
 def test_each_intended_difference_has_its_rule_in_the_manual(entry):
+    if entry.rule == "differences":
+        assert entry.words in DIFFERENCES.read_text(encoding="utf-8")
+        return
     manual = "".join(path.read_text(encoding="utf-8") for path in (ROOT / "docs/reference").glob("*.md"))
     [rule] = re.findall(rf"^- \*\*\[{re.escape(entry.rule)}\]\*\*.*(?:\n  .*)*", manual, re.MULTILINE)
     assert entry.words in " ".join(rule.split())

@@ -2,18 +2,27 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from contextlib import closing
+
 import pytest
 
 from tests import needs
 from tests.postgres import cluster
-from tests.twin import intended, report, scenes, sides, vocabulary
-from tests.twin.compare import Verdict
+from tests.repetitions import enough
+from tests.twin import intended, own_rules, planted, report, scenes, sides, vocabulary
+from tests.twin.compare import FAILURES, Verdict
+from tests.twin.crossing import laws, stage
+from tests.twin.expressions import EXISTING
 from tests.twin.model import Case
+from tests.twin.roads import doors
 from tests.twin.runner import REFUSED_SHARE_MAX, Runner
 from tests.twin.tree import Trait, sql
 
 pytestmark = pytest.mark.long
-COUNT = 3_000
+SEED = 1
+COUNT = enough(1_000, soak=3_000)
+SCENES_OF_WRITES = range(enough(7, soak=40))
 
 
 @pytest.fixture(scope="module")
@@ -29,27 +38,113 @@ def words(postgres):
 
 @pytest.fixture(scope="module")
 def ours():
-    with sides.kvql() as (side, _):
-        yield side
+    with sides.kvql() as ports:
+        yield ports.port
 
 
-def assert_no_difference(results, seed):
-    scripts = [report.script(one) for one in results.of(Verdict.SILENT, Verdict.INTERNAL)]
-    if scripts:
-        pytest.fail("\n\n".join([f"to repeat: make twin SEED={seed} N={COUNT}", *scripts]), pytrace=False)
+@pytest.fixture(scope="module")
+def ports():
+    """Run a server in this process, where a test can plant a fault."""
+    with closing(doors.Port(None, "main")) as door, sides.ports(door._listener.port, "word", door.connection) as both:
+        yield both
 
 
-@pytest.mark.parametrize("seed", [1])
-def test_kvql_answers_as_postgresql_does(postgres, ours, words, seed):
+def assert_no_difference(results):
+    if scripts := [report.script(one) for one in results.of(*FAILURES)]:
+        pytest.fail("\n\n".join(scripts), pytrace=False)
+
+
+def test_kvql_answers_as_postgresql_does(postgres, ours, words):
     theirs, mirror = postgres
-    results = Runner(theirs, ours, mirror).run(words, seed, COUNT)
-    assert_no_difference(results, seed)
+    results = Runner(theirs, ours, mirror).run(words, SEED, COUNT)
+    assert_no_difference(results)
     assert results.refused_share <= REFUSED_SHARE_MAX, "\n".join(report.messages(results, Verdict.REFUSES, 20))
 
 
+def test_kvqls_own_rules_differ_only_as_listed(postgres, ports, words):
+    theirs, mirror = postgres
+    results = own_rules.runner(theirs, ports, mirror).run(words, SEED, enough(300, soak=1_500))
+    assert_no_difference(results)
+    assert results.verdicts[Verdict.SAME] > 0.8 * results.statements
+
+
+def faults_of_writes(postgres, ports, words, numbers):
+    """Yield the scripts of the differences in these scenes."""
+    for number in numbers:
+        scene = scenes.scene(words, SEED, number, ["constraints"], 25)
+        runner = Runner(postgres[0], ports.port, postgres[1], shrinks_scripts=False, stops_early=True)
+        runner.play([*scene.setup, *scene.cases], number)
+        yield from map(report.script, runner.results.of(*FAILURES))
+
+
+def crossing_scenes(words):
+    """Choose the types whose meaning depends most on the rules and the zone."""
+    types = stage.types_of(words)
+    chosen = enough(("float4", "bpchar", "timestamp"), soak=types)
+    return [turn * len(types) + types.index(type) for turn in range(3) for type in chosen]
+
+
+def test_kvql_refuses_the_writes_that_postgresql_refuses(postgres, ports, words):
+    scripts = [*faults_of_writes(postgres, ports, words, SCENES_OF_WRITES)]
+    assert not scripts, "\n\n".join(scripts)
+
+
+def test_the_laws_hold_across_the_ports(ports):
+    words = vocabulary.load()
+    counts = Counter()
+    findings = [one for number in crossing_scenes(words) for one in laws.search(ports, words, SEED, number, counts)]
+    assert not findings, "\n\n".join(map(str, findings))
+    for law, trials in laws.LAWS.items():
+        assert counts[f"{law.__name__}: held"] > trials * len(crossing_scenes(words)) / 2, counts
+
+
+@pytest.mark.parametrize("fault", planted.FAULTS, ids=lambda fault: fault.name)
+def test_a_planted_fault_is_found(postgres, ports, words, monkeypatch, fault):
+    """The two tests above find nothing in the same scenes."""
+    monkeypatch.setattr(fault.owner, fault.function, fault.replacement)
+    numbers = sorted(crossing_scenes(words) if fault.law else SCENES_OF_WRITES, key=lambda one: one != fault.scene)
+    if fault.law:
+        own = vocabulary.load()
+        findings = (one for number in numbers for one in laws.search(ports, own, SEED, number, Counter(), [fault.law]))
+    else:
+        findings = faults_of_writes(postgres, ports, words, numbers)
+    first = next(findings, None)
+    print(first)  # with -s, this shows the scene
+    assert first is not None
+
+
+_BARE = sql("n", label=f"{EXISTING}t")
+_UPSERT = sql("INSERT INTO t VALUES (1, 5) ON CONFLICT (id) DO UPDATE SET n = ", _BARE, " + 1")
+_PRODUCT = sql("(", sql("n", type="int4"), " * 2147483647)", type="int4", label="*(int4, int4)")
+_FAILING = sql("1 / 0", type="int4")
+
+
+@pytest.mark.parametrize(
+    ("write", "done", "entry"),
+    [
+        (_UPSERT, "3", intended.EXISTING_ROW),
+        (_UPSERT, "6", None),
+        (sql("UPDATE t SET n = ", _PRODUCT, " % 10"), "4", intended.WIDE_IN_WRITE),
+        (sql("UPDATE t SET n = ", _PRODUCT), "-2", None),
+        (sql("UPDATE t SET n = coalesce(n, ", _FAILING, ")"), "2", intended.UNNEEDED),
+        (sql("UPDATE t SET n = ", _FAILING), "NULL", None),
+    ],
+)
+def test_a_forbidden_write_is_excused_only_for_its_one_meaning(postgres, monkeypatch, write, done, entry):
+    theirs, other = postgres
+    ask = other.ask
+    instead = f"{str(write).partition(' SET ')[0]} SET n = {done}"
+    monkeypatch.setattr(other, "ask", lambda text, *more: ask(instead if text == str(write) else text, *more))
+    setup = Case(sql("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 2)"), "setup", changes=True)
+    runner = Runner(theirs, other, shrinks_scripts=False)
+    runner.play([setup, Case(write, "writes", probes=("SELECT * FROM t",), changes=True)])
+    assert [*runner.results.intended] == ([entry] if entry else [])
+    assert bool(runner.results.of(Verdict.FORBIDDEN)) == (entry is None)
+
+
 def test_each_case_has_one_right_answer(postgres, words):
-    results = Runner(*postgres).run(words, 1, COUNT)
-    assert_no_difference(results, 1)
+    results = Runner(*postgres).run(words, SEED, COUNT)
+    assert_no_difference(results)
     assert results.answered > 0.75 * results.statements
     assert results.with_rows > 0.45 * results.statements
 
@@ -79,7 +174,7 @@ def test_a_duplicate_is_excused_only_if_the_statement_removes_it(postgres, monke
     runner = Runner(theirs, other)
     runner.play([setup, update])
     assert runner.results.intended[intended.UNIQUE_AT_END] == is_excused
-    assert bool(runner.results.of(Verdict.ACCEPTS)) != is_excused
+    assert bool(runner.results.of(Verdict.FORBIDDEN)) != is_excused
 
 
 @pytest.mark.parametrize(("planted", "is_excused"), [("to_jsonb(x)", True), ("to_jsonb(x) - 'a'", False)])
@@ -132,7 +227,7 @@ def test_a_second_update_is_excused_only_for_an_unchanged_key(postgres, ours, mo
     runner = Runner(postgres[0], ours)
     runner.play([setup, Case(steps, "writes", probes=("SELECT * FROM t",), changes=True, is_undone=True)])
     assert runner.results.intended[intended.UNCHANGED_KEY] == is_excused
-    assert bool(runner.results.of(Verdict.ACCEPTS)) != is_excused
+    assert bool(runner.results.of(Verdict.FORBIDDEN)) != is_excused
 
 
 def test_rows_that_only_a_merge_join_loses_have_no_single_answer(postgres, ours):

@@ -200,7 +200,7 @@ def _array(random: Random, item_type: str, special: float) -> str:
         texts = []
         for _ in range(count):
             is_null = random.random() < 0.08 + special / 4
-            texts.append("NULL" if is_null else _item(draw(random, item_type, special / 2)))
+            texts.append("NULL" if is_null else as_item(draw(random, item_type, special / 2)))
         return "{" + ",".join(texts) + "}"
 
     if random.random() < special / 2:
@@ -209,7 +209,7 @@ def _array(random: Random, item_type: str, special: float) -> str:
     return items(random.choice((0, 1, 1, 2, 2, 2, 3)))
 
 
-def _item(text: str) -> str:
+def as_item(text: str) -> str:
     if text.replace(".", "").replace("-", "").isalnum() and text.lower() != "null":
         return text
     return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'

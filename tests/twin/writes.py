@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from tests.twin.model import ALIASES, Case, Column, Scope, Source, Table
 from tests.twin.schemas import SEQUENCE, Schema
 from tests.twin.tree import Constant, Spelling, Sql, Trait, joined, listed, optional, sql, traits
+from tests.twin.values import draw
 from tests.twin.vocabulary import family, is_ordered
 
 
@@ -63,6 +64,14 @@ class Writes:
         value = str(self.dice.random.randint(1, most))
         return Constant(type=column.type, values=(value,), spelling=spelling, theme="key")
 
+    def _wants_query(self, scope: Scope) -> bool:
+        return bool(scope.tables) and self.queries.budget > 0 and self.dice.chance(0.15)
+
+    def _expression(self, type: str, scope: Scope, depth: int, *, is_placed: bool = False) -> Sql:
+        if self._wants_query(scope):
+            return self.expressions.with_query(type, scope)
+        return self.expressions.of(type, scope, depth, is_placed=is_placed)
+
     def _value(self, column: Column, scope: Scope, depth: int = 1) -> Sql:
         """Return a value to assign, perhaps of another type."""
         dice = self.dice
@@ -74,15 +83,14 @@ class Writes:
         type = column.type
         if dice.chance(0.25):
             type = dice.type() if type == "text" else dice.pick(family(type))
-        value = self.expressions.of(type, scope, depth, is_placed=type == column.type)
+        value = self._expression(type, scope, depth, is_placed=type == column.type)
         return sql(value, label=f"assign {type} to {column.type}")
 
     def _returning(self, scope: Scope) -> Sql | None:
         dice = self.dice
         if dice.chance(0.6):
             return None
-        scope = scope._replace(tables=())
-        items = [self.expressions.of(self.expressions.near_type(scope), scope, 1) for _ in dice.times(1, 2)]
+        items = [self._expression(self.expressions.near_type(scope), scope, 1) for _ in dice.times(1, 2)]
         star = f"{scope.sources[0].alias}.*" if dice.chance(0.5) else "*"
         return optional(" RETURNING ", star if dice.chance(0.4) else listed(items), label="RETURNING")
 
@@ -108,7 +116,9 @@ class Writes:
             steps = [self.expressions.constant("text", "member", is_placed=True) for _ in self.dice.times(1, 2)]
         else:
             steps = [sql(self.dice.pick("1123"))]
-        value = self.expressions.of(column.type.removesuffix("[]"), scope, 0, is_placed=True)
+            if self._wants_query(scope):
+                steps = [sql("CASE WHEN ", self.expressions.with_query("bool", scope), " THEN 1 ELSE 2 END")]
+        value = self._expression(column.type.removesuffix("[]"), scope, 0, is_placed=True)
         return sql(
             column.name,
             listed([sql("[", one, "]") for one in steps], ""),
@@ -136,6 +146,7 @@ class Writes:
     def _insert(self, table: Table, *, is_short: bool = False) -> Sql:
         dice = self.dice
         target, source = self._target(table)
+        budget = self.queries.budget
         is_query = not is_short and dice.chance(0.35)
         columns = self._filled(table, needs_key=is_query)
         names = f" ({', '.join(one.name for one in columns)}) "
@@ -153,8 +164,10 @@ class Writes:
                 names = " "
             overriding = dice.maybe(0.05, lambda: f"OVERRIDING {dice.pick(('SYSTEM', 'USER'))} VALUE ")
             rows = sql(names, overriding, "VALUES ", listed(lists), label=overriding or "")
+        self.queries.budget = budget  # the rows must not use up the subqueries of the later clauses
+        returning = self._returning(self._scope([source]))
         conflict = self._on_conflict(table, source) if dice.chance(0.6) else None
-        return sql(f"INSERT INTO {target}", rows, conflict, self._returning(Scope([source])), label="INSERT")
+        return sql(f"INSERT INTO {target}", rows, conflict, returning, label="INSERT")
 
     def _rows_of_query(self, table: Table, columns: Sequence[Column]) -> Sql:
         """Return a sorted query, because the first of two rows with one key wins. Keys are usually made new."""
@@ -168,7 +181,11 @@ class Writes:
                 name = f"{self.dice.pick((3, 20, 40))} + row_number() OVER (ORDER BY {keys})"
             items.append(name if is_ordered(column.type) else f"to_json({name})")
         head = f"SELECT {', '.join(items)} FROM ("
-        return sql(head, query.sql, f") AS q ({keys}) ORDER BY {keys}", label="INSERT query", traits=Trait.CHOOSES)
+        # without a limit, joins would multiply the rows of a table from one INSERT to the next
+        tail = f" ORDER BY {keys} LIMIT 8) AS q ORDER BY {keys}"
+        return sql(
+            head, "SELECT * FROM (", query.sql, f") AS q ({keys})", tail, label="INSERT query", traits=Trait.CHOOSES
+        )
 
     def _on_conflict(self, table: Table, source: Source) -> Sql:
         dice = self.dice
@@ -231,7 +248,11 @@ class Writes:
         if self.dice.chance(0.25):
             item, other = self.queries.source(Scope(tables=self._tables), [source])
             link = self.queries.link(self._scope([source, other]), [source], other)
-            returning = self.dice.maybe(0.4, lambda: optional(f" RETURNING {source.alias}.*", label="RETURNING"))
+            # a row can have several partners, so only its own columns have one right value
+            returned = sql(f"{source.alias}.*")
+            if self._wants_query(scope):
+                returned = self.expressions.with_query("bool", Scope(tables=self._tables))
+            returning = self.dice.maybe(0.4, lambda: optional(" RETURNING ", returned, label="RETURNING"))
             return sql(f"DELETE FROM {target} USING ", item, " WHERE ", link, returning, label="DELETE USING")
         return sql(f"DELETE FROM {target}", self.queries.where(scope, 0.95), self._returning(scope), label="DELETE")
 
@@ -240,6 +261,8 @@ class Writes:
         target, source = self._target(table)
         item, other, link = self._partner(source)
         both, new = self._scope([source, other]), self._scope([other])
+        if dice.chance(0.25):
+            link = sql(link, optional(" AND ", self.expressions.condition(both, 1), label="MERGE ON"))
         branches = []
         kinds = dice.some((True, True, False), 1, 3)
         for place, is_matched in enumerate(kinds, 1):
@@ -264,7 +287,7 @@ class Writes:
         scope = self._scope([Source(table.name, table.columns)])
         if dice.chance(0.3):
             columns = self._filled(table)
-            row = joined(self._value(one, Scope(), 0) for one in columns)
+            row = joined(self._value(one, self._scope([]), 0) for one in columns)
             write = sql(f"INSERT INTO {table.name} ({', '.join(one.name for one in columns)}) VALUES (", row, ")")
         elif dice.chance(0.5):
             write = sql(f"UPDATE {table.name} SET ", self._assignments(table, scope, 1), self.queries.where(scope))
@@ -300,6 +323,53 @@ class Writes:
     def _truncate(self, table: Table) -> Sql:
         options = self.dice.pick(("", " RESTART IDENTITY", " CONTINUE IDENTITY")) + self.dice.pick(("", " CASCADE"))
         return sql(f"TRUNCATE {table.name}{options}", label="TRUNCATE")
+
+    # ── writes at the edge of a rule ──────────────────────────────────────────────────────────────────────────────
+
+    def risky(self) -> Case:
+        """Return a write that is likely to break a rule of its table. Other writes seldom do."""
+        table = self.dice.pick(self.schema.stored)
+        self.queries.budget = 0
+        forms = {self._after_check: 2.0, self._odd_value: 5, self._copied_rows: 2, self._delete_parent: 1}
+        statement = self.dice.weighted(forms | {self._merge_twice: 0.5})(table)
+        before = (self._restart(table.sequence),) if table.sequence else ()
+        return Case(statement, "constraints", before, self.schema.probes(table), changes=True, is_undone=True)
+
+    def _after_check(self, table: Table) -> Sql:
+        condition = self.expressions.condition(self.schema.own_scope(table), 0)
+        write = self.dice.pick((self._insert_row, self._update_by_key, self._update, self._merge))(table)
+        return sql(f"ALTER TABLE {table.name} ADD CHECK (", condition, ") NOT VALID; ", write, label="ADD CHECK")
+
+    def _odd_value(self, table: Table) -> Sql:
+        """Assign NULL, a special value, or one value to many rows."""
+        dice = self.dice
+        columns = [one for one in table.columns if not one.is_computed]
+        guarded = [one for one in columns if one.is_required or one.refers or f"({one.name})" in table.unique]
+        column = dice.pick(columns + 2 * guarded)
+        special = draw(dice.random, column.type, 0.8, "key" if column.is_key else "")
+        value: Sql = Constant(type=column.type, values=(special,), spelling=Spelling.QUOTED)
+        if dice.chance(0.35):
+            value = sql(dice.pick(("NULL", "NULL", f"(SELECT o.{column.name} FROM {table.name} AS o)")))
+        where = dice.maybe(0.4, lambda: optional(" WHERE id = ", self._number(table.columns[0], 3)))
+        return sql(f"UPDATE {table.name} SET {column.name} = ", value, where, label="UPDATE")
+
+    def _copied_rows(self, table: Table) -> Sql:
+        """Insert a row again, perhaps twice, or with another id."""
+        dice = self.dice
+        names = [one.name for one in table.columns if not one.is_computed]
+        items = [dice.pick(("o.id", "o.id", "30")), *[f"o.{name}" for name in names[1:]]]
+        sources = f"{table.name} AS o, generate_series(1, {dice.pick('112')})"
+        head = f"INSERT INTO {table.name} ({', '.join(names)}) SELECT {', '.join(items)} FROM {sources}"
+        conflict = dice.maybe(0.8, lambda: self._on_conflict(table, Source(table.name, table.columns)))
+        return sql(head, " WHERE o.id = ", self._number(table.columns[0], 3), conflict, label="INSERT")
+
+    def _delete_parent(self, table: Table) -> Sql:
+        return sql(f"DELETE FROM {table.name} WHERE id <= ", self._number(table.columns[0], 3), label="DELETE")
+
+    def _merge_twice(self, table: Table) -> Sql:
+        action = self.dice.pick(("DELETE", "DO NOTHING", "UPDATE SET id = o.id"))
+        source = f"(VALUES (1), ({self.dice.pick('112')})) AS s (n)"
+        return sql(f"MERGE INTO {table.name} AS o USING {source} ON o.id::int4 = s.n WHEN MATCHED THEN {action}")
 
     # ── functions with effects ────────────────────────────────────────────────────────────────────────────────────
 

@@ -18,6 +18,7 @@ from tests.twin import model, scenes, tree, values, vocabulary
 from tests.twin.expressions import can_be_bare
 from tests.twin.roads import constraints, copies, documents
 from tests.twin.roads.cases import PAUSE, Case, Sent
+from tests.twin.spelling import of_bare
 
 TIMES = 6
 """In process, the second execution of a text makes its template, and the fifth its function."""
@@ -59,15 +60,9 @@ def sent_of(case: model.Case, *, is_postgres: bool) -> list[Sent]:
     found = []
     for execution in range(case.executions):
         text, given = tree.render_bound(case.sql, execution)
-        parameters = [value if is_postgres or not type or value is None else _bare(value) for value, type in given]
+        parameters = [value if is_postgres or not type or value is None else of_bare(value) for value, type in given]
         found.append(Sent(text, tuple(parameters), case))
     return found
-
-
-def _bare(text: str):
-    if text in ("true", "false"):
-        return text == "true"
-    return int(text) if re.fullmatch(r"-?\d{1,18}", text) else Decimal(text)
 
 
 def _repeated(random: Random, case: model.Case, has_parameters: bool) -> model.Case:

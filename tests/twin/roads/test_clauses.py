@@ -15,6 +15,7 @@ from kvql import ast
 from kvql.compiler import compile_statement
 from kvql.handled import Handled
 from kvql.v1 import kvql_pb2 as pb
+from tests.repetitions import enough
 from tests.twin.roads import clauses, comparing
 from tests.twin.roads.roads import SENDING
 
@@ -34,6 +35,8 @@ OF_RUNS = {
     "WriteCommand.tell_revisions",
 }
 """The fields that only the roads set."""
+DISTINCT = ("prepared", "executemany", "shell, server", "tasks, server", "prepared, port")
+"""One road for each way to take a write apart. ``make soak`` also takes the others."""
 NOT_IN_HISTORY = {
     "InsertCommand.returning", "UpdateRowsCommand.returning", "DeleteRowsCommand.returning", "MergeCommand.returning",
     "WriteCommand.values", "RenameCommand.key", "RenameCommand.new_key", "ExpireCommand.key",
@@ -112,10 +115,12 @@ def test_the_cases_succeed(has_parameters):
 
 @pytest.mark.long
 @sharing_the_cache
-@pytest.mark.parametrize("road", SENDING, ids=lambda road: road.name)
+@pytest.mark.parametrize(
+    "road", enough([one for one in SENDING if one.name in DISTINCT], soak=SENDING), ids=lambda road: road.name
+)
 def test_each_road_carries_out_each_clause(road):
     taken = Counter()
-    for has_parameters in road.forms:
+    for has_parameters in enough(road.forms[-1:], soak=road.forms):
         case, seen = expected(has_parameters, road.general)
         found = comparing.compare(case, road, seen, taken)
         assert found is None, str(found)

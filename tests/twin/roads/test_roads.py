@@ -8,9 +8,15 @@ from datetime import timedelta
 import pytest
 from kvql_server.statements.prepared import code
 
+from tests.repetitions import enough
 from tests.twin.roads import comparing, generating, searching
 from tests.twin.roads.cases import PAUSE, Case, Sent
 from tests.twin.roads.roads import ROADS
+
+
+def assert_alike(seed, roads, taken):
+    for finding in searching.search(seed, roads, taken):
+        pytest.fail(str(searching.shrunk(finding)))
 
 
 @pytest.mark.long
@@ -18,9 +24,13 @@ from tests.twin.roads.roads import ROADS
 @pytest.mark.parametrize("is_postgres", [False, True])
 def test_every_road_is_taken_and_answers_alike(is_postgres):
     roads, taken = [one for one in ROADS if one.is_postgres is is_postgres], Counter()
-    for seed in range(len(generating.GENERATORS[is_postgres])):
-        for finding in searching.search(seed, roads, taken):
-            pytest.fail(str(searching.shrunk(finding)))
+    count = len(generating.GENERATORS[is_postgres])
+    # the roads share out the generators, and a road gets more of them only until it was taken
+    for seed in range(count):
+        assert_alike(seed, enough(roads[seed::count], soak=roads), taken)
+    for seed in range(count):
+        missed = [one for one in roads if comparing.never_taken([one], taken) and one not in roads[seed::count]]
+        assert_alike(seed, missed, taken)
     assert comparing.never_taken(roads, taken) == []
     assert taken["statements with errors"] < taken["statements"] // 2
 
@@ -30,6 +40,14 @@ def test_the_rows_after_a_refused_parameter_are_sent_again(name):
     [road] = [one for one in ROADS if one.name == name]
     writes = [Sent("PUT ? 1", (key,)) for key in ("a", timedelta(seconds=60), "b")]
     assert comparing.compare(Case((), (Sent("BEGIN"), *writes, Sent("COMMIT"))), road) is None
+
+
+def test_a_prepared_join_has_the_notices_of_both_sides():
+    [road] = [one for one in ROADS if one.name == "prepared"]
+    join = Sent("SELECT x.key, ? FROM main AS x JOIN main AS y ON x.b = y.n", (1,))
+    seen = comparing.carry_out(Case((Sent('PUT k {"c": 1}'),), (join,) * generating.TIMES), road, Counter())
+    for outcome in seen.outcomes:
+        assert [message for message, _ in outcome["notices"]] == ["no row has a field b", "no row has a field n"]
 
 
 def test_a_large_float_becomes_the_same_decimal_here_and_on_a_server():

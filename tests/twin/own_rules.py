@@ -1,0 +1,177 @@
+"""Compare statements on tables under KVQL's own rules with PostgreSQL: ``python -m tests.twin --own``.
+
+The scenes are the usual ones, without the statements in ``AVOIDED``. The PostgreSQL port declares and loads the tables,
+and Python's client sends the statements.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from typing import Any, Final, NamedTuple
+
+import kvql
+from kvql import ast
+from tests.twin import intended, scenes, tree
+from tests.twin.compare import Difference
+from tests.twin.model import Case
+from tests.twin.runner import Runner
+from tests.twin.sides import Answer, Outcome, Ports, Python, Side
+from tests.twin.tree import Constant, Spelling, Sql
+from tests.twin.vocabulary import Vocabulary
+
+_KINDS: Final = ("expressions", "queries", "pairs", "writes", "constraints")
+_OTHER_TYPES: Final = ("json", "jsonb", "float4", "bpchar", "cidr")
+_SPELT_ALIKE: Final = ("text", "varchar", "name", "int2", "int4", "int8", "numeric", "uuid", "time", "macaddr", "mood")
+_COMPARING: Final = re.compile(r"([<>!]?=|<>?|>|@>|<@|&&)\(|IN |BETWEEN |IS (NOT )?DISTINCT|array_(remove|position)")
+_OTHER_NAMES: Final = re.compile(r'\b(?:key|value)\b|"madeAt"|"T"')
+
+
+class Avoided(NamedTuple):
+    subject: str
+    """The row of ``docs/reference/differences.md``."""
+    applies: Callable[[Sql], object]
+    """Tests one part of a statement."""
+
+
+def _labelled(pattern: str) -> Callable[[Sql], object]:
+    return lambda node: re.match(pattern, node.label)
+
+
+def _typed(*types: str) -> Callable[[Sql], object]:
+    return lambda node: node.type.removesuffix("[]") in types
+
+
+def _operands(node: Sql) -> Iterator[Sql]:
+    """Yield the outermost expressions inside a part."""
+    for part in node.parts:
+        if isinstance(part, Sql):
+            yield from [part] if part.type else _operands(part)
+
+
+def _makes_text(node: Sql) -> bool:
+    """Return whether a value becomes a text that KVQL spells in its own way."""
+    is_spelling = re.search(
+        r"(::| to )(text|varchar|name)|^(concat|format|quote_|array_to_string|\|\|.*text)", node.label
+    )
+    return bool(is_spelling) and any(one.type not in _SPELT_ALIKE for one in _operands(node))
+
+
+def _computes_array(node: Sql) -> bool:
+    """Return whether arrays are put in order that may have got NULL from a column."""
+    is_ordering = re.match(r"([<>]=?\(|BETWEEN |greatest|least)\S*\[\]|m(in|ax)\(anyarray", node.label)
+    return bool(is_ordering) and any(label.lower().startswith("array") for label in tree.labels(node))
+
+
+def _returns_star(node: Sql) -> bool:
+    return node.label == "UPDATE" and "UPDATE FROM" in tree.labels(node) and str(node).endswith("RETURNING *")
+
+
+AVOIDED: Final = (
+    Avoided("values inside JSON", _typed("json", "jsonb")),
+    Avoided("`real`", _typed("float4")),
+    Avoided("`char(n)`", _typed("bpchar")),
+    Avoided("`cidr`", _typed("cidr")),
+    Avoided("arrays", _labelled(r"subscript|SET .*\[item\]|ARRAY\[\[|array_agg\(anyarray|generate_subscripts")),
+    Avoided("NULL and arrays", _labelled(r"\|\|\(.*anycompatiblearray")),
+    Avoided("NULL and arrays", _computes_array),
+    Avoided("whole rows", _labelled(r"row of a source|ROW$|row\(|unnamed columns: (s|count)")),
+    Avoided("values as texts", _makes_text),
+    Avoided("integers", _labelled(r"(to_hex|<<|>>)\(int[24]|pg_typeof")),
+    Avoided("times", _labelled(r"timezone\(")),
+    Avoided("`RETURNING *` after FROM or USING", _returns_star),
+)
+
+
+def _takes_64_bits(case: Case, difference: Difference) -> bool:
+    is_narrow = re.search(
+        r"^(smallint|integer) out of range|range for type (smallint|integer)$", difference.expected.message
+    )
+    return is_narrow is not None and not difference.found.error
+
+
+ENTRIES: Final = (*intended.ENTRIES, intended.Entry("differences", "have 64 bits, also in a column", _takes_64_bits))
+
+
+def scene(vocabulary: Vocabulary, seed: int, number: int, focus: Sequence[str] = ()) -> scenes.Scene:
+    # no column gets a type that would rule out most statements on its table
+    types = [one for one in vocabulary.types if one not in _OTHER_TYPES]
+    usual = scenes.scene(replace(vocabulary, types=types), seed, number, focus or _KINDS, 2 * scenes.CASES)
+    _zone, *setup = usual.setup
+    setup = [one for one in setup if one.sql.label != "CREATE VIEW" or not _is_avoided(one)]
+    cases = [one for one in usual.cases if one.item is None and not _is_avoided(one)]
+    return usual._replace(setup=[*map(_adapted, setup)], cases=[*map(_adapted, cases)])
+
+
+def _is_avoided(case: Case) -> bool:
+    return any(one.applies(node) for node in tree.walk(case.sql) for one in AVOIDED)
+
+
+def _adapted(case: Case) -> Case:
+    """Spell a statement so that both sets of rules give it one meaning. This replaces the names of the pair and those
+    with capitals, and changes some constants."""
+    done: dict[Sql, Sql] = {}
+
+    def visit(part: Any, place: Sql) -> Any:
+        if isinstance(part, str):
+            return _OTHER_NAMES.sub(lambda name: name[0].strip('"').lower() + "2", part).removeprefix("ONLY ")
+        if part in done:
+            return done[part]
+        if isinstance(part, Constant):
+            done[part] = _constant(part, place)
+        else:
+            parts = tuple(visit(one, part if part.label or part.type else place) for one in part.parts)
+            done[part] = replace(part, parts=parts, label=visit(part.label, place))
+        return done[part]
+
+    return replace(case, sql=visit(case.sql, case.sql))
+
+
+def _constant(constant: Constant, place: Sql) -> Constant:
+    """Cast a quoted constant unless a column gives it its type. Give an array one dimension, and remove its NULLs."""
+    text = constant.value(0)
+    if text and constant.type.endswith("[]"):
+        items = re.findall(r'"(?:[^"\\]|\\.)*"|[^{},"]+', text)
+        is_searched = place.label.startswith(("ANY", "ALL", "SOME"))
+        text = "{" + ",".join(one for one in items if one != "NULL" or is_searched) + "}"
+    first = next(_operands(place), constant)
+    is_beside_column = _COMPARING.match(place.label) and re.fullmatch(r'[\w."]+', str(first)) and first.parts
+    is_assigned = place.label.startswith(("assign", "rows", "DEFAULT", "UPDATE", "INSERT"))
+    needs_cast = constant.spelling is Spelling.QUOTED and not (is_beside_column or is_assigned)
+    return replace(constant, values=(text,), spelling=Spelling.CAST if needs_cast else constant.spelling)
+
+
+def _with_order_of_nulls(text: str) -> str:
+    """Give each key of ORDER BY the place that NULL has in PostgreSQL."""
+    try:
+        keys = kvql.parse_statement(text).find_all(ast.Order) if "ORDER BY" in text else []
+    except kvql.Error:
+        return text
+    ends = {key.span.end: key.descending for key in keys if key.nulls_first is None}
+    for end, is_descending in sorted(ends.items(), reverse=True):
+        text = f"{text[:end]} NULLS {'FIRST' if is_descending else 'LAST'}{text[end:]}"
+    return text
+
+
+class _Crossed(Python):
+    def __init__(self, ports: Ports) -> None:
+        super().__init__(ports.python.connection)
+        self._port = ports.port
+
+    def ask(self, text: str, parameters: list[tuple[Any, str]] | None = None) -> Answer:
+        for one in text.split("; ") if parameters is None else [text]:
+            answer = super().ask(_with_order_of_nulls(one), parameters)
+            if answer.error:
+                break
+        return answer
+
+    def run(self, case: Case) -> Outcome:
+        return self._port.run(case) if case.kind == "setup" else super().run(case)
+
+    def clear(self) -> None:
+        self._port.clear()
+
+
+def runner(theirs: Side, ports: Ports, mirror: Side | None) -> Runner:
+    return Runner(theirs, _Crossed(ports), mirror, entries=ENTRIES, generate=scene)
