@@ -163,9 +163,9 @@ bench: $(STAMP) ## measure, and write docs/benchmarks.md: ROW=page for all of th
 twin: $(STAMP) ## compare N=20000 generated statements with a real PostgreSQL, with jq, across the ports, and on every road; SEED= repeats a run, FOCUS=queries, crossing, own, roads or documents narrows it
 	@$(if $(filter own crossing roads documents,$(FOCUS)),true,$(RUN) -m tests.twin --count $(N) $(if $(SEED),--seed $(SEED)) $(if $(FOCUS),--focus $(FOCUS)))
 	@$(if $(filter-out crossing,$(FOCUS)),true,$(RUN) -m tests.twin.crossing --count $(N) $(if $(SEED),--seed $(SEED)))
-	@$(if $(filter-out own,$(FOCUS)),true,$(RUN) -m tests.twin --own --count $(N) $(if $(SEED),--seed $(SEED)))
 	@$(if $(filter-out roads,$(FOCUS)),true,$(RUN) -m tests.twin.roads --count $(N) $(if $(SEED),--seed $(SEED)))
 	@$(if $(filter-out documents,$(FOCUS)),true,$(RUN) -m tests.twin.documents --count $(N) $(if $(SEED),--seed $(SEED)))
+	@$(if $(filter-out own,$(FOCUS)),true,$(RUN) -m tests.twin --own --count $(N) $(if $(SEED),--seed $(SEED)))
 
 fuzz: $(STAMP) ## N=20000 statements and wire messages from the grammar, mutated; SEED= repeats a run
 	@$(RUN) -m tests.fuzz $(N) $(if $(SEED),--seed $(SEED))

@@ -64,6 +64,11 @@ def _computes_array(node: Sql) -> bool:
     return bool(is_ordering) and any(label.lower().startswith("array") for label in tree.labels(node))
 
 
+def _has_other_match(node: Sql) -> bool:
+    is_pattern = isinstance(node, Constant) and node.theme == "pattern"
+    return is_pattern and re.search(r"\||\\[wm]|\[\[:", node.value(0) or "") is not None
+
+
 def _returns_star(node: Sql) -> bool:
     return node.label == "UPDATE" and "UPDATE FROM" in tree.labels(node) and str(node).endswith("RETURNING *")
 
@@ -79,7 +84,9 @@ AVOIDED: Final = (
     Avoided("whole rows", _labelled(r"row of a source|ROW$|row\(|unnamed columns: (s|count)")),
     Avoided("values as texts", _makes_text),
     Avoided("integers", _labelled(r"(to_hex|<<|>>)\(int[24]|pg_typeof")),
-    Avoided("times", _labelled(r"timezone\(")),
+    Avoided("regular expressions", _has_other_match),
+    Avoided("times", _labelled(r"timezone\(|-\(date, date")),
+    Avoided("times", lambda node: node.label.startswith("to_char(timestamp,") and re.search("TZ|tz", str(node))),
     Avoided("`RETURNING *` after FROM or USING", _returns_star),
 )
 

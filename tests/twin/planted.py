@@ -68,7 +68,7 @@ FAULTS: Final = (
     Fault("UPDATE sets only one column", prepared, "compile_statement", _with_one_assignment),
     Fault("a view has the writer's rules", view_parts, "bordered", lambda expression, _: expression, _WRITE),
     Fault("CHECK OPTION is off", through_views, "_check", _skip, laws.checked_view_takes_shown_rows),
-    Fault("a partial index has the reader's rules", partial, "keeps_meaning", lambda *_: True, _PARTIAL),
-    Fault("a partial index serves every query", partial, "holds", lambda *_: True, _PARTIAL),
+    Fault("a partial index has the reader's rules", partial, "keeps_meaning", lambda *_: True, _PARTIAL, 12),
+    Fault("a partial index serves every query", partial, "holds", lambda *_: True, _PARTIAL, 49),
     Fault("an index loses a row", indexed, "_keys", _without_last_key, laws.index_changes_no_answer),
 )
