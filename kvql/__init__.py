@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from kvql.errors import MetadataWarning as MetadataWarning
     from kvql.errors import ReplicaWarning as ReplicaWarning
     from kvql.errors import ResultWarning as ResultWarning
+    from kvql.errors import SlipWarning as SlipWarning
     from kvql.errors import TransactionWarning as TransactionWarning
     from kvql.mapping import Store as Store
     from kvql.mapping import open as open
@@ -45,7 +46,7 @@ _HOME: Final = {
         "kvql.dbapi": "connect Connection Cursor Binary Date Time Timestamp DateFromTicks TimeFromTicks "
         "TimestampFromTicks STRING BINARY NUMBER DATETIME ROWID Watch Event Position",
         "kvql.errors": "Warning Error InterfaceError DatabaseError DataError OperationalError IntegrityError "
-        "InternalError ProgrammingError NotSupportedError KeyNotFound MetadataWarning ResultWarning "
+        "InternalError ProgrammingError NotSupportedError KeyNotFound MetadataWarning ResultWarning SlipWarning "
         "ReplicaWarning TransactionWarning",
         "kvql.mapping": "open Store",
         "kvql.migrations.api": "migrate",

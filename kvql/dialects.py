@@ -42,6 +42,8 @@ class Dialect:
     """ORDER BY and GROUP BY fail for a name that two different result columns have."""
     doubts_dates_in_texts: bool = True
     """A comparison of TEXT is reported if a date such as ``12/31/2025`` would have another result as a time."""
+    reports_slips: bool = True
+    """A statement on documents that was probably meant otherwise, such as ``tags = 'admin'``, gets a notice."""
     has_global_index_names: bool = False
     """The name of an index is unique in the store, and not only in its namespace."""
 
@@ -155,6 +157,7 @@ class _Postgres(Dialect):
     prefers_aliases = False
     refuses_ambiguous_results = True
     doubts_dates_in_texts = False
+    reports_slips = False
     has_global_index_names = True
 
     infers_literal_types = True

@@ -78,6 +78,7 @@ NOT_SUPPORTED: Final = "0A000"
 OTHER_SYSTEM: Final = "58000"
 NO_SUCH_FILE: Final = "58P01"
 WARNING: Final = "01000"
+SLIP: Final = "01K01"
 CORRUPTED: Final = "XX001"
 INTERNAL: Final = "XX000"
 
@@ -124,6 +125,10 @@ class ResultWarning(Warning, UserWarning):
 
 class MetadataWarning(ResultWarning):
     """A statement has read a field such as ``version`` that no row has. It probably means ``key.version``."""
+
+
+class SlipWarning(Warning, UserWarning):
+    """A statement on documents has run as it is written, but another one was probably meant. The hint has that one."""
 
 
 class TransactionWarning(Warning, RuntimeWarning):

@@ -1,4 +1,4 @@
-"""Tell ``a[1:2][1]`` from ``(a[1:2])[1]``. Both have the same tree, but differ under PostgreSQL's rules."""
+"""Tell slices apart that have the same tree. ``a[1:2][1]`` and ``(a[1:2])[1]`` differ under PostgreSQL's rules."""
 
 from __future__ import annotations
 
@@ -10,6 +10,14 @@ def _subscripted(node: ast.Expression) -> ast.Expression | None:
         case ast.Index(operand=operand) | ast.Call(name="array_slice", arguments=(operand, _, _)):
             return operand
     return None
+
+
+def has_open_start(node: ast.Call) -> bool:
+    """Return whether a slice was written as ``a[:2]``. The parser then adds a 1, with the span of the brackets."""
+    match node:
+        case ast.Call("array_slice", (_, ast.Literal(1) as start, _)) if start.span and node.span:
+            return start.span.end == node.span.end
+    return False
 
 
 def follows_slice(node: ast.Expression) -> bool:

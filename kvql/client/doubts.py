@@ -13,7 +13,7 @@ from types import FrameType
 
 import kvql
 from kvql import ast
-from kvql.errors import MetadataWarning, ResultWarning
+from kvql.errors import SLIP, MetadataWarning, ResultWarning, SlipWarning
 from kvql.names import ABSENT_FIELD, RESERVED, VALUE, exact, metadata_meant
 from kvql.node import Node
 from kvql.result import Notice
@@ -32,9 +32,12 @@ def doubts(notices: Sequence[Notice], statement: str | ast.Statement | None) -> 
 
 
 def warn(notices: Sequence[Notice], statement: str | ast.Statement | None) -> None:
-    """Emit these warnings at the line of the caller."""
+    """Emit these warnings, and those for slips, at the line of the caller."""
     for warning in doubts(notices, statement):
         emit(warning)
+    for notice in notices:
+        if notice.sqlstate == SLIP:  # it is not among the doubts, which strict programs turn into errors
+            emit(SlipWarning(notice.message + (f"\nHINT: {notice.hint}" if notice.hint else "")))
 
 
 def emit(warning: Warning) -> None:

@@ -7,10 +7,10 @@ from typing import Any, Final
 
 from kvql import ast, errors
 from kvql.client.messages import Tally
-from kvql.client.splitting import write_in_parts
 from kvql.client.sync import Client
 from kvql.compiler.bulk import compiled_pairs
 from kvql.errors import Error
+from kvql.files.splitting import write_in_parts
 from kvql.values import Json, from_python
 
 _PAIRS_MAX: Final = 1000

@@ -18,7 +18,7 @@ from kvql.full_names import InPublic
 from kvql.names import USER
 from kvql.node import changed
 from kvql.span import Span
-from kvql.subscripts import follows_slice
+from kvql.subscripts import follows_slice, has_open_start
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, as_json, from_python
 
@@ -320,6 +320,8 @@ def _expand(node: ast.Expression | ast.Order | ast.Window | ast.FrameEnd) -> tup
                 flags |= _flags((follows_slice(node), AS_WRITTEN))
             clauses: list[_Work] = [*node.order_by, *([node.over] if node.over else [])]
             work: list[_Work] = [*node.arguments, *([node.filter] if node.filter else []), *clauses]
+            if has_open_start(node):
+                work[1] = _Constant(1, AS_WRITTEN)
             return work, _Step(pb.OP_CALL, len(node.arguments), 0, flags, len(clauses), (node.name,))
         case ast.Case():
             return _expand_case(node)

@@ -14,12 +14,12 @@ from itertools import islice
 from typing import Any, Final, NamedTuple, cast
 
 from kvql import ast, errors
-from kvql.client.splitting import write_in_parts
 from kvql.compiler.bulk import compiled_pairs
 from kvql.errors import Error
 from kvql.files.host import Host
 from kvql.files.keys import Pairs
 from kvql.files.pages import ROWS_MAX, Origin, Reject
+from kvql.files.splitting import write_in_parts
 from kvql.files.target import GENERATED_DIGITS, Target
 from kvql.node import changed
 from kvql.v1 import kvql_pb2 as pb

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Final
 
 from kvql import ast, errors
-from kvql.errors import Error
+from kvql.errors import SLIP, Error
 from kvql.hints import etcdctl, jq, mongosh, redis, short_forms, sql, sql_trees
 from kvql.hints.writing import Advice, Untranslatable, bounded
 from kvql.parser import parse
@@ -52,7 +52,7 @@ def advised(text: str, namespace: str, notices: Sequence[Notice]) -> list[Notice
     """Return the notices of a statement that has run, but means something else in another system."""
     if option := etcdctl.ignored_option(text):
         hint = _first_hint([etcdctl.translate], text, namespace)
-        return [*notices, Notice(f"{option} had no effect, because -- begins a comment", hint)]
+        return [*notices, Notice(f"{option} had no effect, because -- begins a comment", hint, SLIP)]
     return [
         one._replace(hint=_first_hint([sql.translate], text, namespace) or one.hint)
         if sql.MISREAD.search(one.message)

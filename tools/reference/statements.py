@@ -23,6 +23,7 @@ PAGES: Final = (
     "queries",
     "writes",
     "expressions",
+    "slips",
     "transactions",
     "undo",
     "erasing",

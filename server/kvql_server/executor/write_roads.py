@@ -8,7 +8,7 @@ from itertools import islice
 from typing import Final
 
 from kvql.changes import of_table, summed
-from kvql.errors import Error
+from kvql.errors import SLIP, Error
 from kvql.handled import ENVELOPE, SETTINGS, Handled
 from kvql.result import Result
 from kvql_server.executor import on_demand
@@ -23,6 +23,7 @@ from kvql_server.transaction import Transaction
 Autocommit = Callable[[Call, Statement, Remembered | None], Awaitable[Result]]
 """A function that carries out a statement in a transaction of its own, and commits it."""
 _WRITE: Final = partial(texts.recording, writes.write)
+_SLIPS_MAX: Final = 20
 _AS_RUN: Final = Handled(
     Request=f"{ENVELOPE} {SETTINGS} write", WriteCommand="mode keys values statement_sizes each ttl_ms tell_revisions"
 )
@@ -109,6 +110,8 @@ async def _one_of_run(
         return 0
     total.row_count += result.row_count
     total.completed += 1
+    if len(total.notices) < _SLIPS_MAX:
+        total.notices += [one for one in result.notices if one.sqlstate == SLIP]
     total.changes = summed(total.changes, result.changes)
     total.revision = result.revision
     total.committed = result.committed

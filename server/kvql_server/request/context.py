@@ -409,6 +409,8 @@ class Call(Struct, eq=False):
     """The columns of a query for the PostgreSQL port, if its plan has shown them."""
     written_keys: list[str] | None = None
     """If this is set, INSERT and UPDATE add the keys of their rows, for the CHECK OPTION of a view."""
+    sent: pb.Request | None = None
+    """The client's request, if the server has made ``statement`` of it. Only this one may be shown to the user."""
 
     @property
     def is_served(self) -> bool:
@@ -446,7 +448,9 @@ class Call(Struct, eq=False):
     def other(self, request: pb.Request, lane: Lane, principal: Principal, work: Work) -> Call:
         """Return a call for another request to the same store."""
         rest = self.engine, self.clock, self.access, self.settings, self.watches, self.sessions, self._admission
-        return Call(request, lane, principal, work, *rest, request, written=self.written)
+        return Call(
+            request, lane, principal, work, *rest, request, written=self.written, sent=self.sent or self.statement
+        )
 
     def temporary_file(self) -> TemporaryFile:
         """Return a new temporary file, which is charged to the user. Close it after use."""

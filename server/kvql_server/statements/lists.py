@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
+from functools import partial
 from hashlib import blake2b
 from typing import Any, Final
 
@@ -14,6 +15,7 @@ from kvql_server.engines.base import DamagedLayer, Page
 from kvql_server.request.context import Call, Pages
 from kvql_server.sql import expressions
 from kvql_server.sql.expressions.access_path import FULL, Path
+from kvql_server.sql.expressions.traps import resembles_glob
 from kvql_server.sql.reading.pairs import read
 from kvql_server.statements import keys
 from kvql_server.statements.admin import dropped
@@ -49,6 +51,12 @@ async def show(transaction: Transaction, call: Call) -> Result:
     namespace = call.namespace(command.namespace)
     record = await call.access.with_pairs(transaction, call.principal, namespace)
     path, matches = keys_of(command)
+    notices = []
+    if resembles_glob(command.pattern) and call.dialect.reports_slips:
+        from kvql_server.sql.expressions.slips import literal, reporting
+
+        missed = await literal.of_pattern(command.pattern, ("key",), partial(transaction.look, namespace), call.work)
+        notices = reporting.of_request(missed, call.statement)
 
     async def pairs() -> AsyncIterator[Page]:
         async for page in read(transaction, namespace, path):
@@ -60,7 +68,7 @@ async def show(transaction: Transaction, call: Call) -> Result:
         transaction.will_read(())
         if path == FULL and matches is None:
             return Result(COUNT, [(await transaction.count(namespace, call.work.turn),)], 1)
-        return Result(COUNT, [(sum([len(page) async for page in pairs()]),)], 1)
+        return Result(COUNT, [(sum([len(page) async for page in pairs()]),)], 1, notices)
     columns, shared = (KEY if command.what == pb.ListCommand.KEYS else keys.columns_of(call), transaction.share())
 
     async def pages() -> AsyncIterator[Rows]:
@@ -72,7 +80,7 @@ async def show(transaction: Transaction, call: Call) -> Result:
 
     rows = Pages(pages(), shared.release)
     rows.check = call.access.check_while_reading(transaction, call.principal, [(namespace, record)])
-    result = Result(columns, rows, -1)
+    result = Result(columns, rows, -1, notices)
     transaction.will_read([column.name for column in columns], result.notices)
     return result
 

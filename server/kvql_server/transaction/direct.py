@@ -143,6 +143,10 @@ class Reader:
         yield from pairs
         yield from Reader.range(self, storage, start, end, order, count)
 
+    def has_written(self, storage: str) -> bool:
+        """Return whether earlier statements of the transaction have changed a namespace."""
+        return False
+
     def find(self, storage: str, search: Search) -> Found:
         return self.look(storage, search)
 
@@ -237,6 +241,9 @@ class TransactionReader(Reader):
 
     def find(self, storage: str, search: Search) -> Found:
         return self._transaction.indexes.found(self._transaction.name(storage), search, self.look(storage, search))
+
+    def has_written(self, storage: str) -> bool:
+        return storage in self._transaction.writes.writes
 
     def look(self, storage: str, search: Search) -> Found:
         found = self._transaction.indexes.with_own(storage, search, super().look(storage, search))

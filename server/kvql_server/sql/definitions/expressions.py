@@ -13,11 +13,11 @@ from kvql.names import CLOCKS, RESERVED, USER, VALUE, exact, in_quotes, is_metad
 from kvql.node import changed
 from kvql.printer.words import Quoted, Verbatim
 from kvql.values.sql_types import SqlType, find, named
-from kvql_server.sql.definitions.decoding import chained
 from kvql_server.sql.definitions.sources import Merged, Reference, Source, Sources
 from kvql_server.sql.definitions.spelling import USUAL, Spelling
 from kvql_server.sql.definitions.translation import Translation, type_named
 from kvql_server.sql.definitions.typed import JSONB, UNKNOWN, with_operands
+from kvql_server.sql.expressions.syntax import chained
 from kvql_server.sql.functions.texts import quote_ident
 
 Columns = list[tuple[str, SqlType]]

@@ -27,7 +27,6 @@ from kvql.values import literal
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog import view_names
 from kvql_server.catalog.records import CHECK, NO_ACTION, ON_NULL, Constraint, Field, Index, Namespace, View, formula_in
-from kvql_server.sql.definitions.decoding import tree_of
 from kvql_server.sql.definitions.expressions import Expressions, Place
 from kvql_server.sql.definitions.operator_classes import default_class
 from kvql_server.sql.definitions.queries import Queries, Table
@@ -38,6 +37,7 @@ from kvql_server.sql.definitions.to_postgres import ToPostgres
 from kvql_server.sql.definitions.translation import Translation
 from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.library.environment import Rules
+from kvql_server.sql.expressions.syntax import tree_of
 from kvql_server.sql.functions.texts import quote_ident
 
 

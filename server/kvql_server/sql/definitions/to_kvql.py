@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from kvql import ast
-from kvql_server.sql.definitions.decoding import chained
 from kvql_server.sql.definitions.translation import Changing, type_named
 from kvql_server.sql.definitions.typed import BOOLEAN, INTEGER, JSONB, UNKNOWN
+from kvql_server.sql.expressions.syntax import chained
 
 
 class ToKvql(Changing):

@@ -17,7 +17,6 @@ from kvql import ast
 from kvql.dialects import Dialect
 from kvql.values import Json, Type, as_json, display
 from kvql.values.sql_types import SqlType, named
-from kvql_server.sql.definitions.decoding import array_of, chained
 from kvql_server.sql.definitions.translation import Changing, operands_of, reads_many_rows, type_named
 from kvql_server.sql.definitions.typed import (
     BIGINT,
@@ -31,6 +30,7 @@ from kvql_server.sql.definitions.typed import (
     is_quoted,
     with_operands,
 )
+from kvql_server.sql.expressions.syntax import array_of, chained
 
 _ARITHMETIC: Final = ("+", "-", "*", "/", "%", "^")
 _EQUALITIES: Final = ("=", "<>", "IS DISTINCT FROM", "IS NOT DISTINCT FROM")

@@ -144,6 +144,10 @@ class Builder(CodeWriter):
         ``value::text LIKE``. A hint suggests this form."""
         self.pattern: Known[Any] | None = None
         """The pattern of this search, if it is a constant text."""
+        self.starred: list[tuple[Reference, str, bool]] = []
+        """For each LIKE whose ``*`` may be meant as a wildcard: its operand, its pattern, and whether it is ILIKE."""
+        self.slips: dict[Any, int] = {}
+        """The slips that were counted before the first row. ``skipped`` has the others."""
         self.compared: set[str] = set()
         """The names of the fields that are compared or searched. If one has the wrong type, its row is skipped."""
         self.unquoted: dict[Type, str] = {}
@@ -196,6 +200,10 @@ class Builder(CodeWriter):
         self._steps_left = steps_max
 
     # ── names and constants ───────────────────────────────────────────────────────────────────────────────────
+
+    @property
+    def reports_slips(self) -> bool:
+        return self.shows_notices and self.rules.dialect.reports_slips
 
     @property
     def is_costly(self) -> bool:
@@ -422,6 +430,8 @@ class Builder(CodeWriter):
             from kvql_server.sql.expressions.file_times import for_operator
 
             children = for_operator(self, node, children)
+        if (node.name if op == pb.OP_CALL else op) in traps.SLIPPERY and self.reports_slips:
+            children = traps.watched(self, node, children)
         if op != pb.OP_CALL:
             if any(child.is_star for child in children):
                 raise malformed("* is not a value")

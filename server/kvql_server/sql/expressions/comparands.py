@@ -348,6 +348,13 @@ def row_of(builder: Builder, operand: Item) -> str:
     return "e" if builder.scope.namespace is not None else "None"
 
 
+def path_to(operand: Item) -> tuple[str | int, ...]:
+    """Return the path of a field, or the name of a column. It is empty for all other operands."""
+    if operand.location is not None:
+        return operand.location[1]
+    return operand.declared or ((operand.column,) if operand.column else ())
+
+
 def name_of(operand: Item) -> str:
     """Return the name of a column or field, as notices show it. It is empty for all other operands."""
     steps = operand.location[1] if operand.location is not None else operand.declared or ()

@@ -79,6 +79,8 @@ class Constants:
         """Values that were computed from parameters or the time, each after those that it needs."""
         self.bounds: dict[tuple[int, str], Known[Any]] = {}
         """For a kept plan: the parameters that are a ``limit`` or an ``offset``, after the ``id`` of their query."""
+        self.bounded: list[Any] = []
+        """These queries. A part of a message keeps its ``id`` only while somebody refers to it."""
         self.is_reusable = True
         self.reads_session = False
         """Whether a function has got the request. Its results can change even if its arguments do not."""

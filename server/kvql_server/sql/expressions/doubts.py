@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql.dialects import Dialect
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
-from kvql_server.sql.expressions.comparands import can_be_equal, name_of
+from kvql_server.sql.expressions.comparands import can_be_equal, name_of, path_to
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.items import PIECE, Item
 from kvql_server.sql.expressions.library.readings import NUMBERS, Quoted
@@ -79,7 +79,8 @@ def _site_of(builder: Builder, subject: Item, *, is_negated: bool, is_quiet: boo
         builder.defers = True
     name = name_of(subject) or "the value"
     is_text = not may_be_time(subject)
-    return Site(name, builder.step, is_negated != builder.is_negated, refuses, defers, is_quiet, is_text)
+    path = path_to(subject) if builder.reports_slips else None
+    return Site(name, builder.step, is_negated != builder.is_negated, refuses, defers, is_quiet, is_text, path)
 
 
 def equality(builder: Builder, operands: Sequence[Item], *, is_negated: bool = False) -> str:
@@ -121,7 +122,9 @@ def compares_computed_texts(operands: Sequence[Item], dialect: Dialect) -> bool:
 def of_computed(builder: Builder, op: int, operands: Sequence[Item], *, is_negated: bool = False) -> Computed:
     """Return the check for a comparison that ``compares_computed_texts``."""
     names = [name_of(item) or "the value" for item in operands]
-    return Computed(_site_of(builder, operands[0], is_negated=is_negated), names, _TESTS.get(op, ()))
+    return Computed(
+        _site_of(builder, operands[0], is_negated=is_negated), names, _TESTS.get(op, ()), [*map(path_to, operands)]
+    )
 
 
 def computed(

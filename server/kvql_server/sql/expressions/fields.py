@@ -218,6 +218,10 @@ def _shown_step(step: str | int) -> str:
     return f".{step}" if step.isidentifier() else f".{quoted(step)}"
 
 
+def resembles_path(name: Any) -> bool:
+    return isinstance(name, str) and ("." in name or "[" in name)
+
+
 def reach(at: Any, step: str | int) -> Any:
     """Return a field of a decoded JSON object by its name, or an item of an array by its index, which may be negative.
     Return MISSING if it does not exist."""

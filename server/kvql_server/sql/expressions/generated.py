@@ -13,7 +13,7 @@ from kvql.values.texts import shorten
 from kvql_server.engines.base import Page
 from kvql_server.request.memory import WIDE_CELLS, row_bytes_max
 from kvql_server.sql.expressions.builder import Builder
-from kvql_server.sql.expressions.fields import IN_TEXT, FieldPath, shown
+from kvql_server.sql.expressions.fields import IN_TEXT, FieldPath, resembles_path, shown
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.metering import Meter, may_be_long
 from kvql_server.sql.expressions.scope import Scope, nearest_column
@@ -79,14 +79,15 @@ def notices(builder: Builder) -> list[Notice]:
         out += sorted({notice for notice in builder.skipped.doubts.values() if notice and notice not in out})[
             :_ABSENT_TOLD_MAX
         ]
-    if not builder.skipped.types and not builder.paths:
+    if not (builder.skipped.types or builder.paths or builder.slips):
         return out
     name = next(iter(builder.compared)) if len(builder.compared) == 1 else "value"
-    for kind, count in sorted(builder.skipped.types.items()):
+    types = {kind: count for kind, count in builder.skipped.types.items() if isinstance(kind, Type)}
+    for kind, count in sorted(types.items()):
         rows = "1 row" if count == 1 else f"{count:,} rows"
         hint = _NO_TIME if builder.reads_times and kind is Type.TEXT else builder.unquoted.get(kind)
         out.append(WarningNotice(f"{rows} skipped: {name} is {kind.name}", hint))
-    if builder.searched and builder.skipped.types.keys() - {Type.TEXT}:
+    if builder.searched and types.keys() - {Type.TEXT}:
         pattern = "…" if builder.pattern is None else shorten(builder.pattern.peek())
         out[-1] = out[-1]._replace(hint=f"to search every type as text, write {builder.searched} {pattern}")
     declared = {(field.name,) for field in builder.scope.fields}
@@ -95,6 +96,11 @@ def notices(builder: Builder) -> list[Notice]:
     out += [absent(path, builder.scope) for path in missing[:_ABSENT_TOLD_MAX]]
     if len(missing) > _ABSENT_TOLD_MAX:
         out.append(Notice(f"{len(missing) - _ABSENT_TOLD_MAX:,} more fields exist in no row"))
+    has_slips = builder.slips or len(types) < len(builder.skipped.types)
+    if has_slips or any(resembles_path(step) for path in missing for step in path.steps):
+        from kvql_server.sql.expressions.slips import reporting
+
+        out += reporting.of_builder(builder, missing)
     return out
 
 

@@ -1,4 +1,5 @@
-"""Add notices to expressions that look like PostgreSQL's, but have another result by design."""
+"""Add notices to expressions that look like PostgreSQL's, but have another result by design, and choose
+those in which the package ``slips`` looks for slips."""
 
 from __future__ import annotations
 
@@ -8,16 +9,19 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql.result import WarningNotice
-from kvql.values import Type
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Json, Type
 from kvql_server.sql.expressions.comparands import note
-from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.fields import resembles_path
+from kvql_server.sql.expressions.items import INSENSITIVE, Item
 from kvql_server.sql.expressions.library.arrays import is_array
-from kvql_server.sql.expressions.library.operand_types import Origin
+from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, Origin
 from kvql_server.sql.expressions.library.pattern_rules import POSTGRES
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
     from kvql_server.sql.expressions.library.operators import Skipped
+    from kvql_server.sql.expressions.trees import Node
 
 _ESCAPE: Final = re.compile(r"\\(.)|\[:\^?(alpha|alnum|lower|upper|word|graph|print|space|blank|punct):\]", re.DOTALL)
 _LETTERS: Final = re.compile(r"[^\W\0-\x7f]")
@@ -121,3 +125,67 @@ def subscript(builder: Builder, array: Item, position: Item) -> None:
     if array.type.is_sql_array and is_counted:
         hint = "write [0] for the first item; to_jsonb(…) -> 1 is the second one, also in PostgreSQL"
         note(builder, "subscripts count from 0, so [1] is the second item", hint)
+
+
+# ── slips ─────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+_WITH_POSITION: Final = frozenset({pb.OP_INDEX, pb.OP_SUBTRACT, "->>", "slice"})
+_WITH_NAME: Final = frozenset({pb.OP_SUBTRACT, "?", "#-", "#>", "#>>"})
+_EQUALITIES: Final = frozenset({pb.OP_EQ, pb.OP_NE, pb.OP_IN})
+_OF_ALL_ITEMS: Final = frozenset({pb.OP_EACH, pb.OP_EACH_FIELD, pb.OP_EACH_INDEX, pb.OP_EACH_ITEMS})
+SLIPPERY: Final = _WITH_POSITION | _WITH_NAME | _EQUALITIES | {pb.OP_LIKE, "array_slice"}
+"""The operators and functions for ``watched``."""
+
+
+def _has_path(names: Any) -> bool:
+    return "." in names.text if type(names) is Json else resembles_path(names)
+
+
+def resembles_glob(pattern: Any) -> bool:
+    """Return whether a pattern has ``*``, and no sign that its author knows the wildcards of LIKE."""
+    return isinstance(pattern, str) and "*" in pattern and "%" not in pattern and "\\" not in pattern
+
+
+def watched(builder: Builder, node: Node, operands: list[Item]) -> list[Item]:
+    """Return the operands of an operator, with a check if it may be a slip."""
+    if (
+        len(operands) < 2
+        or len(node.children) != len(operands)
+        or any(one.is_star or one.label for one in operands[:3])
+    ):
+        return operands
+    kind = node.name if node.op == pb.OP_CALL else node.op
+    for at in (0, 1) if kind in _EQUALITIES else ():
+        if node.children[at].op in _OF_ALL_ITEMS and operands[1 - at].type.only is not Type.JSON:
+            # ``items[*].sku = 'a'`` is the same slip as for a field, so the text must not be read as JSON
+            operands = [*operands[:at], replace(operands[at], type=FIELD_TYPE), *operands[at + 1 :]]
+            builder.needs_rows = True
+    first, second = operands[:2]
+    text = second.known if second.kind in (str, Json) and len(operands) == 2 else None
+    if kind == pb.OP_LIKE:
+        reference = node.children[0].reference
+        if text is not None and reference is not None and builder.constants.derive(resembles_glob, text).value:
+            builder.starred.append((reference, text.value, bool(node.step.flags & INSENSITIVE)))
+        return operands
+    if builder.has_volatile_call:  # a check computes some operands twice
+        return operands
+    if kind == pb.OP_IN:
+        # the checks of ``doubts`` cover the other comparisons
+        is_covered = first.is_given or Type.JSON in first.types or (Type.TEXT in first.types and not first.is_constant)
+        if len(operands) == 2 and not is_covered and not second.is_constant and Type.JSON in second.types:
+            from kvql_server.sql.expressions.slips import compared
+
+            return compared.watch_list(builder, first, second)
+        return operands
+    if first.is_constant or Type.JSON not in first.types:
+        return operands
+    is_slice = kind == "array_slice" and len(operands) == 3
+    if is_slice or (kind in _WITH_POSITION and node.children[1].counts_from_one):
+        from kvql_server.sql.expressions.slips import positions
+
+        return (positions.watch_slice if is_slice else positions.watch_position)(builder, node, operands)
+    if kind in _WITH_NAME and text is not None and builder.constants.derive(_has_path, text).value:
+        from kvql_server.sql.expressions.slips import literal
+
+        return literal.watch_name(builder, operands)
+    return operands

@@ -18,7 +18,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql.values.sql_types import SqlType
 from kvql_server.sql.expressions.constants import Known
-from kvql_server.sql.expressions.items import EVERY, HAS_ELSE, HAS_OPERAND, NEGATED, QUOTED, Item
+from kvql_server.sql.expressions.items import AS_WRITTEN, EVERY, HAS_ELSE, HAS_OPERAND, NEGATED, QUOTED, Item
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, OperandType
 from kvql_server.sql.expressions.scope import ARRAY, Columns, Found, source_of
 from kvql_server.sql.expressions.subquery_results import single
@@ -55,6 +55,8 @@ class Slot:
     """If each value is the rows of a subquery: its columns."""
     origin: Reference | None = None
     """For a value that a subquery gets from the query around it: its meaning there."""
+    counts_from_one: bool = False
+    """Whether the values are positions in an array, counted from 1."""
 
     @property
     def code(self) -> str:
@@ -122,6 +124,18 @@ class Node:
     @property
     def op(self) -> int:
         return self.step.op
+
+    @property
+    def is_open_start(self) -> bool:
+        """Whether the node is the 1 that stands for the missing start of a slice."""
+        return self.op == pb.OP_CONSTANT and bool(self.step.flags & AS_WRITTEN) and self.value_type is int
+
+    @property
+    def counts_from_one(self) -> bool:
+        """Whether the value is a position in an array, counted from 1."""
+        if self.reference is not None:
+            return self.reference.slot.counts_from_one
+        return self.name == "array_position" and self.op == pb.OP_CALL
 
     @property
     def may_be_user(self) -> bool:
@@ -223,7 +237,7 @@ class Nodes:
             own = step.argument
         elif own is None:
             own = node.at if node.kind & VOLATILE else node.name if step.op in FIELDS else node.name.lower()
-        flags = step.flags, node.view_rules
+        flags = 0 if step.flags and node.is_open_start else step.flags, node.view_rules
         node.identity = self._identity((step.op, flags, step.arity, own, *[one.identity for one in children]))
         return _summed(node)
 

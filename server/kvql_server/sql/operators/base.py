@@ -16,7 +16,6 @@ from kvql import errors
 from kvql.dialects import Dialect
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Type
 from kvql_server.request.context import Call
 from kvql_server.request.memory import Memory, Overflow
 from kvql_server.sql.expressions import Builder, Scope
@@ -368,7 +367,7 @@ class Operator(ABC):
         for one in self.shown_inputs():
             one.forget()
 
-    async def again(self, source: Operator, skipped: Mapping[Type, int]) -> Batches:
+    async def again(self, source: Operator, skipped: Mapping[Any, int]) -> Batches:
         """Read an input from its start once more. ``skipped`` has the counts for notices from before the first time."""
         counts = self.context.builder.skipped
         seen, counts.types = counts.types, defaultdict(int, skipped)

@@ -308,6 +308,8 @@ class From:
             return [Producer(lambda value: (value,), [slot], [context.like(slot)], call)]
 
         unit, slots = self._expanding(producers, [call], has_ordinality=is_numbered)
+        slots[0].counts_from_one = _numbers_items(call)
+        slots[-1].counts_from_one |= source.option
         # in PostgreSQL, the alias renames only a column that has no name of its own, unlike ``value``
         keeps_name = own != [call.name] and context.dialect.names_columns_internally and not self._reads_documents()
         is_renamed = len(own) == 1 and bool(source.alias) and not keeps_name
@@ -450,6 +452,15 @@ def _columns_meant(side: Side, name: str, node: Node) -> set[tuple[str, int]]:
 
 def _side(member: Member, unit: Unit) -> Side:
     return Side(Group([unit], []), [member], (), member.star())
+
+
+def _numbers_items(call: Node) -> bool:
+    """Return whether a function gives the positions of an array's items, counted from 1."""
+    if call.name == "generate_series" and len(call.children) == 2:
+        first, last = call.children
+        is_length = last.name.endswith("array_length") or last.name == "cardinality"
+        return is_length and first.op == pb.OP_CONSTANT and first.value == 1
+    return call.name == "generate_subscripts"
 
 
 def _slots_of(nodes: Sequence[Node]) -> frozenset[Slot]:

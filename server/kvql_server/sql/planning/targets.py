@@ -40,6 +40,7 @@ class Target:
         "declared",
         "field",
         "from_one",
+        "holds_json",
         "in_item",
         "is_edit",
         "is_in_json",
@@ -87,6 +88,8 @@ class Target:
             self.declared = Field(array.name, array.type.removesuffix("[]"), array.arguments)
         self.is_in_json = bool(inside) and found.declared is not None and found.type.is_json
         """Whether the subscripts lead into a column of the type ``json`` or ``jsonb``."""
+        self.holds_json = self.column in ("", "value") and (self.field is None or found.type.is_json)
+        """Whether the target is a document or a part of one, and neither metadata nor a column of another type."""
         self.is_meant = is_meant(parts, found.path)
         """Whether the name clearly means a field, because it begins with ``value``."""
         self.step = 0

@@ -139,4 +139,5 @@ def _meaning(node: Node, scope: Scope) -> Hashable:
     if node.op == pb.OP_COLUMN:
         found = scope.find(node.parts) if node.reference is None else node.reference.found
         return found.column, found.path
-    return node.op, node.step.flags, len(node.children), node.name, repr(node.peek())  # see ``_pin``
+    flags = 0 if node.is_open_start else node.step.flags
+    return node.op, flags, len(node.children), node.name, repr(node.peek())  # see ``_pin``

@@ -40,6 +40,10 @@ _SURELY_FEW: Final = 32
 """If an index finds no more pairs, it takes longer to ask the other indexes than to read these."""
 _RANGES: Final = frozenset({pb.OP_LT, pb.OP_LE, pb.OP_GT, pb.OP_GE, pb.OP_BETWEEN})
 
+_CONTAINERS: Final = index_terms.JSON, chr(ord(index_terms.JSON) + 1)
+_CONTAINERS_MAX: Final = 256
+"""Beside scalars, only so many arrays and objects are read for the sake of a notice."""
+
 _Range = tuple[str, str | None]
 
 
@@ -68,6 +72,17 @@ class Lookup(NamedTuple):
     """For a search in order: the number of first fields after which ORDER BY has another order than the index, or 0."""
     choice: tuple[int, int] | None = None
     """For a search for members: its positions in ``Condition.members``, and among the searches of that part."""
+    loose: tuple[int, ...] = ()
+    """The positions of those ``equal`` fields that can be arrays or objects, although their constants are scalars."""
+
+    def containers(self) -> Search:
+        """Return the search for these arrays and objects. They do not satisfy the condition, but may show a slip."""
+        if self.loose == (0,):
+            return Search(self.declared, (_CONTAINERS,), _CONTAINERS_MAX)
+        starts = [start.split(PART) for start, _ in self.search.ranges[:_SURELY_FEW]]
+        before = sorted({PART.join([*parts[:at], ""]) for parts in starts for at in self.loose})
+        ranges = [(one + _CONTAINERS[0], one + _CONTAINERS[1]) for one in before]
+        return Search(self.declared, tuple(ranges), _CONTAINERS_MAX)
 
     def described(self, namespace: str) -> str:
         """Return the text that EXPLAIN shows, such as ``index orders (email)``."""
@@ -123,8 +138,17 @@ def _for_fields(record: Namespace, where: Condition) -> Iterator[Lookup]:
             yield from of_members
         doubted = _equal(index, found, with_doubted=True)[: len(equal)]
         if lookup := _lookup(index, doubted if prod(map(len, doubted)) <= 4 * TERMS_MAX else equal, rest):
-            yield lookup
+            yield _with_loose(lookup, where, found)
     yield from of_members
+
+
+def _with_loose(lookup: Lookup, where: Condition, found: Sequence[Restriction]) -> Lookup:
+    if not where.rules.dialect.reports_slips:
+        return lookup
+    equal = [one for one in found if one.operator == pb.OP_EQ and None not in one.constants]
+    paths = {one.path for one in equal if one.path and one.written.field.type.stored >= {Type.JSON, Type.TEXT}}
+    fields = lookup.declared.paths[: lookup.equal]
+    return lookup._replace(loose=tuple([at for at, path in enumerate(fields) if path in paths]))
 
 
 def _of_members(record: Namespace, where: Condition, found: Sequence[Restriction]) -> Iterator[Lookup]:
@@ -233,8 +257,8 @@ def repeated(record: Namespace, where: Condition, lookup: Lookup, ordering: Orde
         if made is None:
             raise Unusual
         if order == "all":
-            return made
-        return Lookup(index, Search(*made.search[:3], order), made.others, count, lookup.tied)
+            return Lookup(index, made.search, made.others, count, 0, None, lookup.loose)
+        return Lookup(index, Search(*made.search[:3], order), made.others, count, lookup.tied, None, lookup.loose)
 
     return _for_plain(lookup, used, record, again)
 
@@ -274,7 +298,7 @@ def _for_plain(
             before += index_terms.part(constants[at]) + PART
         if not ends:
             span = entries_of(before[:-1]) if count == len(index.paths) else (before, before[:-1] + until)
-            return Lookup(index, Search(index, (span,), FOUND_MAX, order), None, count, lookup.tied)
+            return Lookup(index, Search(index, (span,), FOUND_MAX, order), None, count, lookup.tied, None, lookup.loose)
         start, end = kinds = _PLAIN_KINDS[kind := type(constants[ends[0][1]])]
         for operator, low, high in ends:
             if not type(constants[low]) is type(constants[high]) is kind:
@@ -283,7 +307,7 @@ def _for_plain(
             start, end = max(start, span[0]), min(end, span[1])
         others = _others(index, (before,), *kinds) if has_others else None
         search = Search(index, ((before + start, before + end),), FOUND_MAX, order)
-        return Lookup(index, search, others, count, lookup.tied)
+        return Lookup(index, search, others, count, lookup.tied, None, lookup.loose)
 
     return plain
 
@@ -315,6 +339,7 @@ def for_order(record: Namespace, where: Condition, chosen: Lookup | None, orderi
         if len(equal) == first and all(len(parts) == 1 for parts in equal):
             rest = [r for r in found if r.path == own[0] and r.operator != pb.OP_EQ and not r.allows_others]
             if (lookup := _lookup(index, equal, rest)) is not None:
+                lookup = _with_loose(lookup, where, found)
                 search = lookup.search._replace(order="last" if ordering.descending else "first")
                 fitting.append(lookup._replace(search=search, tied=0 if is_exact else first + shared))
     return max(fitting, key=lambda one: one.tied or inf, default=None)

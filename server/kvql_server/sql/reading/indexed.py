@@ -10,7 +10,7 @@ from kvql_server.engines.base import Order, Page
 from kvql_server.engines.index_entries import AFTER_NULL, PART, Found, Search, term_of
 from kvql_server.engines.indexes import BUILD_PAIRS
 from kvql_server.sql.expressions.access_path import Path
-from kvql_server.sql.expressions.index_terms import UNTIL
+from kvql_server.sql.expressions.index_terms import BOOLEAN, JSON, UNTIL
 from kvql_server.sql.reading import pairs
 from kvql_server.sql.reading.index_choice import FOUND_MAX, Lookup, is_ordered
 from kvql_server.transaction import Transaction
@@ -120,11 +120,26 @@ async def _without_field(transaction: Transaction, namespace: str, lookup: Looku
 
 async def _others(transaction: Transaction, namespace: str, lookup: Lookup) -> list[str] | None:
     """Return the keys of the pairs that only cause notices, or None if there are too many."""
-    if lookup.others is None:
-        return []
+    keys = await _containers(transaction, namespace, lookup) if lookup.loose and transaction.abilities.is_near else []
+    if lookup.others is None or keys is None:
+        return keys
     with transaction.looking():  # if one of these pairs changes, the result of the statement stays the same
         found = await transaction.indexes.find(namespace, lookup.others)
-    return None if found is None else [*found.keys, *found.changed]
+    return None if found is None else [*keys, *found.keys, *found.changed]
+
+
+def any_scalar(lookup: Lookup) -> Search:
+    return Search(lookup.declared, ((BOOLEAN, JSON),), 1, "first")
+
+
+async def _containers(transaction: Transaction, namespace: str, lookup: Lookup) -> list[str] | None:
+    """Do as ``_others`` for ``Lookup.containers``. Many of them are worth a scan only if the field has no scalars."""
+    with transaction.looking():
+        found = await transaction.indexes.find(namespace, lookup.containers())
+        if found is not None:
+            return found.keys
+        scalars = await transaction.indexes.find(namespace, any_scalar(lookup))
+    return None if scalars is None or not scalars.keys else []
 
 
 async def pages(transaction: Transaction, namespace: str, path: Path, keys: Sequence[str]) -> AsyncIterator[Page]:

@@ -231,6 +231,9 @@ def _equal(written: Written, place: _Place, constants: Sequence[Any]) -> list[Ra
     """Return the search for a field that must equal one of some values. Then it also contains this value."""
     found = [one for one in restricted(written, constants) if one.operator == pb.OP_EQ]
     each = [_containing(place, value) for one in found for value in (*one.constants, *one.doubted)]
+    if written.rules.dialect.reports_slips:  # a notice reports the arrays that contain the value
+        scalars = [value for one in found for value in one.constants if type(value) in (str, int)]
+        each += filter(None, [_containing(place, [value]) for value in scalars])
     return [_complete(place, [span for own in each for span in own[0]])] if each and all(each) else []
 
 

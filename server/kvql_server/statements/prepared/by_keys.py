@@ -141,6 +141,8 @@ class ByKeys:
                 code.add(f"v = {code.hole(command, 'values', at)}")
                 if mode != PUT and len(values) == 1:  # a notice reports a calculation in quotes
                     code.unless(f"type(v) is str and {code.bind(sum_in)}(v)")
+            if mode == UPDATE:  # a notice reports a document that becomes a scalar
+                code.unless("type(e.value) is Json and type(v) is not Json")
             code.add(f"writes.append(Put({self._storage}, k, {admit}(k, v, now, {mode != UPDATE}), {ends}))")
         self._once_each(len(values))
         self._count(**{COUNTED_AS[mode]: str(len(values))})

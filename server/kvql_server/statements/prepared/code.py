@@ -13,6 +13,7 @@ from itertools import count
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import holes
+from kvql.errors import SLIP
 from kvql.handled import SETTINGS, Handled
 from kvql.names import metadata_meant
 from kvql.result import Notice, Result, ResultColumn
@@ -98,6 +99,7 @@ def _absent(builder: Builder) -> list[Notice]:
 
     found = notices(builder)
     need(not any(metadata_meant(one.message, one.hint) for one in found))  # the executor searches other pairs
+    need(all(one.sqlstate != SLIP for one in found))  # its hint needs the values of this execution
     return found
 
 

@@ -137,6 +137,7 @@ class KeptPlan:
         for ties in attempts:
             own = call.other(pb.Request(), call.lane, call.principal, call.work)
             own.request.CopyFrom(request)
+            own.sent = None  # the plan serves later requests too
             command = own.request.select
             with ExitStack() as closing:
                 try:
@@ -146,6 +147,7 @@ class KeptPlan:
                     known = {n: Known(f"p{n}", values[at], is_fixed=False) for at, n in numbers.items()}
                     own.constants = Constants(transaction.time, [*known.values()], is_for_function=False)
                     own.constants.bounds = {place: known[numbers[hole]] for place, hole in bounds.items()}
+                    own.constants.bounded = [one.message for one in places if (id(one.message), one.name) in bounds]
                     planner, plan = await planned.unprepared(
                         transaction, own, command, range(steps_of(command)), closing, planned.of_select
                     )

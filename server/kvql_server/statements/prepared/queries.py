@@ -222,12 +222,15 @@ class Loops:
             chosen, read = self._result(scan.chosen, ()), code.bind(partial(_chosen, scan.chosen_by))
             pairs = f"{read}(io, {storage}, {path}, {chosen}, {scan.chosen.use}, {scan.order!r})"
         elif scan.lookup is not None and scan in self._sorted:
-            rest = f"{self._lookup(scan)}, {scan.lookup.tied}, {self._sorted[scan]}, {wanted}"
+            rest = (
+                f"{self._lookup(scan)}, {scan.lookup.tied}, {self._sorted[scan]}, {wanted}, {code.bind(_Containers())}"
+            )
             pairs = f"{code.bind(_in_order)}(io, {storage}, {path}, {rest})"
         elif scan.lookup is not None:
             is_declared = scan.lookup.declared.paths[0] in [(one.name,) for one in scan.table.record.fields]
             lookup = self._joined.get(scan) or self._lookup(scan)
-            pairs = f"{code.bind(_found)}(io, {storage}, {path}, {lookup}, {scan.order!r}, {is_declared})"
+            rest = f"{scan.order!r}, {is_declared}, {code.bind(_Containers())}"
+            pairs = f"{code.bind(_found)}(io, {storage}, {path}, {lookup}, {rest})"
         elif scan.branches:
             found = _tuple([self._pairs(one, storage) for one in scan.branches])
             pairs = f"{code.bind(_united)}({found}, {path}, {scan.order!r})"
@@ -500,12 +503,44 @@ def _check_others(io: Reader, storage: str, lookup: Lookup) -> None:
     need(not others or not (others.keys or others.changed))
 
 
-def _found(io: Reader, storage: str, path: Path, lookup: Lookup, order: str, is_declared: bool = False) -> Pairs:
+class _Containers:
+    """Finds the keys for ``Lookup.containers``. Mostly there are none, which holds until the next write."""
+
+    def __init__(self) -> None:
+        self._none_at: object = None
+
+    def keys(self, io: Reader, storage: str, lookup: Lookup) -> Sequence[str]:
+        if io.has_written(storage):
+            return io.look(storage, lookup.containers()).keys
+        state = io.direct.revision, lookup.declared if lookup.loose == (0,) else lookup.containers()
+        if state == self._none_at:
+            return ()
+        found = io.direct.find(storage, lookup.containers())
+        if found is None:
+            need(io.look(storage, indexed.any_scalar(lookup)).keys)
+        elif found.keys:
+            return io.look(storage, lookup.containers()).keys
+        self._none_at = state
+        return ()
+
+
+def _found(
+    io: Reader,
+    storage: str,
+    path: Path,
+    lookup: Lookup,
+    order: str,
+    is_declared: bool = False,
+    containers: _Containers | None = None,
+) -> Pairs:
     """Return the pairs that ``indexed.read`` yields."""
     if path.keys is not None:
         raise Unusual
     found = io.find(storage, lookup.search)
-    keys = sorted({*found.keys, *found.changed} if found.changed else found.keys, reverse=order == "reverse")
+    more = found.changed
+    if lookup.loose and containers is not None and (suspects := containers.keys(io, storage, lookup)):
+        more = [*more, *suspects]
+    keys = sorted({*found.keys, *more} if more else found.keys, reverse=order == "reverse")
     if lookup.others:
         _check_others(io, storage, lookup)
     if not (keys or is_declared):  # if no pair has the field, a notice suggests another name
@@ -515,11 +550,21 @@ def _found(io: Reader, storage: str, path: Path, lookup: Lookup, order: str, is_
     return io.by_keys(storage, keys, io.look_up)
 
 
-def _in_order(io: Reader, storage: str, path: Path, lookup: Lookup, tied: int, rows: list[Any], wanted: int) -> Pairs:
+def _in_order(
+    io: Reader,
+    storage: str,
+    path: Path,
+    lookup: Lookup,
+    tied: int,
+    rows: list[Any],
+    wanted: int,
+    containers: _Containers,
+) -> Pairs:
     """Yield the pairs that ``indexed.read`` does, until the sort has ``wanted`` rows."""
     need(path.keys is None and wanted <= io.left)
     if lookup.others:
         _check_others(io, storage, lookup)
+    need(not lookup.loose or not containers.keys(io, storage, lookup))
     rounds = indexed.Rounds(lookup.search, tied, wanted, rows.__len__)
     while True:
         found = io.find(storage, rounds.search)

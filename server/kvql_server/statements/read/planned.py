@@ -34,6 +34,7 @@ T = TypeVar("T")
 _FIRST_ROWS, _FIRST_BYTES = 256, 65_536
 _OF_ALIASES = (errors.GROUPING, errors.WINDOWING, errors.INVALID_REFERENCE)
 """The errors after which a statement is planned again, because an alias may have hidden the field that was meant."""
+_PATTERNS_MAX = 8
 _STEP_COST = 4
 """How much longer planning takes for each step than translating a single expression."""
 
@@ -110,7 +111,26 @@ async def of_opened(
             fields_first = True
             continue
         await call.work.turn()
+        if planner.context.builder.starred:
+            await _count_wildcards(transaction, call, planner)
         return planner, made
+
+
+async def _count_wildcards(transaction: Transaction, call: Call, planner: Planner) -> None:
+    """Count the pairs that LIKE misses because of a ``*``. This must happen before a write changes them."""
+    from kvql_server.sql.expressions.slips import literal
+
+    builder = planner.context.builder
+    builder.constants.is_reusable = False
+    if call.makes_function:
+        raise Unusual
+    for reference, pattern, ignores_case in builder.starred[:_PATTERNS_MAX]:
+        path = (reference.found.column, *reference.found.path)
+        for scan in planner.context.scans if path[0] in ("key", "value") else ():
+            if reference.slot in (scan.keys, scan.entries) and scan.table.is_current and scan.table.lent is None:
+                read = partial(transaction.look, scan.table.namespace)
+                found = await literal.of_pattern(pattern, path, read, call.work, ignores_case=ignores_case)
+                builder.slips |= found
 
 
 def of_select(planner: Planner) -> Plan:

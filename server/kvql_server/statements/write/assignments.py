@@ -6,6 +6,7 @@ import re
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 from itertools import compress
+from types import NoneType
 from typing import TYPE_CHECKING, Any
 
 from kvql import errors
@@ -15,11 +16,12 @@ from kvql.values import VALUE_BYTES_MAX, Json, to_interval_micros, to_micros, ty
 from kvql.values.json_text import STORED_NULL
 from kvql_server.catalog.records import ALWAYS, Field, Namespace
 from kvql_server.engines.base import Entry
+from kvql_server.engines.errors import Unusual
 from kvql_server.model import rules
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions import Builder, Item
 from kvql_server.sql.expressions.calls import call as function_call
-from kvql_server.sql.expressions.fields import kvql, plain, shown, with_member
+from kvql_server.sql.expressions.fields import kvql, plain, resembles_path, shown, with_member
 from kvql_server.sql.expressions.generated import cells
 from kvql_server.sql.expressions.library.assigning import assigned
 from kvql_server.sql.expressions.library.glue import Glued, unglued
@@ -27,7 +29,7 @@ from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.runtime import ttl_of
 from kvql_server.sql.expressions.trees import Node
 from kvql_server.sql.operators.projection import Projection
-from kvql_server.sql.planning.targets import EXPIRES_AT, TTL, Path, from_one, not_removable, position
+from kvql_server.sql.planning.targets import EXPIRES_AT, TTL, Path, Target, from_one, not_removable, position
 from kvql_server.sql.planning.write_plans import SetPlan
 from kvql_server.sql.planning.writes import Assignment
 from kvql_server.statements.constraints import defaults
@@ -37,6 +39,7 @@ from kvql_server.statements.write.new_fields import NewFields
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
+    from kvql_server.sql.expressions.slips.assigned import AssignmentCheck
     from kvql_server.statements.write.edits import Editor
 
 _MANY = 32
@@ -77,6 +80,10 @@ class Assignments:
         changed = {one.path[0] if one.path else None for one in self.targets if not one.column}
         is_known = not self._sets_whole and None not in changed
         self._kept = {field.name for field in admission.fields} - changed if is_known else ()
+        self._builder = builder
+        self._is_upsert = clause == "ON CONFLICT"
+        self._is_suspect = any(map(_may_slip, self.targets))
+        self._slip_checks: list[AssignmentCheck] = []
         self.begin(now)
         condition = None if plan.condition is None else builder.translate(plan.condition)
         self.projection = Projection(plan.feed, items, condition)
@@ -118,7 +125,10 @@ class Assignments:
         if len(entries) < _MANY or not self.new_fields.has_compared or (fields and not self._sets_declared):
             return []
         if len(targets) == 1 and targets[0].in_item is not None:
-            return self._in_all_items(entries, [row[0] for row in rows])
+            changed = self._in_all_items(entries, [row[0] for row in rows])
+            if changed:
+                self._count_slips(entries, rows)
+            return changed
         if any(one.column or one.rest or one.is_edit or int in map(type, one.path) for one in targets):
             return []
         try:
@@ -143,6 +153,10 @@ class Assignments:
             return []
         if not values or not rules.values_are_valid(values, False):
             return []
+        if self._is_suspect or any(
+            one.holds_json and NoneType in map(type, new) for one, new in zip(targets, columns, strict=True)
+        ):
+            self._count_slips(entries, rows)
         self.new_fields.found(list(compress(paths, had)))
         return list(zip(values, [entry.expires_at for entry in entries], strict=True))
 
@@ -168,6 +182,7 @@ class Assignments:
         document: Any = None
         changed_inside = set[str | int]()
         target = self.targets[0]
+        may_slip = self._is_suspect
         try:
             if (editor := self._editor) is not None:
                 document = editor.begin(value, values, self.new_fields)
@@ -181,6 +196,8 @@ class Assignments:
                     path += tuple(map(from_one if target.from_one else position, rest))
                 if type(new) is Glued:
                     new = unglued(new, None if target.column.startswith("key.") else entry.value, path)
+                if new is None and target.holds_json:
+                    may_slip = True
                 if target.column == "value":
                     value = stored(new)
                 elif target.column:
@@ -208,7 +225,30 @@ class Assignments:
         except Error as e:
             e.item, e.part = target.step, pb.PART_STEP
             raise
+        if (may_slip or type(value) is not Json) and type(entry.value) is Json:
+            self._count_slips([entry], [values])
         return value, expires_at
+
+    def _count_slips(self, entries: Sequence[Entry], rows: Sequence[Sequence[Any]]) -> None:
+        """Count the slips in documents that were changed. ``rows`` has the new values for each."""
+        builder = self._builder
+        if not builder.reports_slips:
+            return
+        if not self._slip_checks:
+            from kvql_server.sql.expressions.slips.assigned import AssignmentCheck
+
+            self._slip_checks = [
+                AssignmentCheck(
+                    number, one.target, one.value, one.steps, self.plan.old.slots, is_upsert=self._is_upsert
+                )
+                for number, one in enumerate(self.plan.assignments)
+            ]
+        for at, check in enumerate(self._slip_checks):
+            for entry, values in zip(entries, rows, strict=True) if check.is_needed else ():
+                check.count(entry.value, values[at], builder.skipped)
+        if builder.skipped.types and builder.call is not None and builder.call.makes_function:
+            builder.skipped.clear()
+            raise Unusual  # only the executor has notices
 
     def _member(self, field: Field | None, value: Any) -> Any:
         if field is None:
@@ -226,6 +266,11 @@ class Assignments:
                     raise not_removable(field)
                 document[field.name] = assigned(field, kvql(document[field.name]), self._rules)
         return dump_row(self._admission.fields, document)
+
+
+def _may_slip(target: Target) -> bool:
+    """Return whether an assignment can be a slip even if its value is not NULL."""
+    return bool(target.rest) or target.in_item is not None or any(map(resembles_path, target.path))
 
 
 def _pad(row: Any, column: Any, index: Any) -> None:

@@ -19,7 +19,6 @@ from kvql.errors import Error
 from kvql.names import counted
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Type
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Page
 from kvql_server.request.context import Call
@@ -147,7 +146,7 @@ class Batches:
         """The revision in which the namespace was created."""
         self._read = 0
         self._total = 0
-        self._skipped = Counter[Type]()
+        self._skipped = Counter[Any]()
         self._doubts: dict[Any, Any] = {}
         self._found: set[Any] = set()
         self._builder: Builder | None = None

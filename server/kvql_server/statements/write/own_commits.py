@@ -8,12 +8,14 @@ from __future__ import annotations
 import copy
 from collections.abc import Iterable, Sequence
 from contextlib import closing
+from typing import Any
 
 from msgspec.structs import replace
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.result import Result
+from kvql.result import Notice, Result
+from kvql.values import Json
 from kvql_server.catalog.records import NAMESPACE, Namespace, encode
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Conflict, Duplicate, Put, Unchanged
@@ -24,7 +26,7 @@ from kvql_server.request.idempotency import Key
 from kvql_server.sql.history import retention, texts
 from kvql_server.statements.keys import ERRORS_MAX, UPDATE_HINT, exists, missing
 from kvql_server.statements.write import committing
-from kvql_server.statements.write.runs import PUT, UPDATE, Run, check, granted, invalid_everywhere
+from kvql_server.statements.write.runs import PUT, UPDATE, Run, check, granted, invalid_everywhere, note_replaced
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.conflicts import duplicate_error
 
@@ -81,6 +83,8 @@ class Batch:
         """The repeat key whose stored result must be unchanged at the first commit."""
         self.creates: Namespace | None = None
         self.failures: dict[int, Error] = {}
+        self.replaced: dict[int, tuple[str, Json, Any]] = {}
+        """For each UPDATE that replaces a document by a scalar: the key, the document and the new value."""
         self.completed = 0
         self.pairs = 0
         self.line = texts.recorded(call)
@@ -198,7 +202,12 @@ class Batch:
         for index, error in self.failures.items():
             error.statement = index
         shown = [self.failures[index] for index in sorted(self.failures)[:ERRORS_MAX]]
+        notices: list[Notice] = []
+        for index, change in self.replaced.items():
+            if index not in self.failures:
+                note_replaced(notices, self.call, *change)
         return Result(
+            notices=notices,
             row_count=self.pairs,
             completed=self.completed,
             failed=len(self.failures),
@@ -329,6 +338,9 @@ async def _next_wave(batch: Batch, waiting: list[tuple[int, tuple[int, int]]]) -
             waiting.pop()
             taken.update(keys)
             pairs = list(zip(keys, run.values[first:last], entries, strict=True))
+            key, new, old = pairs[0]
+            if old is not None and type(old.value) is Json and type(new) is not Json:
+                batch.replaced[index] = key, old.value, new
             guards = tuple([Unchanged(storage, key, entry.revision) for key, _, entry in pairs if entry is not None])
             writes = tuple([Put(storage, k, value, entry.expires_at) for k, value, entry in pairs if entry is not None])
             commit = base.Transaction(guards, writes, user, comment, statements=batch.line, origin=batch.origin)

@@ -152,6 +152,7 @@ def _add(total: Result, part: Result, start: int) -> None:
     total.row_count += part.row_count
     total.completed += part.completed
     total.failed += part.failed
+    total.notices = total.notices or part.notices
     total.revision = max(total.revision, part.revision)
     total.committed = part.committed or total.committed
     total.revisions = (*total.revisions, *part.revisions)

@@ -15,8 +15,9 @@ from kvql import errors
 from kvql.codec import decode_values, in_parts
 from kvql.errors import Error
 from kvql.names import exact, short
+from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import literal, sum_in
+from kvql.values import Json, literal, sum_in
 from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import Namespace
 from kvql_server.model import rules
@@ -154,6 +155,14 @@ def reads_old(command: pb.WriteCommand) -> bool:
     if values.expressions:
         return any(map(names_columns, values.expressions))
     return len(command.keys) == len(values.texts) == 1 and sum_in(values.texts[0]) is not None
+
+
+def note_replaced(notices: list[Notice], call: Call, key: str, old: Any, new: Any) -> None:
+    """Add a notice if UPDATE replaces a document by a scalar or NULL."""
+    if type(old) is Json and type(new) is not Json:
+        from kvql_server.sql.expressions.slips import replaced
+
+        replaced.note_pair(notices, call, key, old, new)
 
 
 # ── rules ─────────────────────────────────────────────────────────────────────────────────────────────────────────

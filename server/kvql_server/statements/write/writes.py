@@ -12,7 +12,7 @@ from kvql_server.request.context import Call
 from kvql_server.sql.history import texts
 from kvql_server.statements.key_rule import padded
 from kvql_server.statements.keys import AT_ONCE_MAX, UPDATE_HINT, exists, many, missing
-from kvql_server.statements.write.runs import PUT, UPDATE, UPSERT, Run, access, check, compute, read
+from kvql_server.statements.write.runs import PUT, UPDATE, UPSERT, Run, access, check, compute, note_replaced, read
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.statement_writes import INSERTED, UPDATED, UPSERTED
 
@@ -38,24 +38,26 @@ async def carry_out(transaction: Transaction, call: Call, run: Run) -> Result:
     if new:
         transaction.put(SYSTEM_NAMESPACE, NAMESPACE + namespace, encode(record), None)
     if not run.reads_old:
-        await _write_all(transaction, call, run, namespace, record)
-        return Result(row_count=len(run.keys), completed=run.count)
+        slips = await _write_all(transaction, call, run, namespace, record)
+        return Result(row_count=len(run.keys), completed=run.count, notices=slips)
     notices: list[Notice] = []
     # each statement must see the new values that the statements before it have written
     for index, bounds in enumerate(run.bounds()):
         statement = run.only(*bounds)
         from kvql_server.statements.write import old_values
 
-        notices += await old_values.fill_in(transaction, call, statement, namespace, record.fields)
-        await _write_all(transaction, call, statement, namespace, record, index)
+        doubts = await old_values.fill_in(transaction, call, statement, namespace, record.fields)
+        slips = await _write_all(transaction, call, statement, namespace, record, index)
+        notices += doubts or slips
     return Result(row_count=len(run.keys), completed=run.count, notices=notices)
 
 
 async def _write_all(
     transaction: Transaction, call: Call, run: Run, namespace: str, record: Namespace, first: int = 0
-) -> None:
+) -> list[Notice]:
     """Write the pairs of several PUT, UPDATE or UPSERT statements. An error contains the index of its statement in the
-    message; ``first`` is the index of the first of these statements."""
+    message; ``first`` is the index of the first of these statements. Return the notices for slips."""
+    slips: list[Notice] = []
     await compute(call, run, transaction.time)
     olds: list[Any] = []
     if run.mode != PUT and record.constraints and any(one.kind == CHECK for one in record.constraints):
@@ -71,7 +73,7 @@ async def _write_all(
                 await transaction.writing.spill_ahead(AT_ONCE_MAX, call.work)
             if index in failures:
                 raise failures[index]
-            await _write_statement(transaction, call, run, namespace, start, end)
+            await _write_statement(transaction, call, run, namespace, start, end, slips)
             if (
                 transaction.has_checks and transaction.is_block and call.request.HasField("write")
             ):  # a Redis command may have more writes
@@ -82,17 +84,22 @@ async def _write_all(
         except Error as e:
             e.statement = first + index
             raise
+    return slips
 
 
 async def _write_statement(
-    transaction: Transaction, call: Call, run: Run, namespace: str, start: int, end: int
+    transaction: Transaction, call: Call, run: Run, namespace: str, start: int, end: int, slips: list[Notice]
 ) -> None:
     expires_at = call.expires_at(run.ttl_ms)
     first = start
-    while run.mode == PUT and end - first >= _MANY:
+    while run.mode != UPDATE and end - first >= _MANY:
         last = min(end, first + (AT_ONCE_MAX if call.work.yields else _PAGE))
         await transaction.writing.spill_ahead(last - first, call.work)
-        if not transaction.writing.put_new(namespace, run.keys[first:last], run.values[first:last], expires_at):
+        keys = run.keys[first:last]
+        values = run.values[first:last]
+        if run.mode == UPSERT and len(set(keys)) == len(keys):
+            transaction.writing.put_many(namespace, keys, values, [expires_at] * len(keys), effect=UPSERTED)
+        elif not transaction.writing.put_new(namespace, keys, values, expires_at):
             break
         await call.work.turn()
         first = last
@@ -105,6 +112,7 @@ async def _write_statement(
             if entry is None:
                 raise missing(key, item, UPDATE_HINT)
             expires_at = entry.expires_at
+            note_replaced(slips, call, key, entry.value, run.values[at])
         elif run.mode == PUT and await transaction.get(namespace, key) is not None:
             raise exists(key, item)
         transaction.put(namespace, key, run.values[at], expires_at, effect=_EFFECTS[run.mode])

@@ -24,7 +24,6 @@ from kvql.values import (
     INTEGER_MAX,
     INTEGER_MIN,
     Json,
-    Type,
     check_decimal,
     display,
     interval_of,
@@ -52,7 +51,8 @@ class Skipped:
     __slots__ = ("_row", "doubts", "refusal", "types")
 
     def __init__(self) -> None:
-        self.types: defaultdict[Type, int] = defaultdict(int)
+        self.types: defaultdict[Hashable, int] = defaultdict(int)
+        """The number of rows for each ``Type``, and for each ``slips.base.Slip``."""
         self._row: object = object()
         self.doubts: dict[Hashable, Notice | None] = {}
         """The notices about rows whose result may not be the intended one, by their cause."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import operator
 import re
-from collections.abc import Callable, Hashable, Iterable, Sequence
+from collections.abc import Callable, Container, Hashable, Iterable, Sequence
 from contextlib import suppress
 from datetime import date, datetime, timedelta
 from decimal import Decimal
@@ -18,17 +18,18 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.result import Notice, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import display, type_of
+from kvql.values import Json, display, type_of
 from kvql.values.texts import shorten
 from kvql_server.sql.expressions.library import casts, spellings
 from kvql_server.sql.expressions.library.ordering import group_key
-from kvql_server.sql.expressions.library.readings import Quoted, time_in
+from kvql_server.sql.expressions.library.readings import Quoted, meanings, time_in
 from kvql_server.sql.expressions.library.spellings import Dates, Spellings, is_other_date, looks_like_iso
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.library.operators import Skipped
     from kvql_server.sql.expressions.subquery_results import Members
 
+_WHOLE: Final = ("value",)
 _LENGTH_MAX: Final = 64
 _NUMBER: Final = re.compile(r"\s*[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]{1,2})?\s*")
 _DATE: Final = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
@@ -104,6 +105,8 @@ class Site(NamedTuple):
     """Whether the statement has a notice for this comparison already."""
     is_text: bool = False
     """Whether the operand is always TEXT. Then texts in ISO 8601 are meant as texts, whatever their zones are."""
+    path: tuple[str | int, ...] | None = None
+    """The path of the operand, or None if slips are not reported."""
 
     def is_settled(self, skipped: Skipped, result: bool | None) -> bool:
         """Return whether a doubt about a time would add nothing: it has its notice, and does not make a write fail."""
@@ -122,13 +125,20 @@ class Site(NamedTuple):
             skipped.refusal = error
 
 
+def _look_inside(operand: Json, path: tuple[str | int, ...], scalars: Container[Hashable], skipped: Skipped) -> None:
+    from kvql_server.sql.expressions.slips import compared
+
+    compared.check(operand, path, scalars, skipped)
+
+
 class Twins:
     """The constants of one comparison. Their twins are computed when the first value of another type needs them."""
 
-    __slots__ = ("_constants", "_own", "_spellings", "_times", "_twins")
+    __slots__ = ("_constants", "_keys", "_own", "_spellings", "_times", "_twins")
 
     def __init__(self, *constants: Any) -> None:
         self._constants = constants
+        self._keys: set[Hashable] | None = None
         self._own: set[type] | None = None
         """The types of values that are like all the constants."""
         self._twins: dict[Hashable, Any] | None = None
@@ -138,6 +148,12 @@ class Twins:
     def unequal(self, result: bool | None, value: Any, site: Site, skipped: Skipped) -> bool | None:
         """Return ``result``, which says whether ``value`` equals a constant. Report it if it only equals a twin."""
         if result or value is None:
+            return result
+        if type(value) is Json:
+            # most documents beside scalars in one namespace end here
+            if site.path is not None and (site.path != _WHOLE or value.text[0] == "[" or '"value"' in value.text):
+                self._keys = self._keys or set(map(group_key, meanings(self._constants)))
+                _look_inside(value, site.path, self._keys, skipped)
             return result
         if self._own is None:
             classes = {_CLASSES.get(type(one)) for one in self._constants}
@@ -216,10 +232,17 @@ class Computed:
     """A comparison of texts that are not written in the statement, such as two columns. ``names`` are those of its
     operands. ``tests`` compare the first one with each of the others, and are empty for equality."""
 
-    __slots__ = ("_names", "_site", "_tests")
+    __slots__ = ("_names", "_paths", "_site", "_tests")
 
-    def __init__(self, site: Site, names: Sequence[str], tests: Sequence[Callable[[Any, Any], bool]]) -> None:
+    def __init__(
+        self,
+        site: Site,
+        names: Sequence[str],
+        tests: Sequence[Callable[[Any, Any], bool]],
+        paths: Sequence[tuple[str | int, ...]],
+    ) -> None:
         self._site = site
+        self._paths = paths
         self._names = names
         self._tests = tests
 
@@ -230,7 +253,7 @@ class Computed:
 
     def for_outer_join(self) -> Computed:
         """Return the check for a join in which a missing partner can also choose a row."""
-        return Computed(self._site._replace(is_negated=True), self._names, self._tests)
+        return Computed(self._site._replace(is_negated=True), self._names, self._tests, self._paths)
 
     def _report(self, skipped: Skipped, result: bool | None, value: str, other: str, at: int) -> None:
         name, date = (self._names[0], value) if is_other_date(value) else (self._names[at], other)
@@ -253,6 +276,11 @@ class Computed:
 
     def unequal(self, result: bool | None, skipped: Skipped, value: Any, *others: Any) -> bool | None:
         """Return ``result``, which says whether ``value`` equals one of the others. Report it if only the times do."""
+        if result is False and (type(value) is Json) is not (type(others[0]) is Json) and self._site.path is not None:
+            if type(value) is Json:
+                _look_inside(value, self._paths[0], set(map(group_key, others)), skipped)
+            else:
+                _look_inside(others[0], self._paths[1], (group_key(value),), skipped)
         if result or not spellings.starts_as_date(value) or self._site.is_settled(skipped, result):
             return result
         for at, other in enumerate(others, 1):

@@ -1,6 +1,6 @@
 """Turn an expression of the catalog back into a syntax tree. This is the reverse of ``kvql.compiler.expressions``.
 
-Such an expression reads one row, so it has no subquery, aggregate or window.
+Such an expression reads one row, so it has no subquery, aggregate or window. ``slips.requests`` adds these.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _CHAINS: Final[dict[int, str]] = {
 
 def tree_of(stored: str) -> ast.Expression:
     """Return the syntax tree of a default, a CHECK, a generated column, or a part of an index."""
-    return reduced(decoding.tree_of(decoded(stored)), _tree)
+    return reduced(decoding.tree_of(decoded(stored)), of_node)
 
 
 def chained(left: ast.Expression, operator: str, right: ast.Expression) -> ast.Chain:
@@ -44,7 +44,7 @@ def array_of(value: Json) -> ast.Array:
     return ast.Array(tuple([ast.Literal(item) for item in items_of(value) or ()]))
 
 
-def _tree(node: Node, operands: list[ast.Expression]) -> ast.Expression:
+def of_node(node: Node, operands: list[ast.Expression]) -> ast.Expression:
     flags = node.step.flags
     match node.op:
         case pb.OP_CONSTANT:

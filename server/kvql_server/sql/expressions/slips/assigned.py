@@ -1,0 +1,124 @@
+"""Apply the rules to one assignment of SET or REMOVE, with the old document and the new value."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Container, Sequence
+from typing import Any, Protocol
+
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Json, type_of
+from kvql_server.sql.expressions.fields import EACH, MISSING, reach, resembles_path
+from kvql_server.sql.expressions.library.arrays import is_array
+from kvql_server.sql.expressions.library.glue import Glued
+from kvql_server.sql.expressions.library.operators import Skipped
+from kvql_server.sql.expressions.library.ordering import json_python
+from kvql_server.sql.expressions.slips import absent, literal, positions
+from kvql_server.sql.expressions.slips.absent import Absent
+from kvql_server.sql.expressions.slips.base import Path, Slip
+from kvql_server.sql.expressions.slips.replaced import Replaced
+from kvql_server.sql.expressions.trees import Node, Slot
+
+
+class Target(Protocol):
+    """The left side of an assignment, as ``planning.targets`` describes it."""
+
+    column: str
+    path: Path
+    rest: list[str | int | pb.Expression]
+    in_item: Path | None
+    holds_json: bool
+
+    @property
+    def pattern(self) -> Path: ...
+
+
+class AssignmentCheck:
+    """``value`` is None for DEFAULT. ``subscripts`` are the trees of ``target.rest``, and ``old`` has the old pair."""
+
+    def __init__(
+        self,
+        number: int,
+        target: Target,
+        value: Node | None,
+        subscripts: Sequence[Node],
+        old: Container[Slot],
+        *,
+        is_upsert: bool,
+    ) -> None:
+        self._target = target
+        if value is not None and value.op == pb.OP_FOR:
+            value = value.children[1]
+        is_cast = value is not None and value.op == pb.OP_CAST  # this shows that the new type is meant
+        self._keeps_documents = target.column == "value" and not is_upsert and not is_cast
+        self._from_one = [positions.from_one(one) for one in subscripts if one.counts_from_one]
+        self._dotted = [(at, _as_member(step)) for at, step in enumerate(target.path) if resembles_path(step)]
+        self._of_document: list[Absent] = []
+        self._of_item: list[Absent] = []
+        for start, steps in absent.causes(value) if value is not None and target.holds_json else ():
+            if start.op == pb.OP_ITEM:
+                self._of_item.append(Absent(number, target.pattern, (start.name, *steps)))
+            elif start.reference is not None and start.reference.slot in old:
+                found = start.reference.found
+                # a declared column is never absent
+                if found.column == "value" and (steps or (found.path and found.declared is None)):
+                    self._of_document.append(Absent(number, target.pattern, (*found.path, *steps)))
+        self._nulls = [f"{_as_member(one.field[-1])} null" for one in self._of_document]
+        self.is_needed = any((self._keeps_documents, self._from_one, self._dotted, self._of_document, self._of_item))
+
+    def count(self, old: Any, new: Any, skipped: Skipped) -> None:
+        """``new`` is the value as ``Assignments.apply`` gets it."""
+        target = self._target
+        if target.rest:
+            new, *subscripts = new
+            for mixed in self._from_one if None not in subscripts else ():
+                skipped.types[mixed] += 1
+        for at, written in self._dotted:
+            if written not in old.text:
+                literal.check_member(skipped, _at(json_python(old), target.path[:at]), str(target.path[at]))
+        slip = self._of_value(old, new) if target.in_item is None else self._of_items(old, new)
+        if slip is not None:
+            skipped.types[slip] += 1
+
+    def _of_value(self, old: Json, new: Any) -> Slip | None:
+        if new is None and (slip := self._absent_in(old)) is not None:
+            return slip
+        if type(new) is Glued:
+            new = new.value
+        return Replaced(type_of(new), is_array(old)) if self._keeps_documents and type(new) is not Json else None
+
+    def _of_items(self, old: Json, changes: Any) -> Slip | None:
+        if not (self._of_item or self._of_document):
+            return None
+        has_null = False
+        for _, item, new in changes or ():
+            if new is None:
+                has_null = True
+                for slip in self._of_item:
+                    if _at(item, slip.field[1:]) is MISSING:
+                        return slip
+        return self._absent_in(old) if has_null else None
+
+    def _absent_in(self, old: Json) -> Absent | None:
+        if not self._of_document:
+            return None
+        # mostly the field is null itself. In a flat document, the text shows that faster
+        if len(self._nulls) == 1 and self._nulls[0] in old.text and old.text.count("{") == 1:
+            return None
+        document = json_python(old)
+        before = _at(document, self._target.path[: (*self._target.path, EACH).index(EACH)])
+        # nothing changes where null stays null, or where there are no items to set
+        if before is None or (EACH in self._target.path and before in (MISSING, [])):
+            return None
+        return next((slip for slip in self._of_document if _at(document, slip.field) is MISSING), None)
+
+
+def _at(value: Any, path: Path) -> Any:
+    for step in path:
+        value = reach(value, step)
+    return value
+
+
+def _as_member(name: str | int) -> str:
+    """Return the start of a member in the text of a document."""
+    return json.dumps(name, ensure_ascii=False) + ":"

@@ -1,0 +1,212 @@
+"""A dotted path or a ``*`` is taken literally and matches nothing, as in ``value - 'o.x'`` or ``LIKE 'user:*'``.
+
+It is a slip only if the path or the wildcard would have matched.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final
+
+from kvql import ast
+from kvql.names import KEY, VALUE, exact
+from kvql.node import Node, changed
+from kvql.values import Json
+from kvql.values.texts import shorten
+from kvql_server.engines.base import Page
+from kvql_server.request.context import Work
+from kvql_server.sql.expressions import access_path
+from kvql_server.sql.expressions.fields import EACH, MISSING, Decoder, FieldPath, json_array, reach, resembles_path
+from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.library.arrays import items_of, texts_in
+from kvql_server.sql.expressions.library.operators import Skipped
+from kvql_server.sql.expressions.library.ordering import json_python
+from kvql_server.sql.expressions.runtime import compiled_like
+from kvql_server.sql.expressions.slips.base import Names, Path, Slip, checked, counted, extended, name_of
+
+if TYPE_CHECKING:
+    from kvql_server.sql.expressions.builder import Builder
+
+_STEP: Final = re.compile(r"\[(\*?|-?[0-9]{1,9})\]|([^.\[\]]+)")
+_INDEX: Final = re.compile(r"-?[0-9]{1,9}")
+_PAIRS_MAX: Final = 10_000
+"""About how many pairs are searched for the matches of a wildcard."""
+
+# ── paths ─────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def steps_in(text: str) -> Path:
+    """Read a path as jq, JSONPath or MongoDB spell it."""
+    words = [name or index or "*" for index, name in _STEP.findall(text.removeprefix("$"))]
+    return tuple([EACH if word == "*" else int(word) if _INDEX.fullmatch(word) else word for word in words])
+
+
+@dataclass(frozen=True)
+class Dotted(Slip):
+    text: str
+
+    def message(self, count: int) -> str:
+        start = f"{shorten(self.text)} is one name, not a path"
+        return f"{start}, so it misses the field of {counted(count)}" if count else f"{start}, and no document has it"
+
+    def advice(self) -> str:
+        return f"write the path without quotes: {name_of(steps_in(self.text))}"
+
+    def mended(self, node: Node, names: Names) -> Node:
+        steps = steps_in(self.text)
+        made = node
+        match node:
+            case ast.Column(parts) if self.text in map(exact, parts):
+                at = [*map(exact, parts)].index(self.text)
+                made = extended(ast.Column(parts[:at] or (VALUE,)), (*steps, *map(exact, parts[at + 1 :])))
+            case ast.Field(base, self.text) | ast.Index(base, ast.Literal(self.text)):
+                made = extended(base, steps)
+            case ast.Chain(base, ((operator, ast.Literal(self.text)),)):
+                made = _with_path(base, operator, steps) or node
+            case ast.Chain(base, ((operator, ast.Literal(listed)),)) if self.text in _names_in(listed):
+                made = self._in_list(base, operator, _names_in(listed)) or node
+            case ast.Update(assignments=changes):
+                mended = map(self._as_removal, changes)
+                made = changed(node, assignments=tuple(sorted(mended, key=lambda one: isinstance(one, ast.Removal))))
+        return made
+
+    def _in_list(self, base: ast.Expression, operator: str, listed: list[Any]) -> ast.Expression | None:
+        steps = steps_in(self.text)
+        rest = [one for one in listed if one != self.text]
+        if operator == "-":
+            return _with_path(ast.Chain(base, (("-", ast.Literal(json_array(rest))),)) if rest else base, "-", steps)
+        if operator in ("#-", "#>", "#>>") and listed[0] == self.text and EACH not in steps:
+            return ast.Chain(base, ((operator, ast.Literal(json_array([*map(str, steps), *rest]))),))
+        return None
+
+    def _as_removal(self, change: ast.Assignment | ast.Removal) -> ast.Assignment | ast.Removal:
+        """Turn ``SET value = value - 'o.x'``, whose right side is mended already, into REMOVE."""
+        steps = steps_in(self.text)
+        written = ast.Chain(change.target, (("-", ast.Literal(self.text)),))
+        if isinstance(change, ast.Assignment) and change.value in (written, _with_path(change.target, "-", steps)):
+            return ast.Removal(extended(change.target, steps), change.loop)
+        return change
+
+
+def _with_path(base: ast.Expression, operator: str, steps: Path) -> ast.Expression | None:
+    if EACH in steps:
+        return None
+    match operator:
+        case "-":
+            return ast.Chain(base, (("#-", ast.Literal(Json.dump(list(map(str, steps))))),))
+        case "?":
+            return ast.IsTest(extended(base, steps), ast.TestKind.MISSING, negated=True)
+        case "->>":
+            return ast.Chain(extended(base, steps[:-1]), (("->>", ast.Literal(steps[-1])),))
+    return None
+
+
+def watch_name(builder: Builder, operands: list[Item]) -> list[Item]:
+    """Add a check to an operator that looks for a name which resembles a path."""
+    value, names = operands
+    assert names.known is not None
+    paths = builder.variable(builder.constants.derive(_paths_in, names.known))
+    return [checked(builder, _check_name, value, Item(paths)), names]
+
+
+def _check_name(skipped: Skipped, value: Any, names: list[str]) -> Any:
+    for name in names if type(value) is Json else ():
+        if f'"{name}":' not in value.text:
+            check_member(skipped, json_python(value), name)
+    return value
+
+
+def _names_in(constant: Any) -> list[Any]:
+    """Return the names in ``'a'``, ``'{a,b}'`` or ``["a", "b"]``."""
+    listed = texts_in(constant) if isinstance(constant, str) else constant
+    return list(items_of(listed) or ()) if type(listed) is Json else [constant]
+
+
+def _paths_in(constant: Any) -> list[str]:
+    return list(filter(resembles_path, _names_in(constant)))
+
+
+def check_member(skipped: Skipped, holder: Any, name: str) -> None:
+    """Count a decoded object that lacks a name, but has the path which the name spells."""
+    if type(holder) is not dict or name in holder or not (steps := steps_in(name)):
+        return
+    found = [holder]
+    for step in steps:
+        if step == EACH:
+            found = [item for one in found if type(one) is list for item in one]
+        else:
+            found = [inner for one in found if (inner := reach(one, step)) is not MISSING]
+    if found:
+        skipped.types[Dotted(name)] += 1
+
+
+def of_missing(paths: Iterable[FieldPath]) -> Iterator[Dotted]:
+    """Yield the slips among the fields that no row has."""
+    for path in paths:
+        for depth, names in path.names.items():
+            name = path.steps[depth]
+            if isinstance(name, str) and (steps := steps_in(name)) and steps[0] != name and steps[0] in names:
+                yield Dotted(name)
+
+
+# ── patterns ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+@dataclass(frozen=True)
+class Starred(Slip):
+    pattern: str
+    path: Path
+    is_complete: bool
+    """Whether all matches were counted."""
+
+    def message(self, count: int) -> str:
+        matches = counted(count, "key" if self.path == (KEY,) else "document")
+        least = "" if self.is_complete else "at least "
+        return f"* is not a wildcard in LIKE: {shorten(self.pattern)} misses {least}{matches}"
+
+    def advice(self) -> str:
+        return "write % for any text"
+
+    def mended(self, node: Node, names: Names) -> Node:
+        if getattr(node, "pattern", None) != ast.Literal(self.pattern):
+            return node
+        return node.replace(pattern=ast.Literal(self.pattern.replace("*", "%")))
+
+
+async def of_pattern(
+    pattern: str,
+    path: Path,
+    read: Callable[[str, str | None], AsyncIterator[Page]],
+    work: Work,
+    *,
+    ignores_case: bool = False,
+) -> dict[Slip, int]:
+    """Search pairs for the matches of a pattern with ``*``. ``path`` begins with ``key`` or ``value``, and
+    ``read`` yields a range of keys.
+
+    The statement cannot count them itself: it reads only the keys that the literal pattern allows."""
+    meant = pattern.replace("*", "%")
+    literal, wild = [compiled_like(one, "\\", ignores_case) for one in (pattern, meant)]
+    is_key = path == (KEY,)
+    field = FieldPath(path[1:], Decoder(), looks=False)
+    count = 0
+    pairs = 0
+    keys = (
+        access_path.prefix(wild.prefix, exact=False)
+        if is_key and wild.prefix and not ignores_case
+        else access_path.FULL
+    )
+    async for page in read(keys.start, keys.end):
+        for key, entry in page:
+            await work.turn()
+            text = key if is_key else field(entry.value) if field.steps else entry.value
+            if type(text) is str and wild.matches(text):
+                if literal.matches(text):
+                    return {}
+                count += 1
+            pairs += 1
+            if pairs == _PAIRS_MAX:
+                return {Starred(pattern, path, is_complete=False): count} if count else {}
+    return {Starred(pattern, path, is_complete=True): count} if count else {}

@@ -1,0 +1,135 @@
+"""Positions from 0 and from 1 are mixed, as in ``t[array_position(t, 'b')]`` or ``t[1:]``.
+
+The subscripts of JSON arrays count from 0. Slices, ``array_position``, ``generate_subscripts`` and WITH ORDINALITY come
+from SQL, and count from 1.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from kvql import ast
+from kvql.node import Node as Syntax
+from kvql.values import Type
+from kvql_server.sql.expressions.comparands import path_to
+from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.library.arrays import is_array
+from kvql_server.sql.expressions.library.operators import Skipped
+from kvql_server.sql.expressions.library.ordering import json_python
+from kvql_server.sql.expressions.slips.base import Names, Path, Slip, checked, counted, name_of, path_of
+from kvql_server.sql.expressions.trees import Node
+
+if TYPE_CHECKING:
+    from kvql_server.sql.expressions.builder import Builder
+
+_OPEN_END: Final = 2**31 - 1
+"""The parser gives a slice this end if it has none."""
+_POSITION: Final = "array_position"
+
+
+@dataclass(frozen=True)
+class FromOne(Slip):
+    """``name`` is that of the function or column which gives the position."""
+
+    name: str
+
+    def message(self, count: int) -> str:
+        where = counted(count, "document" if self.name == _POSITION else "row")
+        return f"{self.name} counts from 1, but is used as a position from 0 in {where}"
+
+    def advice(self) -> str:
+        return "write index_of, which counts from 0" if self.name == _POSITION else f"write {self.name} - 1"
+
+    def mended(self, node: Syntax, names: Names) -> Syntax:
+        match node:
+            case ast.Index(array, position):
+                return ast.Index(array, self._from_zero(position))
+            case ast.Chain(array, (("-" | "->" | "->>" as operator, position),)) if path_of(array):
+                return ast.Chain(array, ((operator, self._from_zero(position)),))
+            case ast.Call("slice", (array, start, *end)):
+                return ast.Call("slice", (array, self._from_zero(start), *end))
+        return node
+
+    def _from_zero(self, position: ast.Expression) -> ast.Expression:
+        match position:
+            case ast.Call(self.name, (array, item)):
+                return ast.Call("index_of", (array, item))
+            case ast.Call(self.name) | ast.Column((*_, self.name)):
+                return ast.Chain(position, (("-", ast.Literal(1)),))
+        return position
+
+
+@dataclass(frozen=True)
+class Sliced(Slip):
+    path: Path
+
+    def message(self, count: int) -> str:
+        rule = f"a slice of {name_of(self.path)} counts from 1, unlike a subscript"
+        return f"{rule}, and so has other items in {counted(count)}"
+
+    def advice(self) -> str:
+        return "write slice(array, from, to), which counts from 0"
+
+    def mended(self, node: Syntax, names: Names) -> Syntax:
+        match node:
+            case ast.Call("array_slice", (array, start, end)) if not self.path or names.means(array, self.path):
+                return ast.Call("slice", (array, start) if end == ast.Literal(_OPEN_END) else (array, start, end))
+        return node
+
+
+def from_one(position: Node) -> FromOne:
+    parts = position.parts if position.reference is None else position.reference.parts
+    return FromOne(parts[-1] if parts else position.name or "the position")
+
+
+def watch_position(builder: Builder, node: Node, operands: list[Item]) -> list[Item]:
+    """Add a check to an operator whose second operand counts from 1."""
+    array, position, *rest = operands
+    if not _may_be_json_array(array):
+        return operands
+    builder.needs_rows = True
+    return [checked(builder, partial(_check_position, from_one(node.children[1])), array, position), position, *rest]
+
+
+def _check_position(slip: FromOne, skipped: Skipped, array: Any, position: Any) -> Any:
+    if position is not None and is_array(array):
+        skipped.types[slip] += 1
+    return array
+
+
+def watch_slice(builder: Builder, node: Node, operands: list[Item]) -> list[Item]:
+    """Add a check to ``array[start:end]``."""
+    array, start, end = operands
+    bounds = node.children[1:]
+    if not _may_be_json_array(array) or any(
+        one.counts_from_one for bound in bounds for one in (bound, *bound.children)
+    ):
+        return operands
+    is_open = bounds[0].is_open_start
+    if is_open and end.known is not None and not builder.constants.derive(_is_negative, end.known).value:
+        return operands  # the first n items are the same for both ways to count
+    builder.needs_rows = True
+    first = builder.constant(0) if is_open else start
+    return [checked(builder, partial(_check_slice, Sliced(path_to(array))), array, first, end), start, end]
+
+
+def _is_negative(bound: Any) -> bool:
+    return type(bound) is int and bound < 0
+
+
+def _check_slice(slip: Sliced, skipped: Skipped, array: Any, start: Any, end: Any) -> Any:
+    if type(start) is int and type(end) is int and is_array(array):
+        places = range(len(json_python(array)))
+        if places[start:end] != places[max(start - 1, 0) : max(end, 0)]:
+            skipped.types[slip] += 1
+    return array
+
+
+def _may_be_json_array(operand: Item) -> bool:
+    """Declared arrays and the results of SQL's functions for arrays are meant to count as in SQL."""
+    own = operand.type
+    if operand.is_constant or own.element is not None or own.is_sql_array or Type.JSON not in own.stored:
+        return False
+    return bool(operand.raw or path_to(operand) or own.is_json)

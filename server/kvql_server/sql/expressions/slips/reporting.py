@@ -1,0 +1,81 @@
+"""Turn the counted slips of a statement into notices."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Mapping, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from kvql import ast, errors
+from kvql.errors import Error
+from kvql.node import Node
+from kvql.printer import unparse
+from kvql.result import Notice
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server.sql.expressions.constants import Constants
+from kvql_server.sql.expressions.fields import FieldPath
+from kvql_server.sql.expressions.slips import literal
+from kvql_server.sql.expressions.slips.base import Names, Slip
+from kvql_server.sql.expressions.slips.requests import statement_of
+from kvql_server.sql.expressions.syntax import chained
+
+if TYPE_CHECKING:
+    from kvql_server.sql.expressions.builder import Builder
+
+NOTICES_MAX: Final = 20
+_HINT_MAX: Final = 8_000
+
+
+def of_builder(builder: Builder, missing: Sequence[FieldPath]) -> list[Notice]:
+    """Return the notices after the last row. ``missing`` are the fields that no row has had."""
+    if not builder.reports_slips:
+        return []
+    counts: dict[Slip, int] = dict.fromkeys(literal.of_missing(missing), 0)
+    counts |= builder.slips
+    counts |= {slip: count for slip, count in builder.skipped.types.items() if isinstance(slip, Slip)}
+    call = builder.call
+    return of_request(counts, None if call is None else call.sent or call.statement, builder.constants)
+
+
+def of_request(
+    counts: Mapping[Slip, int], request: pb.Request | None, constants: Constants | None = None
+) -> list[Notice]:
+    """``constants`` has the present values of the parameters, if the request is that of a kept plan."""
+    if not counts:
+        return []
+    return of_statement(counts, None if request is None else statement_of(request, constants))
+
+
+def of_statement(counts: Mapping[Slip, int], statement: ast.Statement | None) -> list[Notice]:
+    """Return a notice for each subject. All have the same hint, in which all slips are mended."""
+    totals: dict[Slip, int] = {}
+    chosen: dict[Hashable, Slip] = {}
+    # the order in which the rows were read must not matter
+    for slip in sorted(counts, key=lambda one: (-counts[one], repr(one))):
+        first = chosen.setdefault(slip.subject, slip)
+        totals[first] = totals.get(first, 0) + counts[slip]
+    slips = sorted(totals, key=repr)[:NOTICES_MAX]
+    hints: dict[Slip, str] = {}
+    if statement is not None:
+        names = Names(statement)
+        try:
+            slips = [slip for slip in slips if not slip.is_intended(statement, names)]
+            hints = _hints(statement, slips, names)
+        except (Error, RecursionError):  # a slip never fails, however deep its statement is
+            hints = {}
+    return [Notice(slip.message(totals[slip]), hints.get(slip) or slip.advice(), errors.SLIP) for slip in slips]
+
+
+def _hints(statement: ast.Statement, slips: Sequence[Slip], names: Names) -> dict[Slip, str]:
+    mended = []
+    for slip in slips:
+        before = statement
+        statement = statement.transform(partial(slip.mended, names=names))
+        if statement != before:
+            mended.append(slip)
+    text = unparse(statement.transform(_flattened))
+    return dict.fromkeys(mended, text) if len(text) <= _HINT_MAX else {}
+
+
+def _flattened(node: Node) -> Node:
+    return chained(node.first, *node.rest[0]) if isinstance(node, ast.Chain) and len(node.rest) == 1 else node

@@ -1,0 +1,266 @@
+"""A slip keeps its result, and its hint is the statement that was meant."""
+
+import re
+import warnings
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from kvql_server.sql.expressions.slips.requests import statement_of
+from kvql_server.statements.prepared import kept
+from kvql_shell.main import main
+
+import kvql
+from kvql.compiler import compile_statement
+from kvql.errors import SLIP
+
+A = {"n": 1, "o": {"x": "u"}, "t": ["a", "b", "c", "d"], "r": "b", "ids": [1, 2], "items": [{"q": 1}, {"s": "z"}]}
+B = {"n": 2, "value": 5}
+PAIRS = {"a": A, "b": B}
+ONE = "1 document"
+
+# the statement, a part of its notice, and the pairs that the hint changes
+WRITES: list[tuple[str, str, dict[str, Any]]] = [
+    ("UPDATE a age=32", "1 whole document", {"a": A | {"age": 32}}),
+    ("UPDATE a 'o.y=Ulm,n=true'", "TEXT", {"a": A | {"n": True, "o": {"x": "u", "y": "Ulm"}}}),
+    ("""UPDATE a '{"age": 32}'""", "TEXT", {"a": {"age": 32}}),
+    ("UPDATE b (NULL) COMMENT 'why'", "by NULL", {"b": B | {"value": None}}),
+    ("UPDATE main SET value = 0 WHERE n = 2", "INTEGER", {"b": B | {"value": 0}}),
+    ("UPDATE main SET value = n + 1", "2 whole documents", {"a": A | {"n": 2}, "b": B | {"n": 3}}),
+    ("UPDATE main SET value = value || o", "o is absent in 1 document", {"a": A | {"x": "u"}}),
+    ('UPDATE main SET t = t || ["q"]', ONE, {"a": A | {"t": [*"abcdq"]}, "b": B | {"t": ["q"]}}),
+    ("UPDATE main SET o = o - 'x'", ONE, {"a": A | {"o": {}}}),
+    ("UPDATE main m SET o.x = upper(m.o.x) WHERE n > 0 OR n < 0 RETURNING key", ONE, {"a": A | {"o": {"x": "U"}}}),
+    ("UPDATE main SET f = t[0]", "t[0] is absent", {"a": A | {"f": "a"}}),
+    ("UPDATE main SET i.q = i.q * 2 FOR i IN items END", ONE, {"a": A | {"items": [{"q": 2}, {"s": "z"}]}}),
+    (
+        "INSERT INTO main VALUES ('a', 1), ('b', 1) ON CONFLICT (key) DO UPDATE SET r = upper(r)",
+        ONE,
+        {"a": A | {"r": "B"}},
+    ),
+    (
+        "MERGE INTO main m USING (SELECT 1 AS k) s ON TRUE WHEN MATCHED THEN UPDATE SET r = upper(m.r)",
+        ONE,
+        {"a": A | {"r": "B"}},
+    ),
+    ("UPDATE main SET t[array_position(t, 'b')] = 'x' WHERE n = 1", ONE, {"a": A | {"t": [*"axcd"]}}),
+    ("UPDATE main SET t = t - array_position(t, 'b') WHERE n = 1", ONE, {"a": A | {"t": [*"acd"]}}),
+    ("UPDATE main REMOVE t[array_position(t, 'b')]", ONE, {"a": A | {"t": [*"acd"]}}),
+    ("UPDATE main SET t = t[:-1]", ONE, {"a": A | {"t": [*"abc"]}}),
+    ("DELETE FROM main WHERE 'a' NOT IN (t)", "t is an array", {}),
+    ("DELETE FROM main WHERE t <> 'a'", ONE, {}),
+    ("DELETE FROM main WHERE value <> 5", "value is an object", {}),
+    ("UPDATE main SET value = value - 'o.x'", ONE, {"a": A | {"o": {}}}),
+    ("UPDATE main SET value = value - 'items[*].q'", ONE, {"a": A | {"items": [{}, {"s": "z"}]}}),
+    ("UPDATE a (value - 'o.x')", ONE, {"a": A | {"o": {}}}),
+    ("UPDATE main SET value = value #- '{o.x}'", ONE, {"a": A | {"o": {}}}),
+    ('UPDATE main SET value = value - ["o.x", "none"]', ONE, {"a": A | {"o": {}}}),
+    ('UPDATE main REMOVE "o.x"', ONE, {"a": A | {"o": {}}}),
+    ("UPDATE main SET value['o.x'] = 1 WHERE n = 1", ONE, {"a": A | {"o": {"x": 1}}}),
+    ("UPDATE main SET n = 0 WHERE key NOT LIKE 'a*'", "1 key", {"b": B | {"n": 0}}),
+]
+# the statement, and the first column of its hint
+READS: list[tuple[str, list[Any]]] = [
+    ("SELECT key WHERE t = 'b'", ["a"]),
+    ("SELECT key FROM main m WHERE m.t IN ('x', 'b') ORDER BY 1 DESC LIMIT 3", ["a"]),
+    ("SELECT key WHERE r IN (t)", ["a"]),
+    ("SELECT key WHERE n + 1 IN (ids)", ["a"]),
+    ("SELECT key WHERE lower('B') IN (t)", ["a"]),
+    ("SELECT key WHERE o = 'u'", ["a"]),
+    ("SELECT key WHERE 'x' IN (o)", ["a"]),
+    ("SELECT key WHERE items = 'z'", ["a"]),
+    ("SELECT key WHERE items[*].s = 'z'", ["a"]),
+    ("SELECT key WHERE 1 IN (items[*].q)", ["a"]),
+    ('SELECT key WHERE t = ANY (["b", "x"])', ["a"]),
+    ("SELECT key WHERE t IS DISTINCT FROM 'b'", ["b"]),
+    ("SELECT n FROM (SELECT n, t AS z FROM main) s WHERE s.z = 'b'", [1]),
+    ("SELECT t[i] FROM main, generate_series(1, cardinality(t)) AS i", [*"abcd"]),
+    ("SELECT count(*) FILTER (WHERE ids = 2) FROM main", [1]),
+    ("WITH w AS (SELECT key FROM main WHERE t = 'b') SELECT * FROM w", ["a"]),
+    ("SELECT t[1:] WHERE n = 1", [[*"bcd"]]),
+    ("SELECT t[-2:] WHERE n = 1", [[*"cd"]]),
+    ("SELECT t[1:3] WHERE n = 1", [[*"bc"]]),
+    ("SELECT t[i] FROM main, generate_subscripts(t, 1) AS i", [*"abcd"]),
+    ("SELECT t ->> at FROM main, unnest(t) WITH ORDINALITY AS u(x, at)", [*"abcd"]),
+    ("SELECT key WHERE value ? 'o.x'", ["a"]),
+    ("SELECT value ->> 'o.x'", ["u", None]),
+    ("SELECT value -> 'o.x'", ["u", None]),
+    ('SELECT "o.x"', ["u", None]),
+    ("SELECT key WHERE r ILIKE 'B*'", ["a"]),
+    ("SELECT count(*) WHERE key LIKE '*'", [2]),
+    ("SHOW KEYS LIKE 'a*' LIMIT 5", ["a"]),
+    ("COUNT LIKE '*'", [2]),
+]
+RIGHT = [
+    "UPSERT a 5",
+    "UPDATE a [1]",
+    "UPDATE main SET value = value::text",
+    "INSERT INTO main VALUES ('a', 1) ON CONFLICT (key) DO UPDATE SET value = excluded.value",
+    "UPDATE main SET r = NULL, t = array_append(t, 'x'), n = nullif(n, 1)",
+    "UPDATE main SET r = CASE WHEN n = 1 THEN r END",
+    "UPDATE main SET r = s.x FROM (SELECT NULL AS x) s",
+    "UPDATE main SET t[array_position(t, 'b') - 1] = 'x' WHERE n = 1",
+    "SELECT t[:2], t[0:2], t[:], t[1:array_position(t, 'b')], (string_to_array(r, ','))[1:2]",
+    "SELECT 5 - array_position(t, 'b')",
+    "SELECT t[:2], count(*) FROM main WHERE n = 2 GROUP BY t[1:2]",
+    "SELECT key WHERE t = 'b' OR 'b' IN t",
+    "SELECT key WHERE value = 1 OR t = 'none' OR t = [\"a\"]",
+    "SELECT value - 'example.org'",
+    "SHOW KEYS LIKE 'z*'",
+]
+
+
+@pytest.fixture
+def con() -> Iterator[kvql.Connection]:
+    with kvql.connect(":memory:", autocommit=True) as made:
+        made.executemany("PUT ? ?", PAIRS.items())
+        yield made
+
+
+def slips(con: kvql.Connection, statement: str, parameters: Any = None) -> list[Any]:
+    cursor = con.execute(statement, parameters)
+    if cursor.columns:
+        cursor.fetchall()
+    return [one for one in cursor.notices if one.sqlstate == SLIP]
+
+
+def tried(con: kvql.Connection, statement: str, parameters: Any = None) -> list[Any]:
+    con.execute("BEGIN")
+    found = slips(con, statement, parameters)
+    con.execute("ROLLBACK")
+    return found
+
+
+@pytest.mark.parametrize(("statement", "words", "changed"), WRITES, ids=range(len(WRITES)))
+def test_the_hint_of_a_write(con: kvql.Connection, statement: str, words: str, changed: dict[str, Any]) -> None:
+    found = tried(con, statement)
+    assert found
+    assert words in found[0].message
+    assert [tried(con, statement) for _ in range(kept.AFTER + 2)][-1] == found
+    assert slips(con, f"DRY RUN {statement}") == [one._replace(hint=f"DRY RUN {one.hint}") for one in found]
+    assert slips(con, found[0].hint) == []
+    assert dict(con.execute("SELECT key, value").fetchall()) == PAIRS | changed
+
+
+@pytest.mark.parametrize(("statement", "column"), READS, ids=range(len(READS)))
+def test_the_hint_of_a_query(con: kvql.Connection, statement: str, column: list[Any]) -> None:
+    [slip] = slips(con, statement)
+    assert [slips(con, statement) for _ in range(kept.AFTER + 2)][-1] == [slip]
+    assert slips(con, slip.hint) == []
+    assert [row[0] for row in con.execute(slip.hint)] == column
+
+
+def test_right_statements_are_quiet(con: kvql.Connection) -> None:
+    assert [one for one in RIGHT if tried(con, one)] == []
+    con.execute("CREATE TABLE d (id int PRIMARY KEY, a int[], j jsonb, n int)")
+    con.execute("INSERT INTO d (id, a, j) VALUES (1, [1, 2, 3], [1, 2, 3])")
+    assert slips(con, "UPDATE d SET a = a[2:], n = n + 1") == []
+    assert [one.hint for one in slips(con, "SELECT j[2:], a[2:3] FROM d")] == ["SELECT slice(j, 2), a[2 : 3] FROM d"]
+    assert "j.o is absent" in slips(con, "UPDATE d SET j = j || value.j.o")[0].message
+    con.execute('UPSERT b {"r": "b*", "o.x": 1, "o": {"x": 2}}')
+    assert slips(con, "SELECT value - 'o.x' WHERE r LIKE 'b*'") == []
+
+
+def test_a_hint_does_not_show_the_inside_of_a_view(con: kvql.Connection) -> None:
+    con.execute("CREATE TABLE d (id int PRIMARY KEY, j jsonb)")
+    con.execute('INSERT INTO d VALUES (1, {"t": ["a"]})')
+    con.execute("CREATE VIEW v AS SELECT id, j FROM d WHERE id < 77")
+    [slip] = slips(con, "DELETE FROM v WHERE j.t = 'a'")
+    assert kvql.parse(slip.hint) == kvql.parse("DELETE FROM v WHERE 'a' IN j.t")
+
+
+def test_the_page(con: kvql.Connection) -> None:
+    page = (Path(__file__).parents[4] / "docs/reference/slips.md").read_text(encoding="utf-8")
+    _, loud, quiet, _ = page.split("\n## ")
+    con.execute("DELETE a, b")
+    con.execute("PUT " + ", ".join(re.findall(r"`(\w+ \{.*?\})`", loud)))
+    examples = re.findall(r"\| `(.*?)` \| `(.*?)` \|", loud)
+    assert len(examples) > 5
+    for statement, hint in examples:
+        assert [one.hint for one in tried(con, statement)] == [hint]
+        assert tried(con, hint) == []
+    assert [one for one in re.findall(r"`([A-Z].*?)`", quiet) if tried(con, one)] == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("index", ["", "(t)", "(g, t)", "USING gin (t)", "USING gin (value)"])
+def test_indexes_and_prepared_statements(index: str) -> None:
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.executemany("PUT ? ?", [(f"k{n}", {"g": 1, "t": f"x{n}"}) for n in range(300)])
+        if index:
+            con.execute(f"CREATE INDEX ON main {index}")
+        query = "SELECT key FROM main WHERE g = 1 AND t = ?"
+        assert not any(slips(con, query, [f"x{n}"]) for n in range(12))
+        con.execute('PUT p {"g": 1, "t": ["x1", "y"]}, q {"g": 1, "t": ["y"]}')
+        for value, words in [("x1", "in 1 document,"), ("y", "in 2 documents,")]:
+            [slip] = slips(con, query, [value])
+            assert (words in slip.message, f"'{value}'" in slip.hint) == (True, True)
+
+
+@pytest.mark.long
+def test_many_documents(tmp_path: Path) -> None:
+    with kvql.connect(tmp_path / "s", autocommit=True) as con:
+        con.executemany("PUT ? ?", [(f"k{n}", {"t": [*"abcdefgh"], "n": n} if n % 3 else {}) for n in range(6000)])
+        for limit, letter in enumerate("abcdefgh", 1):  # the plan is kept, and runs on vectors
+            [slip] = slips(con, "SELECT count(*) FROM main WHERE t = ? LIMIT ?", [letter, limit])
+            assert "in 4,000 documents" in slip.message
+            assert kvql.parse(slip.hint) == kvql.parse(f"SELECT count(*) FROM main WHERE '{letter}' IN t LIMIT {limit}")
+        for counted in ("t[1:]", "t[array_position(t, 'a')]", "value ? 't.0'", "value - 't.0'"):
+            assert "4,000 documents" in slips(con, f"SELECT count({counted}) FROM main")[0].message
+        con.execute("CREATE INDEX ON main (t)")
+        assert "4,000 documents" in slips(con, "SELECT key WHERE t = 'a'")[0].message
+        assert "2,000 documents" in slips(con, "UPDATE main SET a = n * 2")[0].message
+        assert "2,000 documents" in slips(con, "UPDATE main SET b = n * 2 BATCHES OF 1000")[0].message
+
+
+@pytest.mark.parametrize("write", ["UPDATE ? 7", "UPDATE main SET value = 7 WHERE key = ?"])
+def test_a_write_that_was_prepared_on_scalars(con: kvql.Connection, write: str) -> None:
+    con.execute("PUT s 1")
+    assert not any(slips(con, write, ["s"]) for _ in range(12))
+    [slip] = slips(con, write, ["b"])
+    assert slip.hint == "UPDATE main SET value.value = 7 WHERE key = 'b'"
+    with pytest.warns(kvql.SlipWarning, match="key = 'a'"):
+        con.executemany(write, [["s"], ["a"]])
+
+
+def test_a_loop_over_a_whole_page(con: kvql.Connection) -> None:
+    con.executemany("PUT ? ?", [(f"k{n}", A) for n in range(299)])
+    con.execute("DELETE b")
+    assert "300 documents" in slips(con, "UPDATE main SET i.q = i.q + 1 FOR i IN items END")[0].message
+
+
+def test_a_slip_never_fails(con: kvql.Connection, capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.warns(kvql.SlipWarning) as caught:
+        [notice] = con.execute("UPDATE a 5").notices
+    assert not issubclass(caught[0].category, kvql.ResultWarning)
+    assert notice.severity == "NOTICE"  # strict clients of earlier releases fail on WARNING
+    assert main([":memory:", "--strict", "-c", "PUT a [1], b [2]; UPDATE a 5; UPDATE b 6"]) == 0
+    assert capsys.readouterr().err.count("replaces 1 whole document") == 2
+
+
+def test_the_dict_is_quiet() -> None:
+    with kvql.open(":memory:") as store, warnings.catch_warnings(action="error"):
+        store.update(PAIRS)
+        store["a"] = None
+        store.update(b="n=1", c=2)
+        assert store.get("a*") is None
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "SELECT DISTINCT ON (a) m.*, a - (b - c) * 2 - d AS x FROM m LEFT JOIN n ON a = b ORDER BY a NULLS FIRST",
+        "SELECT sum(DISTINCT a), rank() OVER (PARTITION BY a ORDER BY b ROWS 2 PRECEDING) FROM m GROUP BY 1 HAVING c",
+        "WITH RECURSIVE r (n) AS (VALUES (1) UNION ALL SELECT n + 1 FROM r) SELECT * FROM r, LATERAL (SELECT 1) s",
+        "SELECT a FROM m AS OF REVISION 3 WHERE a NOT IN (SELECT b FROM n) AND EXISTS (SELECT 1 FROM o) LIMIT 0",
+        "WITH w AS (SELECT 1) DELETE FROM m x USING w WHERE a RETURNING * COMMENT 'c'",
+        "UPDATE m SET a[*].b = 1 REMOVE c, i FOR i IN t WHEN i.n = 1 END BATCHES OF 5",
+        "INSERT INTO m (key, a) SELECT key, b FROM n JOIN o USING (c) ON CONFLICT DO NOTHING",
+        "SELECT a FROM m OFFSET 2 FOR UPDATE SKIP LOCKED",
+    ],
+    ids=range(8),
+)
+def test_a_hint_loses_no_clause(text: str) -> None:
+    request = compile_statement(kvql.parse(text)[0])
+    assert compile_statement(kvql.parse(kvql.unparse(statement_of(request, None)))[0]) == request
