@@ -310,10 +310,11 @@ def test_others_are_served_during_a_long_run(server: Server, key: bytes) -> None
     thread = threading.Thread(target=run)
     thread.start()
     served = 0
-    while not done.is_set():
+    while thread.is_alive():
         other.rows(get("first", namespace="crowd"))
         served += 1
-    thread.join()
+        thread.join(0.02)
+    assert done.is_set()
     assert served > 5
     session.close()
     busy.close()
