@@ -44,7 +44,7 @@ class Pipeline:
                 query.sources.append(f"unnest({self._expression(operand)}) AS {alias}")
                 self._unwound[operand[1:]] = alias
             case "$group", {"_id": by, **totals} if is_plain:
-                self._group(by, totals)
+                self._group(by, {str(name): total for name, total in totals.items()})
             case "$sortByCount", str():
                 self.add("$group", {"_id": operand, "count": {"$sum": 1}})
                 self.add("$sort", {"count": -1})

@@ -73,7 +73,7 @@ class Rewriter:
         return made
 
     def _is_at(self, span: Span | None) -> bool:
-        place = self._error and self._error.span
+        place = None if self._error is None else self._error.span
         return place is None or (span is not None and span.start < place.end and place.start < span.end)
 
     def _note(self, span: Span | None) -> None:
