@@ -28,6 +28,7 @@ from kvql_server.sql.planning.queries import Planner
 from kvql_server.statements.read.planned import planned
 from kvql_server.transaction import Transaction
 
+_NO_COLUMNS: Final = "a subquery reads pairs: (SELECT value FROM ns WHERE key = 'k')"
 _SHOWN_MAX: Final = 5
 _SHOWN_LENGTH_MAX: Final = 60
 
@@ -44,17 +45,15 @@ async def check(transaction: Transaction, call: Call) -> Result:
     command = call.request.assertion
     rules.check_assertion(command.message)
     steps = count_steps(command.condition)
-    with ExitStack() as closing:
-        planning = partial(_plan, command.condition)
-        planner, (last, condition, slots) = await planned(
-            transaction, call, pb.SelectCommand(), range(steps), closing, planning
-        )
-        await load_if_needed(transaction, call, [command.condition])
-        [row] = [batch async for batch in last.batches()]
-    answers = Answers([(slot, single(row[slot][0])) for slot in slots], notices(planner.context.builder))
-    builder = Builder.of(call, Scope(), transaction.time, is_checked=True)
+    condition, answers = await _answers(transaction, call, command.condition)
+    await load_if_needed(transaction, call, [command.condition])
+    builder = Builder.of(call, Scope(hint=_NO_COLUMNS), transaction.time, is_checked=True)
     builder.clause = "ASSERT"
-    value = await time_slices.aside(call.work, costs([command.condition]), lambda: _value(builder, condition, answers))
+
+    def compute() -> Any:
+        return _value(builder, condition or builder.tree(command.condition, 0), answers)
+
+    value = await time_slices.aside(call.work, costs([command.condition]), compute)
     answers.notices.extend(builder.notes)
     if value is not True:
         raise errors.error(
@@ -67,10 +66,23 @@ async def check(transaction: Transaction, call: Call) -> Result:
     return Result(notices=answers.notices)
 
 
+async def _answers(transaction: Transaction, call: Call, expression: pb.Expression) -> tuple[Node | None, Answers]:
+    """Run the subqueries, and return the bound condition. Without any, a planner would only double the time."""
+    if not queries_of(call.request):
+        return None, Answers([], [])
+    steps = range(count_steps(expression))
+    with ExitStack() as closing:
+        planner, (last, condition, slots) = await planned(
+            transaction, call, pb.SelectCommand(), steps, closing, partial(_plan, expression)
+        )
+        [row] = [batch async for batch in last.batches()]
+    return condition, Answers([(slot, single(row[slot][0])) for slot in slots], notices(planner.context.builder))
+
+
 def _plan(expression: pb.Expression, planner: Planner) -> tuple[Operator, Node, list[Slot]]:
     """Return a plan with one row, the condition on this row, and the slots of the subqueries. All of them run, even
     those that the condition would not need, because a hint shows their values."""
-    names = Names(planner.top, hint="a subquery reads pairs: (SELECT value FROM ns WHERE key = 'k')")
+    names = Names(planner.top, hint=_NO_COLUMNS)
     condition = planner.binder.bind(expression, 0, names)
     flow = Flow(OneRow(planner.context, []))
     subqueries = [node for node in walk([condition], lambda node: node.contains & SUBQUERY) if node.kind & SUBQUERY]
