@@ -110,7 +110,10 @@ def _direct(context: Context, nodes: Sequence[Node]) -> Feed:
 
 
 def _lowered(assignments: Sequence[Assignment], lower: Callable[[Node], Node]) -> list[Assignment]:
-    return [one._replace(value=one.value and lower(one.value), steps=[*map(lower, one.steps)]) for one in assignments]
+    return [
+        one._replace(value=one.value and lower(one.value), subscripts=[*map(lower, one.subscripts)])
+        for one in assignments
+    ]
 
 
 def _nodes_in(assignments: Sequence[Assignment]) -> list[Node]:

@@ -44,13 +44,13 @@ class Assignment(NamedTuple):
     target: Target
     value: Node | None
     """None stands for DEFAULT."""
-    steps: Sequence[Node]
+    subscripts: Sequence[Node]
     """The trees of ``target.rest``."""
     written: pb.Assignment
 
     @property
     def nodes(self) -> list[Node]:
-        return [*self.steps] if self.value is None else [self.value, *self.steps]
+        return [*self.subscripts] if self.value is None else [self.value, *self.subscripts]
 
 
 class Returned(NamedTuple):

@@ -64,9 +64,9 @@ class Assignments:
             builder.takes_changes = assignment.target.in_item is not None
             item = _translated(builder, assignment)
             builder.takes_changes = False
-            if assignment.steps:
+            if assignment.subscripts:
                 # the value of this assignment is a tuple: the new value, and then the rest of the path
-                item = Item(cells(builder, [item, *map(builder.translate, assignment.steps)]))
+                item = Item(cells(builder, [item, *map(builder.translate, assignment.subscripts)]))
             items.append(item)
         self._editor: Editor | None = None
         if any(one.is_edit for one in self.targets):
@@ -239,7 +239,7 @@ class Assignments:
 
             self._slip_checks = [
                 AssignmentCheck(
-                    number, one.target, one.value, one.steps, self.plan.old.slots, is_upsert=self._is_upsert
+                    number, one.target, one.value, one.subscripts, self.plan.old.slots, is_upsert=self._is_upsert
                 )
                 for number, one in enumerate(self.plan.assignments)
             ]
