@@ -13,7 +13,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import PRIMARY_KEY, Index
 from kvql_server.engines.errors import Unusual
-from kvql_server.engines.index_entries import AFTER_NULL, Search
+from kvql_server.engines.index_entries import AFTER_NULL, PART, Search
 from kvql_server.request.context import step
 from kvql_server.request.memory import weight
 from kvql_server.sql.expressions.access_path import Path
@@ -42,6 +42,7 @@ from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements.prepared.code import Code, need
 from kvql_server.transaction.direct import Pairs, Reader, TooMany
 
+_SEARCHED_MAX: Final = 128
 _AFTER_ALL: Final = ((AFTER_NULL, None),)
 _LINES_MAX, _ROUND_BYTES_MAX = 500, 16_384
 _COMPUTED_BYTES_MAX: Final = 16_384
@@ -507,20 +508,25 @@ class _Containers:
     """Finds the keys for ``Lookup.containers``. Mostly there are none, which holds until the next write."""
 
     def __init__(self) -> None:
-        self._none_at: object = None
+        self._searched: set[object] = set()
+        """The searches that have found none, each with its revision."""
 
     def keys(self, io: Reader, storage: str, lookup: Lookup) -> Sequence[str]:
         if io.has_written(storage):
             return io.look(storage, lookup.containers()).keys
-        state = io.direct.revision, lookup.declared if lookup.loose == (0,) else lookup.containers()
-        if state == self._none_at:
+        # the search depends only on the fields before the last one
+        before = () if lookup.loose == (0,) else [start.rpartition(PART)[0] for start, _ in lookup.search.ranges]
+        state = io.direct.revision, lookup.declared, frozenset(before)
+        if state in self._searched:
             return ()
         found = io.direct.find(storage, lookup.containers())
         if found is None:
             need(io.look(storage, indexed.any_scalar(lookup)).keys)
         elif found.keys:
             return io.look(storage, lookup.containers()).keys
-        self._none_at = state
+        if len(self._searched) >= _SEARCHED_MAX:
+            self._searched.clear()
+        self._searched.add(state)
         return ()
 
 

@@ -244,8 +244,8 @@ class Assignments:
                 for number, one in enumerate(self.plan.assignments)
             ]
         for at, check in enumerate(self._slip_checks):
-            for entry, values in zip(entries, rows, strict=True) if check.is_needed else ():
-                check.count(entry.value, values[at], builder.skipped)
+            if check.is_needed:
+                check.count([entry.value for entry in entries], [values[at] for values in rows], builder.skipped)
         if builder.skipped.types and builder.call is not None and builder.call.makes_function:
             builder.skipped.clear()
             raise Unusual  # only the executor has notices

@@ -224,6 +224,15 @@ def test_a_write_that_was_prepared_on_scalars(con: kvql.Connection, write: str) 
         con.executemany(write, [["s"], ["a"]])
 
 
+@pytest.mark.long
+def test_a_server_gives_the_same_notices(con: kvql.Connection, server_of: Any) -> None:
+    statements = [one for one, *_ in (*WRITES, *READS)]
+    with server_of("memory").connect("main") as remote:
+        remote.executemany("PUT ? ?", PAIRS.items())
+        assert [tried(remote, one) for one in statements] == [tried(con, one) for one in statements]
+        remote.execute("DROP NAMESPACE main")
+
+
 def test_a_loop_over_a_whole_page(con: kvql.Connection) -> None:
     con.executemany("PUT ? ?", [(f"k{n}", A) for n in range(299)])
     con.execute("DELETE b")

@@ -63,11 +63,22 @@ class AssignmentCheck:
                 # a declared column is never absent
                 if found.column == "value" and (steps or (found.path and found.declared is None)):
                     self._of_document.append(Absent(number, target.pattern, (*found.path, *steps)))
-        self._nulls = [f"{_as_member(one.field[-1])} null" for one in self._of_document]
+        self._null = ""
+        """If one absent field is the only possible slip: its text where it is null."""
+        has_others = self._keeps_documents or self._dotted or target.rest or target.in_item is not None
+        if not has_others and [len(one.field) for one in self._of_document] == [1]:
+            self._null = f"{_as_member(self._of_document[0].field[0])} null"
         self.is_needed = any((self._keeps_documents, self._from_one, self._dotted, self._of_document, self._of_item))
 
-    def count(self, old: Any, new: Any, skipped: Skipped) -> None:
-        """``new`` is the value as ``Assignments.apply`` gets it."""
+    def count(self, documents: Sequence[Any], values: Sequence[Any], skipped: Skipped) -> None:
+        """``values`` are the new values for the old documents, as ``Assignments.apply`` gets them."""
+        null = self._null
+        for old, new in zip(documents, values, strict=True):
+            # mostly the field is null itself. In a flat document, the text shows that faster
+            if not null or (new is None and (null not in old.text or old.text.rfind("{") > 0)):
+                self._count_one(old, new, skipped)
+
+    def _count_one(self, old: Json, new: Any, skipped: Skipped) -> None:
         target = self._target
         if target.rest:
             new, *subscripts = new
@@ -101,9 +112,6 @@ class AssignmentCheck:
 
     def _absent_in(self, old: Json) -> Absent | None:
         if not self._of_document:
-            return None
-        # mostly the field is null itself. In a flat document, the text shows that faster
-        if len(self._nulls) == 1 and self._nulls[0] in old.text and old.text.count("{") == 1:
             return None
         document = json_python(old)
         before = _at(document, self._target.path[: (*self._target.path, EACH).index(EACH)])
