@@ -124,12 +124,9 @@ class Assignments:
         targets, fields = self.targets, self._admission.fields
         if len(entries) < _MANY or not self.new_fields.has_compared or (fields and not self._sets_declared):
             return []
-        if len(targets) == 1 and targets[0].in_item is not None:
-            changed = self._in_all_items(entries, [row[0] for row in rows])
-            if changed:
-                self._count_slips(entries, rows)
-            return changed
-        if any(one.column or one.rest or one.is_edit or int in map(type, one.path) for one in targets):
+        if self._editor is not None:
+            return self._edit_all(entries, rows) if self._editor.is_plain and not fields else []
+        if any(one.column or one.rest or int in map(type, one.path) for one in targets):
             return []
         try:
             columns = [
@@ -160,19 +157,16 @@ class Assignments:
         self.new_fields.found(list(compress(paths, had)))
         return list(zip(values, [entry.expires_at for entry in entries], strict=True))
 
-    def _in_all_items(self, entries: Sequence[Entry], column: Sequence[Any]) -> list[tuple[Any, int | None]]:
-        """Do the work of ``apply_all`` for a single assignment with FOR."""
-        [target] = self.targets
-        array, inside = target.path[:-1], target.in_item or ()
-        if target.removes or target.rest or int in map(type, array + inside):
-            return []
+    def _edit_all(self, entries: Sequence[Entry], rows: Sequence[Sequence[Any]]) -> list[tuple[Any, int | None]]:
+        """Do the work of ``apply_all`` for a clause with FOR or REMOVE."""
         if self._admission.complete is not None or self.new_fields.notices():  # a later pair may have the field
             return []
         from kvql_server.statements.write.members import with_items
 
-        values = with_items([entry.value for entry in entries], array, inside, column)
+        values = with_items([entry.value for entry in entries], self.targets, rows)
         if not values or set(map(type, values)) != {Json} or not rules.values_are_valid(values, False):
             return []
+        self._count_slips(entries, rows)
         return list(zip(values, [entry.expires_at for entry in entries], strict=True))
 
     def apply(self, key: str, entry: Entry, values: Sequence[Any]) -> tuple[Any, int | None]:
@@ -217,7 +211,7 @@ class Assignments:
                     if target.field is None:
                         changed_inside.add(path[0])
             if editor is not None:
-                editor.remove()
+                editor.finish(document)
             if document is not None:
                 value = self._dump(document, changed_inside)
             kept = unchanged(entry.value, value) if self._sets_whole and self._admission.fields else self._kept

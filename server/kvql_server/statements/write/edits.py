@@ -7,7 +7,8 @@ array that contains it. Removals come last, because they move the items behind t
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any, TypeAlias
+from itertools import combinations
+from typing import Any, Final, TypeAlias
 
 from kvql import errors
 from kvql.errors import Error
@@ -25,10 +26,12 @@ Place: TypeAlias = tuple[Any, Path]
 """A member or item that exists: the object or array that contains it, and its whole path, without negative indexes."""
 Edit: TypeAlias = tuple[Any, Path, Path, Any]
 """The two parts of a place, the further path that SET creates if necessary, and the new value."""
+_COMPARED_MAX: Final = 32
+"""With more targets, it takes too long to compare each with each."""
 
 
 class Editor:
-    """Edits one document after another: ``begin``, then ``assign`` for each target, and then ``remove``."""
+    """Edits one document after another: ``begin``, then ``assign`` for each target, and then ``finish``."""
 
     def __init__(self, targets: Sequence[Target], skipped: Skipped) -> None:
         _check_apart(targets)
@@ -36,6 +39,9 @@ class Editor:
         self._removals = [target for target in targets if target.removes]
         self._skipped = skipped
         self._edits: dict[Target, list[Edit]] = {}
+        self._may_meet = len(targets) > _COMPARED_MAX or any(_may_meet(*two) for two in combinations(targets, 2))
+        self.is_plain = not self._may_meet and all(map(_has_only_names, targets))
+        """Whether the targets are independent of each other, and have no brackets."""
 
     def begin(self, old: Any, values: Sequence[Any], new_fields: NewFields) -> Any:
         """Find the edits in the value of a pair. Return it decoded, or None if there is nothing to edit."""
@@ -53,7 +59,11 @@ class Editor:
             _assign(edits, key, old)
         return edits[0][1][:1] if edits else ()
 
-    def remove(self) -> None:
+    def finish(self, document: Any) -> None:
+        """Carry out the removals, unless SET has replaced a part in which another change was to be made."""
+        if self._may_meet:
+            for edits in self._edits.values():
+                _check_attached(document, edits)
         if self._removals:
             _remove([edit for target in self._removals for edit in self._edits[target]])
 
@@ -167,6 +177,30 @@ def _check_apart(targets: Sequence[Target]) -> None:
         longest = len(pattern) if is_contradiction or one.rest else len(pattern) - 1
         for length in range(longest + 1) if one.is_edit else ():
             if pattern[:length] in replaced:
-                message = f"multiple assignments to {short(shown(pattern[:length])) or 'value'}"
-                hint = "all paths refer to the old document; write two statements between BEGIN and COMMIT"
-                raise errors.error(errors.SYNTAX, message, hint=hint)
+                raise _assigned_twice(pattern[:length])
+
+
+def _check_attached(document: Any, edits: Iterable[Edit]) -> None:
+    """Do the same for one document. With FOR or a position, only the document shows whether two changes meet."""
+    for holder, path, _, _ in edits:
+        found = document
+        for step in path[:-1]:
+            found = reach(found, step)
+        if found is not holder:
+            raise _assigned_twice(path[:-1])
+
+
+def _assigned_twice(path: Path) -> Error:
+    hint = "all paths refer to the old document; write two statements between BEGIN and COMMIT"
+    return errors.error(errors.SYNTAX, f"multiple assignments to {short(shown(path)) or 'value'}", hint=hint)
+
+
+def _may_meet(one: Target, other: Target) -> bool:
+    """Return whether a place of one target can be a place of the other, or lie inside it."""
+    steps = zip(one.pattern, other.pattern, strict=False)
+    return all(first == second or int in (type(first), type(second)) for first, second in steps)
+
+
+def _has_only_names(target: Target) -> bool:
+    steps = target.path if target.in_item is None else target.path[:-1] + target.in_item
+    return not (target.column or target.rest or int in map(type, steps))

@@ -6,15 +6,18 @@ import re
 from collections.abc import Callable, Iterable, Sequence
 from decimal import Decimal
 from functools import lru_cache
+from itertools import chain, compress
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
 from kvql.errors import Error
 from kvql.values import Json
+from kvql_server.engines.errors import Unusual
 from kvql_server.sql.expressions.fields import plain
 from kvql_server.sql.expressions.library.glue import Glued
-from kvql_server.sql.planning.targets import Path
+from kvql_server.sql.planning.targets import Path, Target
+from kvql_server.statements.constraints.defaults import DEFAULT
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.wildcards import Changes
@@ -55,43 +58,71 @@ def with_members(
     return (list(map(Json, texts)), counts) if len(texts) == len(values) else None
 
 
-def with_items(values: Sequence[Any], array: Path, inside: Path, column: Sequence[Changes]) -> list[Json] | None:
-    """Return the objects after ``SET i.inside = … FOR i IN array``. Both paths have only names. Return None if anything
+def with_items(values: Sequence[Any], targets: Sequence[Target], rows: Sequence[Sequence[Any]]) -> list[Json] | None:
+    """Return the objects after changes with FOR or REMOVE, for which ``Editor.is_plain`` holds. Return None if anything
     is unusual, such as an item that is no object."""
     out = list(values)
-    chosen = [at for at, changes in enumerate(column) if changes]
+    changes_all = any(target.in_item is None for target in targets)
+    chosen = [at for at, row in enumerate(rows) if changes_all or any(row)]
     if not chosen:
         return out
     if {type(values[at]) for at in chosen} != {Json}:
         return None
     text = "\n".join([values[at].text for at in chosen]).encode(errors="surrogatepass")
-    news = [change[2] for changes in column for change in changes]
-    if _is_rewritten(text) or Glued in map(type, news):
+    if _is_rewritten(text):
         return None
+    columns = zip(*[rows[at] for at in chosen], strict=True)
     try:
-        pieces = iter(_pieces(news, len(array) + 1 + len(inside)))
         objects = _decode_whole(text)
-        for document, changes in zip(objects, filter(None, column), strict=True):
-            items = document
-            for name in array:
-                items = items[name]
-            for at, item, _ in changes:
-                if items[at] != item:  # FOR has read the array of another source
-                    return None
-                holder = items
-                place: str | int = at
-                for name in inside:
-                    holder = holder[place]
-                    place = name
-                holder[place] = next(pieces)
+        found = [_edits(objects, target, column) for target, column in zip(targets, columns, strict=True)]
+        for target, edits in zip(targets, found, strict=True):
+            _carry_out(target, *edits)
         texts = _formatted(objects).decode().split(_SHOWN_BETWEEN)
-    except (msgspec.MsgspecError, UnicodeError, Error, RecursionError, LookupError, TypeError):
+    except (msgspec.MsgspecError, UnicodeError, Error, RecursionError, LookupError, TypeError, Unusual):
         return None
     if len(texts) != len(chosen):
         return None
     for at, new in zip(chosen, map(Json, texts), strict=True):
         out[at] = new
     return out
+
+
+def _edits(objects: list[Any], target: Target, column: Sequence[Any]) -> tuple[list[Any], list[Any], Sequence[Any]]:
+    """Return the objects or arrays that a target changes, the name or index in each, and the new values."""
+    if target.in_item is None:
+        return _inside(objects, target.path[:-1]), [target.path[-1]] * len(objects), column
+    arrays = _inside(list(compress(objects, column)), target.path[:-1])
+    holders = [array for array, own in zip(arrays, filter(None, column), strict=True) for _ in own]
+    changes: Changes = list(chain.from_iterable(column))
+    positions = [change[0] for change in changes]
+    items = [array[at] for array, at in zip(holders, positions, strict=True)]
+    if items != [change[1] for change in changes]:  # FOR has read the array of another source
+        raise Unusual
+    news = [change[2] for change in changes]
+    if not target.in_item:
+        return holders, positions, news
+    return _inside(items, target.in_item[:-1]), [target.in_item[-1]] * len(items), news
+
+
+def _inside(objects: list[Any], path: Path) -> list[Any]:
+    for name in path:
+        objects = [one[name] for one in objects]
+    return objects
+
+
+def _carry_out(target: Target, holders: list[Any], places: list[Any], news: Sequence[Any]) -> None:
+    if not target.removes:
+        if not {Glued, type(DEFAULT)}.isdisjoint(map(type, news)):
+            raise Unusual
+        for holder, place, piece in zip(holders, places, _pieces(news, len(target.pattern)), strict=True):
+            holder[place] = piece
+    elif target.in_item == ():  # from the end, because a removal moves the items behind it
+        for array, at in zip(reversed(holders), reversed(places), strict=True):
+            del array[at]
+    else:
+        for holder, name in zip(holders, places, strict=True):
+            if type(holder) is dict:
+                holder.pop(name, None)
 
 
 def _formatted(values: Sequence[Any]) -> bytes:

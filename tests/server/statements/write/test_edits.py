@@ -12,6 +12,7 @@ from kvql.compiler import compile_statement
 from kvql.parser.assist import expected
 
 ORDER = {"items": [{"qty": 1}, {"qty": 5}], "tags": ["a", "b"]}
+RAISE = "SET i.qty = coalesce(i.qty, 0) * 1.10 FOR i IN items END"
 EDIT = "UPDATE main SET i.qty = i.qty + ? FOR i IN items WHEN i.qty > ? END REMOVE t FOR t IN tags END, items[*].old"
 
 
@@ -41,6 +42,14 @@ def test_a_repeated_statement_takes_each_name_in_its_brackets(con):
     assert con.execute("SELECT items[0] FROM main").fetchone() == ({"qty": 1, "g": 0},)
 
 
+@pytest.mark.parametrize("change", ['i = i || {"a": 1} FOR i IN items END', "items[0] = items[1]"])
+def test_a_removal_inside_a_replaced_item_is_not_lost(con, change):
+    with pytest.raises(kvql.ProgrammingError, match=r"multiple assignments to items\[0\]"):
+        con.execute(f"UPDATE main SET {change} REMOVE items[*].qty")
+    con.execute("UPDATE main SET items[0] = 0 REMOVE i.qty FOR i IN items WHEN i.qty = 5 END")
+    assert con.execute("SELECT items FROM main").fetchone() == ([0, {}],)
+
+
 @pytest.mark.parametrize("change", ["tags[*] = ?", "t = ? || t FOR t IN tags END"])
 def test_many_copies_of_a_long_value_are_refused_early(con, change):
     con.execute("UPDATE main SET tags = ?", [["a"] * 1000])
@@ -49,15 +58,25 @@ def test_many_copies_of_a_long_value_are_refused_early(con, change):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("odd", ['{"qty": 2.50}', '{"qty": 1, "far": 1e5}', "null"])
-def test_many_pairs_get_the_same_texts_as_single_ones(con, odd, monkeypatch):
+@pytest.mark.parametrize(
+    ("odd", "change"),
+    [
+        ('{"qty": 2.50}', RAISE),
+        ('{"qty": 1, "far": 1e5}', RAISE),
+        ("null", RAISE),
+        ('{"qty": 2.50}', f"{RAISE}, n = [1.0], i.was = i.qty FOR i IN items WHEN i.qty > 1 END REMOVE tags"),
+        ('{"qty": 1}, {"qty": 7}, {"qty": 2}, 3', "REMOVE i FOR i IN items WHEN i.qty < 5 END, t FOR t IN tags END"),
+        ('3, ["qty"], {}', "SET t = upper(t) FOR t IN tags END REMOVE i.qty FOR i IN items END"),
+    ],
+)
+def test_many_pairs_get_the_same_texts_as_single_ones(con, odd, change, monkeypatch):
     con.execute("INSERT INTO main (key, value) SELECT 'k' || n, value FROM main, generate_series(1, 1500) AS n")
     con.execute(f'PUT z {{"items": [{odd}]}}')
     with_items, results = members.with_items, []
 
     def texts():
         con.execute("BEGIN")
-        con.execute("UPDATE main SET i.qty = coalesce(i.qty, 0) * 1.10 FOR i IN items END")
+        con.execute(f"UPDATE main {change}")
         rows = con.execute("SELECT value::text FROM main").fetchall()
         con.execute("ROLLBACK")
         return rows
