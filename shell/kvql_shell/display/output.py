@@ -134,6 +134,13 @@ class Output:
             declared = [column.declared for column in result.columns]
             rows, foot = watch(result.rows), footer(statement)
             if self.results is not None:
+                if isinstance(statement, ast.DryRun) and self.form is Format.TABLE:
+                    from kvql_shell.render import expiry
+
+                    if effect := expiry.change_of(statement.statement):
+                        names = [*names[:2], "changes"]
+                        declared = declared[:3]
+                        rows = ((*row[:2], effect) for row in rows)
                 stops = may_stop and isinstance(statement, _QUERIES)
                 self.results.show(self, names, rows, foot, may_stop=stops, declared=declared, naming=naming)
                 if stops and (close := getattr(result.rows, "close", None)):
