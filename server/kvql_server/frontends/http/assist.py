@@ -14,6 +14,7 @@ from kvql._gen.topics import TOPICS
 from kvql.commands import COMMANDS, Command
 from kvql.compiler import compile_statement
 from kvql.errors import Error
+from kvql.hints import improve
 from kvql.parser import expected, parse_script, tokens
 from kvql_server.executor import Work
 from kvql_server.frontends.http.answers import described, reply
@@ -35,6 +36,7 @@ class Text(msgspec.Struct, forbid_unknown_fields=True):
 
     text: Annotated[str, msgspec.Meta(max_length=LENGTH_MAX)]
     cursor: Annotated[int, msgspec.Meta(ge=0)] | None = None
+    namespace: Annotated[str, msgspec.Meta(max_length=1000)] | None = None
 
 
 def answer(asked: Text, work: Work) -> Response:
@@ -63,6 +65,8 @@ def _about(asked: Text, work: Work) -> dict[str, Any]:
             if parsed.error is None:
                 statements.append({"span": parsed.span, **_effect(parsed.statement), **_rows(parsed.statement)})
             else:
+                if asked.namespace is not None and mistakes == 1:
+                    improve(parsed.error, parsed.text, asked.namespace)
                 parsed.error.span = (parsed.error.span and parsed.error.span.shift(parsed.span.start)) or parsed.span
                 statements.append({"span": parsed.span, "error": described(parsed.error)})
     except Error as e:

@@ -17,6 +17,7 @@ from starlette.routing import Route, Router
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from kvql import __version__, errors
+from kvql.hints import improve
 from kvql_server.frontends.http import assist, metrics, request_parts
 from kvql_server.frontends.http.answers import FORMATS, EventStream, Results, refusal, reply
 from kvql_server.frontends.http.guard import Guard
@@ -139,6 +140,8 @@ class Site:
                 error = public(e, request.scope["path"])
                 error.statement = completed
                 error.hint = _INSTEAD.get(error.facts.get("script_only", ""), error.hint)
+                if error.sqlstate in (errors.UNKNOWN_FUNCTION, errors.UNKNOWN_COLUMN):
+                    await asyncio.to_thread(improve, error, statements.text.text, statements.namespace)
                 await answer.fail(error)
             else:
                 await answer.end()

@@ -140,6 +140,13 @@ def test_assist(client):
     assert len(ask(text="x y;" * 100)["statements"]) == 20
 
 
+@pytest.mark.long
+def test_a_first_try_gets_a_whole_statement(client):
+    read = client.send("POST", "/v1/assist", {"text": "COUNT; HDEL k f", "namespace": "shop"}).json
+    assert read["statements"][1]["error"]["hint"] == "write UPDATE shop REMOVE f WHERE key = 'k'"
+    assert client.query("SELECT nvl(1, 2)").json["error"]["hint"] == "write SELECT coalesce(1, 2)"
+
+
 def upload(client, body, **options):
     return client.send("POST", "/v1/import", body, **{"namespace": "orders", "name": "orders.csv", **options})
 

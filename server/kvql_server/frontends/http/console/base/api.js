@@ -108,10 +108,9 @@ async function request(path, options = {}) {
 export const health = async () => (await send("health")).json();
 export const me = async () => read(await request("v1/me"));
 
-export async function assist(text, cursor) {
-  return read(
-    await request("v1/assist", { method: "POST", body: JSON.stringify({ text: text.toWellFormed(), cursor }) }),
-  );
+export async function assist(text, cursor, namespace) {
+  const body = JSON.stringify({ text: text.toWellFormed(), cursor, namespace });
+  return read(await request("v1/assist", { method: "POST", body }));
 }
 
 export async function upload(file, options, signal) {

@@ -105,7 +105,7 @@ async function carryOut(task, explains) {
       hint: "to run a long script: kvql run FILE TARGET",
     });
   const at = offsets(task.text);
-  const { statements: read, tokens, help } = await assist(task.text);
+  const { statements: read, tokens, help } = await assist(task.text, null, store.namespace ?? "");
   if (help) return showInstead(el("pre.help", { tabindex: 0 }, help));
   const wrong = read.find(({ error }) => error);
   if (wrong) throw new Failure(wrong.error);
