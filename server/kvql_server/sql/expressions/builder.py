@@ -58,7 +58,7 @@ from kvql_server.sql.expressions.library.operand_types import (
 )
 from kvql_server.sql.expressions.library.readings import OF_FIELD
 from kvql_server.sql.expressions.library.types import class_of
-from kvql_server.sql.expressions.metering import ROW_BYTES_MAX, Operands
+from kvql_server.sql.expressions.metering import ROW_BYTES_MAX, Operands, operand_bytes_max
 from kvql_server.sql.expressions.scope import ARRAY, Columns, Found, Scope, source_of
 from kvql_server.sql.expressions.trees import (
     QUERIES,
@@ -134,6 +134,8 @@ class Builder(CodeWriter):
         self.skipped: operators.Skipped = self.variables.setdefault("skipped", operators.Skipped())
         self._foldable = _FOLDED_BYTES_MAX if shared is None else _PREPARED_BYTES_MAX
         self._constant_bytes = 0
+        self.bytes_max = ROW_BYTES_MAX
+        """The limit for the operands that an expression needs at the same time."""
         self.step = 0
         """The position of the operator or operand that is being translated, counted from 1 over the whole statement. It
         is 0 if errors do not refer to positions."""
@@ -217,6 +219,7 @@ class Builder(CodeWriter):
         check, known = call.work.check if is_checked else None, call.places if places else None
         made = cls(scope, now, call.settings.expression_steps_max, known, check, call.principal.name, call.constants)
         made.rules, made.call = rules_of(call.statement), call
+        made.bytes_max = operand_bytes_max(call)
         return made
 
     def constant(self, value: Any, kind: Type | None = None) -> Item:
@@ -419,7 +422,7 @@ class Builder(CodeWriter):
         size = long(item)
         if size and not any(child.kind is item.kind and long(child) == size for child in children):
             self._constant_bytes += size
-            if self._constant_bytes > ROW_BYTES_MAX:
+            if self._constant_bytes > self.bytes_max:
                 raise _constants_too_long()
 
     def _with_operands(self, node: Node, children: list[Item]) -> Item:

@@ -299,16 +299,16 @@ def _not_set(path: Sequence[str | int], depth: int, why: str) -> Error:
     return errors.error(errors.INVALID, f"cannot set {short(shown(path))}: {where} {why}")
 
 
-def json_object(pairs: Iterable[Any]) -> Json:
+def json_object(pairs: Iterable[Any], bytes_max: int = JSON_BYTES_MAX) -> Json:
     """Return a JSON object from a flat sequence of names and values: name, value, name, value …"""
     flat = list(pairs)
-    check_length(total_length(flat), JSON_BYTES_MAX)
+    check_length(total_length(flat), bytes_max)
     return Json.dump({name: plain(value) for name, value in zip(flat[::2], flat[1::2], strict=True)})
 
 
-def json_row(pairs: Iterable[Any]) -> Json:
+def json_row(pairs: Iterable[Any], bytes_max: int = JSON_BYTES_MAX) -> Json:
     """Do the same as ``json_object`` for the columns of a row. A value that JSON lacks becomes its stored text."""
-    return json_object(map(_as_stored, pairs))
+    return json_object(map(_as_stored, pairs), bytes_max)
 
 
 def _as_stored(value: Any) -> Any:
@@ -317,7 +317,7 @@ def _as_stored(value: Any) -> Any:
     return display(value) if type(value) is datetime or (type(value) is float and not math.isfinite(value)) else value
 
 
-def json_array(items: Iterable[Any]) -> Json:
+def json_array(items: Iterable[Any], bytes_max: int = JSON_BYTES_MAX) -> Json:
     values = list(items)
-    check_length(total_length(values), JSON_BYTES_MAX)
+    check_length(total_length(values), bytes_max)
     return Json.dump([plain(value) for value in values])

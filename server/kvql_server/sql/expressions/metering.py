@@ -29,19 +29,28 @@ from kvql_server.sql.expressions.trees import Node
 from kvql_server.sql.expressions.weights import long
 
 if TYPE_CHECKING:
+    from kvql_server.request.context import Call
     from kvql_server.sql.expressions.builder import Builder
 
 T = TypeVar("T")
 BATCH_BYTES: Final = 4 * 1024 * 1024
 """The size of computed values after which a batch ends."""
 ROW_BYTES_MAX: Final = 64 * 1024 * 1024
-"""The limit for the operands of one expression."""
+"""The limit for the operands of one expression, unless its statement may have more memory."""
 SHORT: Final = 1024
 """A value up to this length is not counted. The number of steps and rows in a piece of work bounds their sum."""
 _FREE_PLACES: Final = 6
 """So many operands wait without being counted. Ordinary expressions have no more, and so lose no time."""
 _LONG_TYPES: Final = frozenset({Type.TEXT, Type.BYTES, Type.JSON})
 _ONE_AT_A_TIME: Final = frozenset({pb.OP_AND, pb.OP_OR, pb.OP_CASE})
+
+
+def operand_bytes_max(call: Call) -> int:
+    """Return the limit for the operands of one expression: the memory that both the query and its user may have."""
+    allowed = call.settings.query_bytes_max
+    if call.lane.account is not None:
+        allowed = min(allowed, call.lane.account.bytes_max)
+    return max(allowed, ROW_BYTES_MAX)
 
 
 def row_too_large(bytes_max: int) -> Error:
@@ -126,8 +135,9 @@ class Operands:
 
     def counted(self, children: list[Item], *, continues_chain: bool) -> list[Item]:
         """Return the operands of the next operator, with code that counts them where that is needed."""
-        if len(children) > _FREE_PLACES and sum(map(long, children)) > ROW_BYTES_MAX:
-            raise row_too_large(ROW_BYTES_MAX)  # the operator may convert each use of a constant
+        bytes_max = self._builder.bytes_max
+        if len(children) > _FREE_PLACES and sum(map(long, children)) > bytes_max:
+            raise row_too_large(bytes_max)  # the operator may convert each use of a constant
         if self._waiting <= _FREE_PLACES or sum([not child.is_constant for child in children]) < 2:
             return children
         counted = list(children)
@@ -137,7 +147,7 @@ class Operands:
         return counted
 
     def _held(self, item: Item, place: int) -> Item:
-        self._hold = self._hold or self._builder.bind(Meter().hold)
+        self._hold = self._hold or self._builder.bind(Meter(self._builder.bytes_max).hold)
         self._builder.settle(item)
         held = item.copy()
         held.code = f"{self._hold}({item.code}, {place})"

@@ -13,6 +13,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field
+from kvql_server.request.memory import row_bytes_max
 from kvql_server.sql.expressions import branches, comparands, conditions, fields, result_types, traps
 from kvql_server.sql.expressions.items import (
     AS_WRITTEN,
@@ -279,15 +280,19 @@ def array_or_item(builder: Builder, field: Item, item: Item) -> Item:
     return Item(f"present({raw})", deepest((field, item), 4), FIELD_TYPE.with_origin(Origin.LISTED), raw=raw)
 
 
+def _items_and_limit(builder: Builder, operands: list[Item]) -> str:
+    return f"({builder.spread([o.code for o in operands])}), {row_bytes_max(builder.bytes_max)}"
+
+
 def json_object(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     if not all(o.kind is str for o in operands[::2]):
         raise malformed("the names of a JSON object must be texts")
     build = builder.bind(fields.json_row) if step.flags & OF_ROW else "json_object"
-    return Item(f"{build}(({builder.spread([o.code for o in operands])}))", deepest(operands, 2), exactly(Type.JSON))
+    return Item(f"{build}({_items_and_limit(builder, operands)})", deepest(operands, 2), exactly(Type.JSON))
 
 
 def json_array(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
-    code = f"json_array(({builder.spread([o.code for o in operands])}))"
+    code = f"json_array({_items_and_limit(builder, operands)})"
     origin = Origin.LISTED if step.flags & AS_WRITTEN else Origin.PLAIN
     return Item(code, deepest(operands, 2), exactly(Type.JSON).with_origin(origin))
 

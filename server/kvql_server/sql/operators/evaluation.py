@@ -16,7 +16,7 @@ from kvql_server.request.memory import WIDE_CELLS, row_bytes_max, weight
 from kvql_server.sql.expressions import Item
 from kvql_server.sql.expressions.generated import cells, counted
 from kvql_server.sql.expressions.library.readings import Quoted
-from kvql_server.sql.expressions.metering import BATCH_BYTES, ROW_BYTES_MAX, Meter, may_be_long, row_too_large
+from kvql_server.sql.expressions.metering import BATCH_BYTES, Meter, may_be_long, row_too_large
 from kvql_server.sql.expressions.trees import EFFECT, Node, Slot
 from kvql_server.sql.operators import batches
 from kvql_server.sql.operators.base import Context, columnar
@@ -96,7 +96,7 @@ class Evaluator:
             if may_be_long(items[at].type) and (bytes_max or not node.reference)
         ]
         entries = "page.entries"
-        self._meter = Meter(bytes_max or ROW_BYTES_MAX) if places else None
+        self._meter = Meter(bytes_max or builder.bytes_max) if places else None
         if self._meter is not None:
             items = counted(builder, items, self._meter, places)
             entries = f"{builder.bind(self._meter.rows)}({entries})"
@@ -214,7 +214,7 @@ class Evaluator:
 
     def _check_row(self, batch: Batch, results: Any) -> None:
         """Raise 54001 if the last row is too large together with the columns that earlier operators have added."""
-        bytes_max = max(ROW_BYTES_MAX, row_bytes_max(self._context.settings.query_bytes_max))
+        bytes_max = self._builder.bytes_max
         if batch.part(batch.size - 1, batch.size).weight(batch.columns) + weight(results) > bytes_max:
             raise row_too_large(bytes_max)
 

@@ -24,6 +24,7 @@ from kvql_server.sql.costing import steps_of
 from kvql_server.sql.expressions import runtime
 from kvql_server.sql.expressions.access_path import FULL, Path
 from kvql_server.sql.expressions.constants import Constants, Known
+from kvql_server.sql.expressions.metering import operand_bytes_max
 from kvql_server.sql.operators.listings import Listing
 from kvql_server.sql.operators.tables import Table
 from kvql_server.sql.planning import opening
@@ -76,7 +77,7 @@ def _access(transaction: Transaction, name: str) -> object:
 def _limits(call: Call) -> object:
     """Return the settings of the server that a plan has read. A reload can change them."""
     settings = call.settings
-    return settings.query_bytes_max, settings.spill_bytes, settings.expression_steps_max
+    return settings.query_bytes_max, settings.spill_bytes, settings.expression_steps_max, operand_bytes_max(call)
 
 
 def _is_near(size: int, other: int) -> bool:

@@ -58,6 +58,19 @@ def test_values_that_do_not_wait_are_not_limited(store):
     assert store.rows(f"SELECT count(CASE id {branches} END) FROM texts") == [(29,)]
 
 
+@pytest.mark.long
+def test_the_limits_follow_the_memory_of_the_query_and_its_user():
+    store = BusyStore(Settings())
+    store.run("CREATE TABLE texts AS SELECT repeat('a', 1000) AS s")
+    array = f"SELECT ARRAY[{many('repeat(s, {})', 5)}] IS NULL FROM texts"
+    operands = f"SELECT length(greatest({many('repeat(s, {})', 25)})) FROM texts"
+    assert store.run(array).rows == [(False,)]
+    assert store.run(operands).rows == [(4_000_000,)]
+    store.lane.account = Account("ann", 64_000_000)
+    assert store.refused(array).sqlstate == errors.LIMIT
+    assert store.refused(operands).sqlstate == errors.TOO_COMPLEX
+
+
 def check_queries(store):
     for query in (
         "SELECT count(repeat(s, 500)) FROM texts",

@@ -12,7 +12,7 @@ TEXT_BYTES_MAX: Final = 4 * 1024 * 1024
 """The maximum length, in bytes, of a text that is computed in an expression. Values that are stored can have only 1
 MiB."""
 JSON_BYTES_MAX: Final = 4 * TEXT_BYTES_MAX
-"""The same for the items of a JSON array or object in brackets. It can be a whole row with several long values."""
+"""The same for the items of a JSON array or object in brackets, unless its statement may have more memory."""
 
 
 def check_length(length: int, bytes_max: int = TEXT_BYTES_MAX) -> None:
