@@ -599,10 +599,17 @@ def _is_plain(command: pb.SelectCommand, query: Query) -> bool:
     )
 
 
+def _stands_alone(command: pb.SelectCommand, outer: Names) -> bool:
+    """Return whether a subquery of ON CONFLICT names no column. ``(SELECT count(*))`` is then the same as in VALUES."""
+    if not outer.is_conflict or outer.nest.outer.context.dialect.prefers_sources:
+        return False
+    return not any(uses(one, (pb.OP_COLUMN, pb.OP_STAR_OF)) for one in expressions_of(command))
+
+
 def _reads_session(command: pb.SelectCommand, outer: Names | None) -> bool:
     """Return whether a query without FROM reads the namespace in use. Inside a query with sources, it never does: its
     names are theirs. Otherwise it does if it has a column, or an aggregate."""
-    if outer is not None and outer.has_sources:
+    if outer is not None and outer.has_sources and not _stands_alone(command, outer):
         return False
     known = CLOCKS | {
         one.name.lower() for one in command.projections if one.aliased and not uses(one.expression, (pb.OP_COLUMN,))

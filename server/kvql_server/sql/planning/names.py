@@ -402,6 +402,9 @@ class Names:
     """The names of the sources of the same FROM clause that the expression must not use."""
     states: Mapping[str, Member] = dataclasses.field(default_factory=dict)
     """In a write: the versions of the changed row, such as ``old``. Their columns always need this name before them."""
+    written: Member | None = None
+    """In SET, ON CONFLICT and RETURNING: the changed row. A field wins over its name in more cases than in a query,
+    because the statement may be about to create that field."""
     hint: str = ""
     """For a clause without sources: what to write instead of a column."""
 
@@ -412,6 +415,11 @@ class Names:
     @property
     def _dialect(self) -> Dialect:
         return self.nest.outer.context.dialect
+
+    @property
+    def is_conflict(self) -> bool:
+        """Whether these are the names of ON CONFLICT."""
+        return "excluded" in self.states
 
     def _levels(self) -> list[Names]:
         return [self, *(self.outer._levels() if self.outer is not None else ())]
@@ -433,9 +441,14 @@ class Names:
                 return own[0].column(parts, parts)
             clock = Found(first.lower(), "", False, clock=first.lower())
             return self.nest.outer.context.nodes.named(Reference(Slot(""), clock, COLUMNS, parts))
-        for level in levels:
+        for depth, level in enumerate(levels):
             if (node := level._by_source(parts)) is not None:
                 return self.nest.imported(level.nest, node)
+            if level.is_conflict and level.member(first) is None:
+                # with two rows in sight, a plain name in a subquery rather means a field of its own item
+                inner = [one for one in levels[:depth] if any(member.may_have(first) for member in one.members)]
+                if (node := self._of_item(parts, inner)) is not None:
+                    return node
             if len(parts) == 1 and level._means_row(first):
                 return level._whole(first, self.nest)
             if len(parts) > 1 and (outside := self._beyond_column(parts, level)) is not None:
@@ -445,6 +458,8 @@ class Names:
             if any(member.has_documents for member in level.members):
                 # the name of an outer source counts, but not its columns
                 for outer in level._levels()[1:]:
+                    if first.lower() in outer.states and not outer.is_conflict and level.has(first):
+                        continue  # documents, such as those of an audit trail, have their own ``old`` or ``new``
                     if (node := outer._by_source(parts)) is not None:
                         return self.nest.imported(outer.nest, node)
                     if len(parts) == 1 and outer._means_row(first):
@@ -457,10 +472,8 @@ class Names:
             raise retired(first)
         if len(parts) == 1 and (row := self.row(first)) is not None:
             return row
-        for level in levels:
-            items = [one for one in level.members if isinstance(one, Rows) and one.item is not None]
-            if len(items) == 1 and not any(isinstance(one, Pairs) for one in self.members):
-                return self.nest.imported(level.nest, items[0].column(parts, parts))
+        if (node := self._of_item(parts, levels)) is not None:
+            return node
         if self.hint:
             raise errors.error(errors.UNKNOWN_COLUMN, f"column {short('.'.join(parts))} does not exist", hint=self.hint)
         for member in self.members:
@@ -471,6 +484,14 @@ class Names:
         if len(self.members) == 1 and isinstance(self.members[0], Pairs):
             raise self.members[0].scope.unknown(exact(first))
         raise unknown(parts, [name for member in self.members for name in member.columns])
+
+    def _of_item(self, parts: Sequence[str], levels: Sequence[Names]) -> Node | None:
+        """Return a field of the item of a function, if one of these queries has exactly one such source."""
+        for level in levels:
+            items = [one for one in level.members if isinstance(one, Rows) and one.item is not None]
+            if len(items) == 1 and not any(isinstance(one, Pairs) for one in self.members):
+                return self.nest.imported(level.nest, items[0].column(parts, parts))
+        return None
 
     def _as_in_postgres(self, parts: Sequence[str]) -> Node | None:
         """Return the meaning that PostgreSQL gives a name, if it has one and the dialect prefers it."""
@@ -598,6 +619,8 @@ class Names:
             if (member := level.member(name)) is not None:
                 if not is_star and isinstance(member, Rows) and member.item is not None and not member.has_documents:
                     return None  # the name can mean the item of a function
+                if not is_star and member is self.written and member.has_documents:
+                    return None
                 searched = levels if self._dialect.prefers_exact_case and not member.has_documents else levels[:at]
                 if not is_star and any(one.has(name) for one in searched):
                     return None
@@ -654,9 +677,15 @@ class Names:
         if member is None:
             return None
         if len(parts) > 1:
-            return member.column(parts[1:], parts)
+            return None if self._is_json_column(member, parts[0]) else member.column(parts[1:], parts)
         is_item = isinstance(member, Rows) and member.columns[0] == member.name and member.item is not None
         return self._declared(parts) if is_item else None
+
+    def _is_json_column(self, member: Member, name: str) -> bool:
+        """Return whether the changed table has a JSON column of this name, and its own name is in another case."""
+        if member is not self.written or name.lower() in self.states or exact(name) == own_name(member.name):
+            return False
+        return member.declares(name) and can_have_fields(member.type_of(name))
 
     def _means_row(self, name: str) -> bool:
         """Return whether a name is that of a subquery, and no column or field of this query can have it."""
@@ -718,6 +747,8 @@ class Names:
             if first in level.unavailable:
                 hint = "the condition of a JOIN can use only its own sources; a subquery after FROM needs LATERAL"
                 raise errors.error(errors.UNKNOWN_TABLE, f"invalid reference to namespace {first}", hint=hint)
+            if level.is_conflict and any(one.has_documents for one in self.members):
+                continue  # there, an alias frees the name of the namespace for a field
             for member in level.members:
                 if isinstance(member, Pairs) and member.table.namespace == first:
                     raise Scope(renamed={first: member.name}).hidden([first, *parts[1:]])

@@ -21,7 +21,7 @@ from kvql_server.engines.base import Page
 from kvql_server.sql.expressions.decoding import lone
 from kvql_server.sql.expressions.items import HAS_ELSE
 from kvql_server.sql.expressions.misspelt_names import Program
-from kvql_server.sql.expressions.trees import ROWS, STARS, SUBQUERY, WINDOW, Node, Slot
+from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, STARS, SUBQUERY, WINDOW, Node, Slot
 from kvql_server.sql.operators.base import Context, Operator
 from kvql_server.sql.operators.projection import Feed
 from kvql_server.sql.operators.rows import Distinct
@@ -30,7 +30,7 @@ from kvql_server.sql.operators.tables import Table
 from kvql_server.sql.planning import calls, joining
 from kvql_server.sql.planning.flow import Flow
 from kvql_server.sql.planning.joining import Group, Joiner
-from kvql_server.sql.planning.names import Pairs
+from kvql_server.sql.planning.names import Names, Pairs
 from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.sources import Plan
 from kvql_server.sql.planning.writes import Assignment, Returned, When, WriteBinder, inserts
@@ -230,7 +230,7 @@ def merge(planner: Planner, command: pb.MergeCommand) -> MergePlan:
     flow.filter([nodes.operator(pb.OP_GE, [nodes.of_slot(choice), nodes.constant(0)])], "")
     slots = frozenset([choice, *target.slots]).union(*[node.slots for one in clauses for node in _computed_by(one)])
     flow.last.need(slots)
-    return MergePlan(flow.last, slots, target, choice, [_action(context, target, one) for one in clauses])
+    return MergePlan(flow.last, slots, target, choice, [_action(context, binder.names, target, one) for one in clauses])
 
 
 def _choice(context: Context, target: Pairs, clauses: Sequence[When]) -> Node:
@@ -259,19 +259,24 @@ def _computed_by(clause: When) -> list[Node]:
     return [*_nodes_in(clause.assignments), *filter(None, clause.values)]
 
 
-def _action(context: Context, target: Pairs, clause: When) -> tuple[When, Feed]:
+def _action(context: Context, names: Names, target: Pairs, clause: When) -> tuple[When, Feed]:
     """Plan the values of a clause. Its feed gets only the rows to which it applies, and all of them at once."""
     flow = _fed(context)
     first = flow.last
     lower = flow.with_subqueries
     computed = _computed_by(clause)
-    if any(node.contains & (WINDOW | ROWS) for node in computed):  # unlike PostgreSQL, KVQL allows these here
+    is_matched = clause.written.matched
+    # unlike PostgreSQL, KVQL allows aggregates, windows and sets here
+    is_grouped = not is_matched and any(node.contains & AGGREGATE for node in computed)
+    if is_grouped:
+        calls.group(flow, None, computed, names, ())
+    if is_grouped or any(node.contains & (WINDOW | ROWS) for node in computed):
         calls.add_windows(flow, computed, [])
         flow.expand(computed)
         lower = flow.lowered
     values = [node and lower(node) for node in clause.values]
     clause = clause._replace(assignments=_lowered(clause.assignments, lower), values=values)
-    return clause, _feed(first, flow.last, _computed_by(clause), target.slots)
+    return clause, _feed(first, flow.last, _computed_by(clause), () if is_grouped else target.slots)
 
 
 def described(binder: WriteBinder) -> Plan:

@@ -207,7 +207,7 @@ class WriteBinder:
         if self.context.dialect.prefers_sources and not own.has_documents:
             hiding.add(own_name(own.name))
         visible = {name: state for name, state in states.items() if name not in hiding}
-        return replace(self.names, members=[own, *self._others], states=visible)
+        return replace(self.names, members=[own, *self._others], states=visible, written=own)
 
     @contextmanager
     def _types(self, *, are_needed: bool) -> Iterator[None]:
@@ -228,6 +228,8 @@ class WriteBinder:
             raise errors.error(errors.INVALID, "SET needs at least one assignment")
         self._binder.begin_clause()
         scope = self._scope_of_targets()
+        if isinstance(self.command, pb.UpdateRowsCommand):
+            names = replace(names, written=self.target)
         out = []
         for number, one in enumerate(written, columns + 1):
             with about(number, pb.PART_COLUMN):
@@ -250,7 +252,9 @@ class WriteBinder:
         target, dialect = self.target, self.context.dialect
         if isinstance(target, Pairs):
             table = target.table
-            renamed = {} if target.name == table.namespace else {table.namespace: target.name}
+            # in ON CONFLICT and MERGE, an alias frees the name of the namespace for a field
+            is_hidden = target.name != table.namespace and isinstance(self.command, pb.UpdateRowsCommand)
+            renamed = {table.namespace: target.name} if is_hidden else {}
             return Scope.of(target.name, table.record, dialect, strangers=target.scope.strangers, renamed=renamed)
         # only a description gets here: a write to a view is rewritten before it runs
         other = self._query.others[len(self.command.sources) if isinstance(self.command, pb.MergeCommand) else 0]

@@ -118,7 +118,8 @@ class _Merge:
         found = await self._rows_by_action(keeper.memory)
         for at, (projection, _) in enumerate(actions):
             if projection is not None and found[at].size:
-                found[at] = await keeper.gathered(projection.batches(found[at]), [*plan.target.slots, projection.added])
+                old = plan.target.slots if plan.actions[at][0].written.matched else ()
+                found[at] = await keeper.gathered(projection.batches(found[at]), [*old, projection.added])
         # a new row can take the key of a deleted one, so INSERT comes last
         for at in sorted(range(len(actions)), key=lambda at: not plan.actions[at][0].written.matched):
             if found[at].size:
@@ -128,7 +129,7 @@ class _Merge:
     async def _rows_by_action(self, memory: Memory) -> list[Batch]:
         """Run the join."""
         plan = self._plan
-        wanted = [plan.slots & feed.first.wanted for _, feed in plan.actions]
+        wanted = [(plan.slots & feed.first.wanted) | {plan.target.keys} for _, feed in plan.actions]
         columns: list[dict[Slot, Any]] = [{slot: [] for slot in slots} for slots in wanted]
         async for whole in plan.last.batches():
             async for batch in whole.listed(plan.slots, self._call.work):

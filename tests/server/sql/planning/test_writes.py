@@ -95,6 +95,36 @@ def test_each_expression_in_each_clause(con: kvql.Connection, expression: str) -
         assert tried(con, script) == expected, script
 
 
+@pytest.mark.long
+def test_fields_keep_their_names_beside_the_written_row(con: kvql.Connection) -> None:
+    con.execute("""INSERT INTO docs VALUES ('a', {"n": 1, "docs": {"n": 7}, "new": {"id": 6}}), ('b', {})""")
+    con.execute('CREATE TABLE conf (n int, "Conf" jsonb)')
+    con.execute("USE docs")
+    upsert = "INSERT INTO docs AS d VALUES ('a', {}) ON CONFLICT (key) DO UPDATE SET"
+    merge = "MERGE INTO docs d USING u ON d.n = u.id WHEN MATCHED THEN UPDATE SET"
+    for script, expected in (
+        (upsert + " docs.n = docs.n + 1 RETURNING d.docs.n", 8),
+        (upsert + ' n = (SELECT sum(n) FROM unnest([{"n": 40}, {"n": 2}])) RETURNING n', 42),
+        (upsert + " n = (SELECT count(*)) RETURNING n", 2),
+        (upsert + " n = (SELECT d.n + 4) RETURNING n", 5),
+        (merge + " docs.n = 3; SELECT value.docs.n FROM docs WHERE key = 'a'", 3),
+        ("""INSERT INTO tags VALUES ('a', {"tags": [1]}) RETURNING to_jsonb(tags)""", [1]),
+        ("UPDATE docs SET n = 1 WHERE key = 'b' RETURNING to_jsonb(docs.*)", {"key": "b", "n": 1}),
+        ("""INSERT INTO conf VALUES (1, '{"n": 2}') RETURNING Conf.n""", 2),
+        ("UPDATE u SET name = '' WHERE id = 1 RETURNING (SELECT new.id FROM docs WHERE key = 'a')", 6),
+        ("UPDATE u SET name = '' WHERE id = 1 RETURNING (SELECT old.id FROM docs WHERE key = 'a')", 1),
+    ):
+        for _ in range(5):  # the later ones are prepared
+            assert tried(con, script) == [(expected,)], script
+
+
+def test_merge_inserts_an_aggregate_of_the_unmatched_rows(con: kvql.Connection) -> None:
+    merge = "MERGE INTO t USING u ON {} WHEN NOT MATCHED THEN INSERT VALUES (sum(u.id), count(*))"
+    script = merge + "; SELECT id, uid FROM t WHERE id > 2"
+    assert tried(con, script.format("FALSE")) == [(3, 2)]
+    assert tried(con, script.format("t.id = u.id")) == []
+
+
 def test_each_version_of_a_row_has_its_own_key(con: kvql.Connection) -> None:
     con.execute("CREATE TABLE p (name text PRIMARY KEY, mail text UNIQUE, note text)")
     con.execute("INSERT INTO p VALUES ('a', 'm')")
