@@ -51,6 +51,14 @@ class Command(NamedTuple):
     """The right that the user needs on the namespace of the command: ``READ``, ``WRITE`` or ``ADMIN``. It is
     ``ADMINISTRATOR`` if only administrators may use the command, and empty if everybody may. Some of the commands
     for everybody show or change only the user's own data."""
+    is_planned: bool = False
+    """Whether it is a write that is planned like a query. It has RETURNING, and can stand in WITH."""
+    passes_views: bool = False
+    """Whether it can name a view, and then writes to the view's table."""
+    searches_rows: bool = False
+    """Whether it reads its target like a source after FROM."""
+    moves_keys: bool = False
+    """Whether it can change a primary key, perhaps by the action of a foreign key."""
 
 
 COMMANDS: Final[dict[str, Command]] = {
@@ -93,15 +101,50 @@ COMMANDS: Final[dict[str, Command]] = {
         {"DropNamespace": "{kind} {name} dropped"}, writes=True, long=True, audit=True, right="ADMIN"
     ),
     "text": Command({}, long=True, large=True, repeat=False),
-    "insert": Command({"Insert": "{pairs} inserted"}, writes=True, explain="plan", as_of=True, right="WRITE"),
+    "insert": Command(
+        {"Insert": "{pairs} inserted"},
+        writes=True,
+        explain="plan",
+        as_of=True,
+        right="WRITE",
+        is_planned=True,
+        passes_views=True,
+        moves_keys=True,
+    ),
     "update_rows": Command(
-        {"Update": "{pairs} updated"}, writes=True, long=True, explain="plan", as_of=True, right="WRITE"
+        {"Update": "{pairs} updated"},
+        writes=True,
+        long=True,
+        explain="plan",
+        as_of=True,
+        right="WRITE",
+        is_planned=True,
+        passes_views=True,
+        searches_rows=True,
+        moves_keys=True,
     ),
     "delete_rows": Command(
-        {"Delete": "{pairs} deleted"}, writes=True, long=True, explain="plan", as_of=True, right="WRITE"
+        {"Delete": "{pairs} deleted"},
+        writes=True,
+        long=True,
+        explain="plan",
+        as_of=True,
+        right="WRITE",
+        is_planned=True,
+        passes_views=True,
+        searches_rows=True,
+        moves_keys=True,
     ),
     "purge_rows": Command(
-        {"PurgeRows": "{pairs} erased"}, writes=True, long=True, explain="plan", as_of=True, audit=True, right="ADMIN"
+        {"PurgeRows": "{pairs} erased"},
+        writes=True,
+        long=True,
+        explain="plan",
+        as_of=True,
+        audit=True,
+        right="ADMIN",
+        searches_rows=True,
+        moves_keys=True,
     ),
     "truncate": Command(
         {"Truncate": "{kind} truncated"}, writes=True, long=True, explain="plan", audit=True, right="ADMIN"
@@ -132,8 +175,18 @@ COMMANDS: Final[dict[str, Command]] = {
     "comment_on": Command({"CommentOn": "comment set"}, writes=True, audit=True, right="ADMIN"),
     "lock": Command({"Lock": "locked"}, long=True, repeat=False, right="READ"),
     "set_constraints": Command({"SetConstraints": "constraints set"}, long=True, repeat=False),
-    "merge": Command({"Merge": "{pairs} merged"}, writes=True, long=True, explain="plan", as_of=True, right="WRITE"),
-    "writing_select": Command({}, writes=True, long=True, explain="plan", as_of=True, right="WRITE"),
+    "merge": Command(
+        {"Merge": "{pairs} merged"},
+        writes=True,
+        long=True,
+        explain="plan",
+        as_of=True,
+        right="WRITE",
+        is_planned=True,
+        searches_rows=True,
+        moves_keys=True,
+    ),
+    "writing_select": Command({}, writes=True, long=True, explain="plan", as_of=True, right="WRITE", moves_keys=True),
     "create_user": Command(
         {"CreateUser": "user {name} created"}, writes=True, long=True, audit=True, right="ADMINISTRATOR"
     ),
@@ -172,6 +225,12 @@ _GROUPED: Final = Handled(
     RenameCommand="key new_key",
 )
 _GROUPED_KEYS: Final = 100
+_NO_COMMAND: Final = Command({})
+
+
+def properties_of(request: pb.Request) -> Command:
+    """Return the record for the command of a request. An empty request gets the defaults."""
+    return COMMANDS.get(request.WhichOneof("command") or "", _NO_COMMAND)
 
 
 def may_be_grouped(request: pb.Request) -> bool:

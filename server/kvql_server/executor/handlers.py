@@ -1,6 +1,6 @@
 """One record for each command: the function that carries it out, and the steps that it needs from the executor.
 
-The properties that clients need too, such as whether a command writes, are in ``kvql.commands``.
+The properties that clients or statements need too, such as whether a command writes, are in ``kvql.commands``.
 """
 
 from __future__ import annotations
@@ -36,8 +36,6 @@ class Handler(Struct, frozen=True):
     """Whether a repeated statement gets a prepared function or a kept plan."""
     has_effects: bool = False
     """Whether it can have writes in WITH, and expressions that change sequences."""
-    passes_views: bool = False
-    """Whether it can name a view, and then writes to the view's table."""
     defines: bool = False
     """Whether it can store the key of an enum, or create a temporary object."""
     sweeps_first: bool = False
@@ -50,6 +48,8 @@ class Handler(Struct, frozen=True):
     """Whether the function itself carries out EXPLAIN and DRY RUN."""
     reports_tables: bool = False
     """Whether its message differs for tables and for namespaces of documents."""
+    has_plain_shape: bool = False
+    """Whether it is frequent, and the statistics tell its statements apart by little but their namespace."""
 
     # locks
     always_locks: bool = False
@@ -71,10 +71,12 @@ class Handler(Struct, frozen=True):
 
 
 HANDLERS: Final[dict[str | None, Handler]] = {
-    "get": Handler("keys", "get"),
+    "get": Handler("keys", "get", has_plain_shape=True),
     "has": Handler("keys", "has"),
-    "write": Handler("write.writes", "write", commits="run", is_prepared=True, needs_counters=True),
-    "delete": Handler("keys", "delete", reports_tables=True),
+    "write": Handler(
+        "write.writes", "write", commits="run", is_prepared=True, needs_counters=True, has_plain_shape=True
+    ),
+    "delete": Handler("keys", "delete", reports_tables=True, has_plain_shape=True),
     "rename": Handler("keys", "rename"),
     "expire": Handler("keys", "expire"),
     "list": Handler("lists", "show"),
@@ -84,7 +86,6 @@ HANDLERS: Final[dict[str | None, Handler]] = {
         "insert",
         is_prepared=True,
         has_effects=True,
-        passes_views=True,
         needs_counters=True,
         reports_tables=True,
         locks_target=True,
@@ -95,7 +96,6 @@ HANDLERS: Final[dict[str | None, Handler]] = {
         commits="batches",
         is_prepared=True,
         has_effects=True,
-        passes_views=True,
         needs_counters=True,
         reports_tables=True,
         locks_target=True,
@@ -106,7 +106,6 @@ HANDLERS: Final[dict[str | None, Handler]] = {
         commits="batches",
         is_prepared=True,
         has_effects=True,
-        passes_views=True,
         reports_tables=True,
         locks_target=True,
         may_delete=True,
@@ -208,7 +207,7 @@ def _plain(command: str | None) -> Statement:
     """Return the function without the steps that a request needs only once. The writes in its WITH use this."""
     handler = HANDLERS[command]
     function: Statement = getattr(on_demand.statements(handler.module), handler.function)
-    if handler.passes_views:
+    if COMMANDS[command or ""].passes_views:
         return partial(_through_views, function)
     return partial(_defining, function) if handler.defines else function
 

@@ -16,6 +16,7 @@ from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NAMESPACE_LENGTH_MAX
 from kvql_server.executor import on_demand
+from kvql_server.executor.handlers import HANDLERS
 from kvql_server.request.context import Call, Pages
 from kvql_server.sql.costing import count_steps
 from kvql_server.system.figures import BOUNDS_S, Figures
@@ -23,8 +24,7 @@ from kvql_server.system.logs import logger
 
 _NAMES: Final = frozenset({"namespace", "alias", "path"})
 """The fields of a request with texts that may be logged. All others can contain keys, values or passwords."""
-_ON_KEYS: Final = frozenset({"get", "write", "delete", "redis"})
-"""Frequent commands whose shape depends on little but their namespace."""
+_ON_KEYS: Final = frozenset({"redis", *[name for name, handler in HANDLERS.items() if handler.has_plain_shape]})
 _PARTS_MAX: Final = 100
 _STEPS_MAX: Final = 200
 _LENGTH_MAX: Final = 1_000

@@ -9,7 +9,7 @@ from typing import Any, Final, cast
 
 from kvql import changes as counts
 from kvql import errors
-from kvql.commands import COMMANDS
+from kvql.commands import COMMANDS, properties_of
 from kvql.names import counted
 from kvql.result import Notice, Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
@@ -18,7 +18,7 @@ from kvql_server.catalog.auth import READ, WRITE
 from kvql_server.executor import lifecycle, on_demand
 from kvql_server.executor.counting import are_tables
 from kvql_server.executor.handlers import HANDLERS, NO_NEEDS
-from kvql_server.request.contents import WRITES, command_of
+from kvql_server.request.contents import command_of
 from kvql_server.request.context import Call, Pages, Statement
 from kvql_server.sql.expressions import access_path
 from kvql_server.sql.expressions.access_path import FULL
@@ -166,8 +166,6 @@ def _namespace_of(call: Call) -> str:
     if command == "alter":
         return call.request.alter.name
     if command == "writing_select":
-        writes = [
-            command_of(query.write) for query in call.request.queries if query.write.WhichOneof("command") in WRITES
-        ]
+        writes = [command_of(query.write) for query in call.request.queries if properties_of(query.write).is_planned]
         return call.namespace(writes[0].namespace) if writes else ""
     return call.namespace(getattr(getattr(call.request, command), "namespace", ""))

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from contextlib import closing
 
+from kvql.commands import properties_of
 from kvql.errors import Error
 from kvql.full_names import is_temporary
 from kvql.result import Result
 from kvql_server.catalog import schemas
 from kvql_server.catalog.records import NAMESPACE
 from kvql_server.executor.growth import Growth
-from kvql_server.request.contents import WRITES, command_of
+from kvql_server.request.contents import command_of
 from kvql_server.request.context import Call, Statement
 from kvql_server.sql import resolving
 from kvql_server.statements.admin.schemas import temporary
@@ -42,7 +43,7 @@ def writes_only_temporary(call: Call) -> bool:
     writes = [query.write for query in request.queries if query.HasField("write")]
     if not request.HasField("writing_select"):
         writes.append(request)
-    if not writes or any(one.WhichOneof("command") not in WRITES for one in writes):
+    if not writes or not all(properties_of(one).is_planned for one in writes):
         return False
     return all(is_temporary(call.namespace(command_of(one).namespace)) for one in writes)
 

@@ -8,8 +8,6 @@ from typing import Any, Final
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values.sql_types import ENUM_KEY
 
-WRITES: Final = ("insert", "update_rows", "delete_rows", "merge")
-"""The commands that are planned like queries."""
 _CHANGE_SEQUENCES: Final = frozenset({"nextval", "setval"})
 
 

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
 from kvql import errors
-from kvql.commands import COMMANDS
+from kvql.commands import COMMANDS, properties_of
 from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
@@ -188,7 +188,7 @@ def _passes_view(statement: pb.Request, record: Namespace | None) -> bool:
     """Return whether a statement writes to the table behind a view."""
     from kvql_server.sql.definitions.updatable import obstacle
 
-    is_write = statement.WhichOneof("command") in ("insert", "update_rows", "delete_rows", "writing_select")
+    is_write = properties_of(statement).passes_views or statement.HasField("writing_select")
     return is_write and record is not None and record.view is not None and not obstacle(record.view)
 
 
@@ -229,7 +229,7 @@ def needs_of(call: Call, request: pb.Request) -> list[Needs]:
 def _reads(call: Call, request: pb.Request, command: pb.SelectCommand) -> list[Needs]:
     """Return the rights that a query needs, and those inside its statement."""
     read: list[str] = []
-    has_sources = request.WhichOneof("command") in ("update_rows", "delete_rows", "purge_rows", "merge")
+    has_sources = properties_of(request).searches_rows
     for query in (command, *queries_of(request)):
         named = [source.name for source in sources_of(query) if source.kind in (source.NAMESPACE, source.HISTORY)]
         # without FROM, a subquery of a query with sources reads their rows

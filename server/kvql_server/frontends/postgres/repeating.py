@@ -3,20 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from kvql.compiler.templates import Template
 from kvql.errors import Error
 from kvql.result import Result
 from kvql_server.engines.base import EngineError
 from kvql_server.executor import Steps, repeated
+from kvql_server.executor.handlers import handler_of
 from kvql_server.frontends.shared.text import TextStatement
 from kvql_server.sql import resolving
 
 if TYPE_CHECKING:
     from kvql_server.frontends.postgres.session import Session
-
-_COMMANDS: Final = ("select", "insert", "update_rows", "delete_rows")
 
 
 class Repeated:
@@ -32,7 +31,8 @@ class Repeated:
     @classmethod
     def of(cls, session: Session, one: TextStatement, arguments: Sequence[Any]) -> Repeated | None:
         node, request = one.statement, one.request
-        if node is None or request.WhichOneof("command") not in _COMMANDS or getattr(node, "batch_size", None):
+        handler = handler_of(request)
+        if node is None or not handler.is_prepared or handler.commits == "run" or getattr(node, "batch_size", None):
             return None
         if request.resolves or (session.path.is_active and resolving.changes_constants(request)):
             return None

@@ -15,6 +15,7 @@ from operator import ne
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvql import errors
+from kvql.commands import COMMANDS
 from kvql.errors import Error
 from kvql.full_names import full_name, schema_of
 from kvql.values import Json
@@ -41,8 +42,6 @@ Change: TypeAlias = tuple[Row | None, Row | None]
 """The indexed columns of a row before and after a change."""
 Changes: TypeAlias = MutableMapping[str, Change]
 _SEEN_MAX: Final = 65_536
-_MOVING: Final = frozenset({"insert", "update_rows", "merge", "delete_rows", "purge_rows", "writing_select"})
-"""The commands that can change a primary key."""
 
 
 async def check(
@@ -225,7 +224,7 @@ class _Checker:
 
     def _allow(self, table: Table, moves: Mapping[str, str], command: str, in_batches: bool) -> None:
         """Raise an error unless the statement may change these primary keys."""
-        if command not in _MOVING:
+        if command not in COMMANDS or not COMMANDS[command].moves_keys:
             raise violations.wrong_key(table.name, *next(iter(moves.items())))
         if in_batches:
             raise errors.error(errors.NOT_SUPPORTED, "BATCHES cannot change a primary key", hint="leave out BATCHES")

@@ -11,6 +11,7 @@ from functools import cache, partial
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from kvql import ast, compiler, values
+from kvql.commands import properties_of
 from kvql.dialects import POSTGRES, copy_rules
 from kvql.errors import Error
 from kvql.node import Node as Syntax
@@ -19,7 +20,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType, named
 from kvql_server.request import time_slices
-from kvql_server.request.contents import WRITES, command_of
+from kvql_server.request.contents import command_of
 from kvql_server.request.context import Call
 from kvql_server.sql.costing import steps_of
 from kvql_server.sql.describing import Column, Description
@@ -242,9 +243,10 @@ def _cast(node: Any, types: Sequence[SqlType], is_guarded: bool = False) -> Any:
 
 async def _columns(transaction: Transaction, call: Call, request: pb.Request, parameters: Parameters) -> _Columns:
     kind = request.WhichOneof("command")
-    if kind not in ("select", "writing_select", *WRITES):
+    is_write = properties_of(request).is_planned
+    if not is_write and kind not in ("select", "writing_select"):
         return _Columns(None)
-    has_rows = kind not in WRITES or bool(command_of(request).returning)
+    has_rows = not is_write or bool(command_of(request).returning)
     if not has_rows and None not in parameters.types:
         return _Columns(())
     planning = _Planning(request, parameters)
@@ -272,7 +274,7 @@ class _Planning:
         self.writes = {at: one.write for at, one in enumerate(request.queries) if one.HasField("write")}
         self._inserted: dict[int, int] = {}
         """For each INSERT … SELECT: the index of its query."""
-        if request.WhichOneof("command") in WRITES:
+        if properties_of(request).is_planned:
             self.writes[STATEMENT] = request
         else:
             self.request.select.CopyFrom(command_of(request))

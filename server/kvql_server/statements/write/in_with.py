@@ -10,13 +10,14 @@ from collections.abc import Awaitable, Callable
 from copy import copy
 
 from kvql import errors
+from kvql.commands import properties_of
 from kvql.functions import Volatility
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import Field, Namespace
-from kvql_server.request.contents import WRITES, command_of
+from kvql_server.request.contents import command_of
 from kvql_server.request.context import Call, pages_of
 from kvql_server.sql.costing import expressions_of
 from kvql_server.sql.expressions.decoding import nodes_with
@@ -37,13 +38,14 @@ async def run(function_of: Callable[[str | None], Statement], transaction: Trans
     for index, query in enumerate(queries_of(request)):
         if not query.HasField("write") and index not in shared:
             continue
-        own, kind, is_declared = copy(request), query.write.WhichOneof("command"), False
+        own, kind, is_declared = copy(request), query.write.WhichOneof("command") or "", False
         if not query.HasField("write"):
             kind, source = "writing_select", pb.Source(kind=pb.Source.NAMED, query=index)
             own.writing_select.CopyFrom(pb.SelectCommand(projections=[STAR], sources=[source]))
-        elif kind not in WRITES or getattr(command := command_of(query.write), "batch_size", None):
+        elif not properties_of(query.write).is_planned or getattr(command_of(query.write), "batch_size", None):
             raise errors.error(errors.NOT_SUPPORTED, "WITH can have INSERT, UPDATE, DELETE and MERGE, without BATCHES")
         else:
+            command = command_of(query.write)
             getattr(own, kind).CopyFrom(command)
             namespace, record = await _written_table(transaction, call, call.namespace(command.namespace))
             is_declared = bool(record.fields)
