@@ -67,8 +67,10 @@ def test_the_limits_follow_the_memory_of_the_query_and_its_user():
     assert store.run(array).rows == [(False,)]
     assert store.run(operands).rows == [(4_000_000,)]
     store.lane.account = Account("ann", 64_000_000)
-    assert store.refused(array).sqlstate == errors.LIMIT
-    assert store.refused(operands).sqlstate == errors.TOO_COMPLEX
+    with pytest.raises(kvql.Error, match="the limit is 16,777,216"):
+        store.run(array)
+    with pytest.raises(kvql.Error, match="at most 67,108,864 bytes"):
+        store.run(operands)
 
 
 def check_queries(store):
