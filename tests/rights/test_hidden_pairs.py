@@ -306,6 +306,20 @@ def test_the_other_pairs_are_read_and_written_as_usual(right: str, steps: list[t
             assert _counted(answered) == _counted(visible.step(who, what, revision)), what
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("index", ["(n)", "(tags)", "USING gin (tags)"])
+def test_slips_count_no_hidden_pairs(index: str) -> None:
+    worlds = [World(hidden, GRANTS[1]) for hidden in ("shop", "aside")]
+    for world in worlds:
+        world.store(f"CREATE INDEX ON shop {index}")
+        world.own('UPSERT b1 {"tags": ["x"], "city": "Ulm"}')
+        world.own('UPSERT c1 {"tags": ["x"], "city": "Ulm"}')
+    for text in ("COUNT LIKE '*1'", "SELECT key WHERE city LIKE 'U*'", "DELETE FROM shop WHERE tags = 'x'"):
+        full, visible = [answer(world.ann, text) for world in worlds]
+        assert full == visible
+        assert re.search("1 (key|document)", repr(full))
+
+
 def _counted(answers: Any) -> Any:
     """Count the rows where the server does not say their number before they are read. It knows the number if it reads a
     single key, and of several keys this user may read only one."""
