@@ -133,7 +133,8 @@ _WITH_POSITION: Final = frozenset({pb.OP_INDEX, pb.OP_SUBTRACT, "->>", "slice"})
 _WITH_NAME: Final = frozenset({pb.OP_SUBTRACT, "?", "#-", "#>", "#>>"})
 _EQUALITIES: Final = frozenset({pb.OP_EQ, pb.OP_NE, pb.OP_IN})
 _OF_ALL_ITEMS: Final = frozenset({pb.OP_EACH, pb.OP_EACH_FIELD, pb.OP_EACH_INDEX, pb.OP_EACH_ITEMS})
-SLIPPERY: Final = _WITH_POSITION | _WITH_NAME | _EQUALITIES | {pb.OP_LIKE, "array_slice"}
+_WITH_PATH: Final = frozenset({"jsonb_set", "jsonb_insert"})
+SLIPPERY: Final = _WITH_PATH | _WITH_POSITION | _WITH_NAME | _EQUALITIES | {pb.OP_LIKE, "array_slice"}
 """The operators and functions for ``watched``."""
 
 
@@ -161,7 +162,7 @@ def watched(builder: Builder, node: Node, operands: list[Item]) -> list[Item]:
             operands = [*operands[:at], replace(operands[at], type=FIELD_TYPE), *operands[at + 1 :]]
             builder.needs_rows = True
     first, second = operands[:2]
-    text = second.known if second.kind in (str, Json) and len(operands) == 2 else None
+    text = second.known if second.kind in (str, Json) and (len(operands) == 2 or kind in _WITH_PATH) else None
     if kind == pb.OP_LIKE:
         reference = node.children[0].reference
         if text is not None and reference is not None and builder.constants.derive(resembles_glob, text).value:
@@ -184,7 +185,7 @@ def watched(builder: Builder, node: Node, operands: list[Item]) -> list[Item]:
         from kvql_server.sql.expressions.slips import positions
 
         return (positions.watch_slice if is_slice else positions.watch_position)(builder, node, operands)
-    if kind in _WITH_NAME and text is not None and builder.constants.derive(_has_path, text).value:
+    if text is not None and kind in _WITH_NAME | _WITH_PATH and builder.constants.derive(_has_path, text).value:
         from kvql_server.sql.expressions.slips import literal
 
         return literal.watch_name(builder, operands)

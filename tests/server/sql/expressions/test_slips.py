@@ -53,6 +53,7 @@ WRITES: list[tuple[str, str, dict[str, Any]]] = [
     ("DELETE FROM main WHERE value <> 5", "value is an object", {}),
     ("UPDATE main SET value = value - 'o.x'", ONE, {"a": A | {"o": {}}}),
     ("UPDATE main SET value = value - 'items[*].q'", ONE, {"a": A | {"items": [{}, {"s": "z"}]}}),
+    ("UPDATE main SET value = jsonb_set(value, '{o.x}', '2') WHERE n = 1", ONE, {"a": A | {"o": {"x": 2}}}),
     ("UPDATE a (value - 'o.x')", ONE, {"a": A | {"o": {}}}),
     ("UPDATE main SET value = value #- '{o.x}'", ONE, {"a": A | {"o": {}}}),
     ('UPDATE main SET value = value - ["o.x", "none"]', ONE, {"a": A | {"o": {}}}),

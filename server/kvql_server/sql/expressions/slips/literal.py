@@ -61,6 +61,10 @@ class Dotted(Slip):
             case ast.Column(parts) if self.text in map(exact, parts):
                 at = [*map(exact, parts)].index(self.text)
                 made = extended(ast.Column(parts[:at] or (VALUE,)), (*steps, *map(exact, parts[at + 1 :])))
+            case ast.Call("jsonb_set" | "jsonb_insert", (base, ast.Literal(listed), *rest)) if EACH not in steps:
+                if _names_in(listed)[:1] == [self.text]:
+                    path = json_array([*map(str, steps), *_names_in(listed)[1:]])
+                    made = changed(node, arguments=(base, ast.Literal(path), *rest))
             case ast.Field(base, self.text) | ast.Index(base, ast.Literal(self.text)):
                 made = extended(base, steps)
             case ast.Chain(base, ((operator, ast.Literal(self.text)),)):
@@ -105,10 +109,10 @@ def _with_path(base: ast.Expression, operator: str, steps: Path) -> ast.Expressi
 
 def watch_name(builder: Builder, operands: list[Item]) -> list[Item]:
     """Add a check to an operator that looks for a name which resembles a path."""
-    value, names = operands
+    value, names, *rest = operands
     assert names.known is not None
     paths = builder.variable(builder.constants.derive(_paths_in, names.known))
-    return [checked(builder, _check_name, value, Item(paths)), names]
+    return [checked(builder, _check_name, value, Item(paths)), names, *rest]
 
 
 def _check_name(skipped: Skipped, value: Any, names: list[str]) -> Any:
