@@ -22,6 +22,7 @@ from kvql.hints.writing import (
     constant,
     has_key,
     json_text,
+    key_word,
     update,
 )
 
@@ -31,6 +32,7 @@ _START: Final = re.compile(
     r"\.(?![/0-9]|(?:tables|schema|help|quit|exit|mode|dump|read|import|open|headers)\b)|[\[(]\s*\.|\{\s*\w+\s*(?:[,}]|:\s*\(?\.)"
     r"|(?:select|del|\w+_by)\(\s*[.(]|select\(has\(|(?:map|has|with_entries)\(|to_entries|length$"
 )
+_UNDER_KEY: Final = re.compile(rf"(?:del\(|[\[(])? *(?P<step>\.(?:(?P<name>{NAME})|\[?(?P<quoted>{QUOTED})\]?))\.")
 _ON_ARRAY: Final = re.compile(r"\.\[-?[0-9:]*\]|map\(|\w+_by\(|length$")
 _BLIND_EDIT: Final = re.compile(r"del\([\w.]+\)|[\w.]+ *= *[^=.|]+(?:\||$)")
 _FUNCTIONS: Final = {
@@ -86,6 +88,28 @@ def translate(text: str, namespace: str) -> Advice | None:
             key = command_words(program[3])[0]
     elif key is None and not _START.match(text):
         return None
+    advice = _filter(text, namespace, key)
+    return _with_first_name_as_key(advice, text, namespace) if key is None else advice
+
+
+def _with_first_name_as_key(advice: Advice, text: str, namespace: str) -> Advice:
+    """Add the other reading of ``.ann.age``: the namespace is one object, and ``ann`` is a key in it.
+
+    Only the data could decide between the two, and a hint reads none."""
+    found = _UNDER_KEY.match(text)
+    if found is None:
+        return advice
+    key = found["name"] or unquoted(found["quoted"])
+    start = rf"({QUOTED})|(?<![\w\])]){re.escape(found['step'])}(?=\.)"
+    try:
+        other = _filter(re.sub(start, lambda one: one[1] or "", text), namespace, key)
+    except Untranslatable:
+        return advice
+    remark = f"if {key_word(key)} is a key, use {other.statement}; if it is a field, {advice.remark}"
+    return advice._replace(remark=remark.rstrip())
+
+
+def _filter(text: str, namespace: str, key: str | None) -> Advice:
     scanner = Scanner(text)
     query = Query([namespace], [IS_DOCUMENT if key is None else has_key(key)])
     stream = _Stream(scanner, query, "value", count(1))

@@ -44,6 +44,8 @@ def translate(text: str, namespace: str) -> Advice | None:
             return Advice(statement.format(namespace))
     if (found := _WRITE.fullmatch(text)) and not _SETTING.match(text):
         return _write(found, namespace)
+    if found := re.fullmatch(r"(?is)((?:DRY RUN +)?IMPORT) +('.+)", text):
+        return Advice(f"{found[1].upper()} FROM {found[2]}")
     verb, *words = command_words(text) or [""]
     verb = verb.upper()
     if any(word.startswith("--") for word in words):

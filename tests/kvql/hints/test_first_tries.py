@@ -124,6 +124,24 @@ def test_a_second_statement_or_a_password_is_not_translated(text: str) -> None:
     assert hint_of(text) is None
 
 
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        (".ann.address.city", '[["Rom"]]'),
+        ('.["user:1"].tags[0]', '[["admin"]]'),
+        ("del(.ann.age, .ann.name)", "gone: ann.name, ann.age"),
+        ('.ann.name = .ann.name + " .ann."', 'ann.name = "Cy .ann."'),
+    ],
+)
+def test_a_path_of_jq_may_begin_with_a_key(connection: kvql.Connection, text: str, expected: str) -> None:
+    [statement] = re.findall(r"is a key, use (.*); if it is a field", hint_of(text) or "")
+    assert effect(connection, statement) == [expected]
+
+
+def test_import_gets_its_from() -> None:
+    assert hint_of("import 'a.json' INTO a") == "write IMPORT FROM 'a.json' INTO a"
+
+
 def test_a_cut_try_gets_a_valid_statement_or_none() -> None:
     for number, text in enumerate(re.findall(r"(?m)^> (.*)", TRIES.read_text())):
         for at in range(number % 23, len(text), 23):
