@@ -13,7 +13,12 @@ from tests import needs
 from tests.docs.test_documents import BLOCKS, ROOT
 from tests.servers import BIN
 
-PAGES = [ROOT / "README.md", ROOT / "docs" / "files.md", ROOT / "docs" / "shell.md"]
+PAGES = [
+    ROOT / "README.md",
+    ROOT / "docs" / "files.md",
+    ROOT / "docs" / "shell.md",
+    ROOT / "docs" / "guides" / "json.md",
+]
 
 
 def timeless(text):
