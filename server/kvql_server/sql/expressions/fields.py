@@ -26,6 +26,7 @@ from kvql_server.sql.expressions.library.ordering import json_python, narrow_dec
 NAMES_KEPT_MAX: Final = 200
 LOOKS_MAX: Final = 1000
 """The number of JSON values without a field in which similar names are collected."""
+_ITEMS_LOOKED_AT: Final = 100
 _SHORT: Final = 100
 _DECODED_WHOLE: Final = 100
 """The number of JSON values that a statement decodes as a whole, before it decodes only the fields that it needs."""
@@ -131,7 +132,7 @@ class FieldPath:
     """Reads one field, such as ``address.city``, from the JSON values of many rows. It remembers whether any row has
     this field. If no row has it, a notice suggests a similar name."""
 
-    __slots__ = ("asked", "decode", "found", "looks", "may_be_text", "name", "names", "steps")
+    __slots__ = ("asked", "decode", "found", "in_items", "looks", "may_be_text", "name", "names", "steps")
 
     def __init__(self, steps: tuple[str | int, ...], decode: Decoder, *, looks: bool) -> None:
         """Create an object that reads one field. ``steps`` is the path to the field: ``tags[0]`` is ``("tags", 0)``.
@@ -150,6 +151,8 @@ class FieldPath:
         self.names: dict[int, dict[str, None]] = {}
         """The names of other fields that were found where this field is absent. A notice suggests the most similar one.
         The dict key is the depth in the path to the field, counted from 0."""
+        self.in_items: tuple[str | int, ...] = ()
+        """The same path with more ``[*]``, if a value without the field had that path."""
 
     def __call__(self, value: Any) -> Any:
         """Return the value that the field has in this JSON value, or MISSING if the field is absent."""
@@ -178,9 +181,14 @@ class FieldPath:
             return
         self.looks -= 1
         at = json_python(value)
+        self.note_arrays(at)
         for depth, step in enumerate(self.steps):
             self.note_names(at, depth)
             at = reach(at, step)
+
+    def note_arrays(self, document: Any) -> None:
+        if len(self.steps) > 1 and not self.in_items:
+            self.in_items = through_arrays(document, self.steps)
 
     def note_names(self, at: Any, depth: int) -> None:
         if type(at) is dict and self.steps[depth] not in at:
@@ -191,6 +199,21 @@ class FieldPath:
         """Return whether a JSON value contains the field. Array indexes are ignored: ``tags[5].name`` is found if any
         item of ``tags`` has a ``name``."""
         return _has(self.decode(value), self.steps)
+
+
+def through_arrays(at: Any, steps: Sequence[str | int]) -> tuple[str | int, ...]:
+    """Return the path with the ``[*]`` that it lacks to reach something in decoded JSON, or an empty path."""
+    found = [at]
+    meant: list[str | int] = []
+    for step in steps:
+        if step == EACH or (isinstance(step, str) and list in map(type, found)):
+            items = (item for one in found if type(one) is list for item in one)
+            found = list(islice(items, _ITEMS_LOOKED_AT))
+            meant.append(EACH)
+        if step != EACH:
+            found = [inner for one in found if (inner := reach(one, step)) is not MISSING]
+            meant.append(step)
+    return tuple(meant) if found and len(meant) > len(steps) else ()
 
 
 def _has(at: Any, steps: Sequence[str | int]) -> bool:
@@ -269,7 +292,10 @@ def with_member(value: Any, path: Sequence[str | int], new: Any, start: int = 0)
         if type(step) is int:
             _make_room(at, path, depth)
         elif type(at) is not dict:
-            raise _not_set(path, depth, "is not an object")
+            error = _not_set(path, depth, "is not an object")
+            if type(at) is list and at and type(at[0]) is dict:
+                error.hint = f"to change all items, set {short(shown((*path[:depth], EACH, *path[depth:])))}"
+            raise error
         if depth == last:
             at[step] = new
             break

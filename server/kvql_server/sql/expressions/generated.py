@@ -97,7 +97,7 @@ def notices(builder: Builder) -> list[Notice]:
     if len(missing) > _ABSENT_TOLD_MAX:
         out.append(Notice(f"{len(missing) - _ABSENT_TOLD_MAX:,} more fields exist in no row"))
     has_slips = builder.slips or len(types) < len(builder.skipped.types)
-    if has_slips or any(resembles_path(step) for path in missing for step in path.steps):
+    if has_slips or any(path.in_items or any(map(resembles_path, path.steps)) for path in missing):
         from kvql_server.sql.expressions.slips import reporting
 
         out += reporting.of_builder(builder, missing)

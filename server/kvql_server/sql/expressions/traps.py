@@ -130,11 +130,12 @@ def subscript(builder: Builder, array: Item, position: Item) -> None:
 # ── slips ─────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 _WITH_POSITION: Final = frozenset({pb.OP_INDEX, pb.OP_SUBTRACT, "->>", "slice"})
-_WITH_NAME: Final = frozenset({pb.OP_SUBTRACT, "?", "#-", "#>", "#>>"})
+_WITH_NAME: Final = frozenset({pb.OP_SUBTRACT, "?", "#-", "#>", "#>>", "json_patch"})
 _EQUALITIES: Final = frozenset({pb.OP_EQ, pb.OP_NE, pb.OP_IN})
+_ORDERINGS: Final = frozenset({pb.OP_LT, pb.OP_LE, pb.OP_GT, pb.OP_GE})
 _OF_ALL_ITEMS: Final = frozenset({pb.OP_EACH, pb.OP_EACH_FIELD, pb.OP_EACH_INDEX, pb.OP_EACH_ITEMS})
 _WITH_PATH: Final = frozenset({"jsonb_set", "jsonb_insert"})
-SLIPPERY: Final = _WITH_PATH | _WITH_POSITION | _WITH_NAME | _EQUALITIES | {pb.OP_LIKE, "array_slice"}
+SLIPPERY: Final = _WITH_PATH | _WITH_POSITION | _WITH_NAME | _EQUALITIES | _ORDERINGS | {pb.OP_LIKE, "array_slice"}
 """The operators and functions for ``watched``."""
 
 
@@ -170,6 +171,12 @@ def watched(builder: Builder, node: Node, operands: list[Item]) -> list[Item]:
         return operands
     if builder.has_volatile_call:  # a check computes some operands twice
         return operands
+    for at in (0, 1) if kind in _ORDERINGS else ():
+        if node.children[at].op in _OF_ALL_ITEMS and operands[1 - at].type.only is not Type.JSON:
+            from kvql_server.sql.expressions.slips import arrays
+
+            array = arrays.watch_order(builder, replace(operands[at], type=FIELD_TYPE), operands[1 - at])
+            return [first, array] if at else [array, second]
     if kind == pb.OP_IN:
         # the checks of ``doubts`` cover the other comparisons
         is_covered = first.is_given or Type.JSON in first.types or (Type.TEXT in first.types and not first.is_constant)

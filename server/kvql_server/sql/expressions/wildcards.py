@@ -54,7 +54,7 @@ def values_at(document: Any, steps: Steps, skipped: Skipped) -> list[Any]:
 def note_no_array(skipped: Skipped, steps: Steps) -> None:
     if (EACH, steps) not in skipped.doubts:
         message = f"{short(shown(steps)) or 'a value'} was skipped where it is not an array"
-        hint = "[*] and FOR take arrays; jsonb_each lists the members of an object"
+        hint = "[*] and FOR take arrays; jsonb_each lists the members of an object, and jsonb_object_agg joins them"
         skipped.doubts[EACH, steps] = WarningNotice(message, hint)
 
 
@@ -133,6 +133,7 @@ class WildPath(FieldPath):
             return
         self.looks -= 1
         found = [json_python(value)]
+        self.note_arrays(found[0])
         for depth, step in enumerate(self.steps):
             for one in found:
                 self.note_names(one, depth)

@@ -303,6 +303,7 @@ class Code:
                 absent.append(f"{path.name}.asked and not {path.name}.found")
                 if self.is_query:
                     before.append(f"{path.name}.looks, {path.name}.names = {looks}, {{}}")
+                    before.append(f"{path.name}.in_items = ()")
         if absent:
             tell = f"notices = {self.bind(_absent)}({self.bind(builders[0])})" if self.is_query else "raise Unusual"
             after.append(f"if {' or '.join(absent)}: {tell}")

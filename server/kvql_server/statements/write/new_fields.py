@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from kvql.names import is_slip, short
 from kvql.result import Notice, WarningNotice
-from kvql_server.sql.expressions.fields import EACH, MISSING, reach, shown
+from kvql_server.sql.expressions.fields import EACH, MISSING, reach, shown, through_arrays
 from kvql_server.sql.planning.targets import Path, Target
 
 _NAMES_MAX: Final = 1_000
@@ -54,8 +54,13 @@ class NewFields:
                 if path not in self._near and isinstance(step, str) and type(at) is dict:
                     for known in islice(at, self._left):
                         self._left -= 1
-                        if is_slip(step, known):
+                        can_go_on = depth + 1 == len(path) or type(at[known]) in (dict, list)
+                        if can_go_on and is_slip(step, known):
                             self._near[path] = (*path[:depth], known, *path[depth + 1 :])
+                elif path not in self._near and type(at) is list and self._left > 0:
+                    self._left -= 1
+                    if rest := through_arrays(at, path[depth:]):
+                        self._near[path] = (*path[:depth], *rest)
                 return True
             at = found
         return False

@@ -268,6 +268,8 @@ def _location(builder: Builder, program: Program, mention: Mention) -> tuple[str
 def _refusal(builder: Builder, suspect: Suspect, why: str) -> Error:
     steps = suspect.field.steps
     near, field = absent(suspect.field, builder.scope).hint, short(_in_full(steps))
+    if suspect.field.in_items:
+        near = f"did you mean {short(shown(suspect.field.in_items))}?"
     if near is None:
         hint = f"if it is meant, write {field}"
     elif near.endswith("?"):

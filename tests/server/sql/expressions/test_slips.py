@@ -59,6 +59,8 @@ WRITES: list[tuple[str, str, dict[str, Any]]] = [
     ('UPDATE main SET value = value - ["o.x", "none"]', ONE, {"a": A | {"o": {}}}),
     ('UPDATE main REMOVE "o.x"', ONE, {"a": A | {"o": {}}}),
     ("UPDATE main SET value['o.x'] = 1 WHERE n = 1", ONE, {"a": A | {"o": {"x": 1}}}),
+    ('UPDATE main SET value = json_patch(value, {"o.x": 1}) WHERE n = 1', ONE, {"a": A | {"o": {"x": 1}}}),
+    ("UPDATE main SET n = 0 WHERE items[*].q >= 1", ONE, {"a": A | {"n": 0}}),
     ("UPDATE main SET n = 0 WHERE key NOT LIKE 'a*'", "1 key", {"b": B | {"n": 0}}),
 ]
 # the statement, and the first column of its hint
@@ -72,6 +74,12 @@ READS: list[tuple[str, list[Any]]] = [
     ("SELECT key WHERE 'x' IN (o)", ["a"]),
     ("SELECT key WHERE items = 'z'", ["a"]),
     ("SELECT key WHERE items[*].s = 'z'", ["a"]),
+    ("SELECT key WHERE items[*].s > 'y'", ["a"]),
+    ("SELECT key WHERE n + 1 > items[*].q", ["a"]),
+    ("SELECT items.q WHERE key = 'a'", [[1]]),
+    ("SELECT key FROM main m WHERE m.items.q < 2", ["a"]),
+    ("SELECT key WHERE 'z' IN items.s", ["a"]),
+    ("SELECT key WHERE value.items.q IN (1, 7)", ["a"]),
     ("SELECT key WHERE 1 IN (items[*].q)", ["a"]),
     ('SELECT key WHERE t = ANY (["b", "x"])', ["a"]),
     ("SELECT key WHERE t IS DISTINCT FROM 'b'", ["b"]),
@@ -109,6 +117,8 @@ RIGHT = [
     "SELECT key WHERE value = 1 OR t = 'none' OR t = [\"a\"]",
     "SELECT value - 'example.org'",
     "SHOW KEYS LIKE 'z*'",
+    "SELECT items.none, t.q",
+    'SELECT json_patch(value, {"example.org": 1.5})',
 ]
 
 
@@ -161,6 +171,19 @@ def test_right_statements_are_quiet(con: kvql.Connection) -> None:
     assert "j.o is absent" in slips(con, "UPDATE d SET j = j || value.j.o")[0].message
     con.execute('UPSERT b {"r": "b*", "o.x": 1, "o": {"x": 2}}')
     assert slips(con, "SELECT value - 'o.x' WHERE r LIKE 'b*'") == []
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")
+def test_a_write_through_an_array_names_the_path_with_all_items(con: kvql.Connection) -> None:
+    assert [one.hint for one in con.execute("UPDATE main REMOVE items.s").notices] == ["did you mean items[*].s?"]
+    for statement in ("UPDATE main SET items.s = 1", "DELETE FROM main WHERE items.s IS NULL"):
+        with pytest.raises(kvql.Error, match=re.escape("items[*].s")):
+            con.execute(statement)
+
+
+def test_no_path_into_a_scalar_is_suggested(con: kvql.Connection) -> None:
+    con.execute('PUT c {"name": "x"}')
+    assert not con.execute("UPDATE main SET names.first = name WHERE key = 'c'").notices
 
 
 def test_a_hint_does_not_show_the_inside_of_a_view(con: kvql.Connection) -> None:

@@ -6,6 +6,7 @@ that was probably meant. Each kind has one module, with its rule, its message an
 - ``replaced``: a document is replaced by a scalar or NULL.
 - ``absent``: an absent field makes SET store null.
 - ``compared``: an array or object is compared with a scalar.
+- ``arrays``: an array stands where its items were meant.
 - ``positions``: positions from 0 and from 1 are mixed.
 - ``literal``: a dotted path or a ``*`` is taken literally, and matches nothing.
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from copy import deepcopy
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
@@ -18,7 +19,16 @@ from kvql.values.texts import shorten
 from kvql_server.engines.base import Page
 from kvql_server.request.context import Work
 from kvql_server.sql.expressions import access_path
-from kvql_server.sql.expressions.fields import EACH, MISSING, Decoder, FieldPath, json_array, reach, resembles_path
+from kvql_server.sql.expressions.fields import (
+    EACH,
+    MISSING,
+    Decoder,
+    FieldPath,
+    json_array,
+    reach,
+    resembles_path,
+    with_member,
+)
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library.arrays import items_of, texts_in
 from kvql_server.sql.expressions.library.operators import Skipped
@@ -71,10 +81,21 @@ class Dotted(Slip):
                 made = _with_path(base, operator, steps) or node
             case ast.Chain(base, ((operator, ast.Literal(listed)),)) if self.text in _names_in(listed):
                 made = self._in_list(base, operator, _names_in(listed)) or node
+            case ast.Call(name, (document, ast.Literal(Json() as patch))) if name.lower() == "json_patch":
+                if nested := self._nested(json_python(patch)):
+                    made = changed(node, arguments=(document, ast.Literal(nested)))
             case ast.Update(assignments=changes):
                 mended = map(self._as_removal, changes)
                 made = changed(node, assignments=tuple(sorted(mended, key=lambda one: isinstance(one, ast.Removal))))
         return made
+
+    def _nested(self, patch: Any) -> Json | None:
+        """Turn ``{"o.x": 1}`` into ``{"o": {"x": 1}}``. A patch cannot name the items of an array."""
+        steps = steps_in(self.text)
+        if type(patch) is not dict or self.text not in patch or int in map(type, steps):
+            return None
+        rest = deepcopy(patch)
+        return Json.dump(with_member(rest, steps, rest.pop(self.text)))
 
     def _in_list(self, base: ast.Expression, operator: str, listed: list[Any]) -> ast.Expression | None:
         steps = steps_in(self.text)
@@ -129,7 +150,8 @@ def _names_in(constant: Any) -> list[Any]:
 
 
 def _paths_in(constant: Any) -> list[str]:
-    return list(filter(resembles_path, _names_in(constant)))
+    is_patch = type(constant) is Json and constant.text.startswith("{")
+    return list(filter(resembles_path, json_python(constant) if is_patch else _names_in(constant)))
 
 
 def check_member(skipped: Skipped, holder: Any, name: str) -> None:

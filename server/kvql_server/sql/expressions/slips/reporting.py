@@ -14,7 +14,7 @@ from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.expressions.constants import Constants
 from kvql_server.sql.expressions.fields import FieldPath
-from kvql_server.sql.expressions.slips import literal
+from kvql_server.sql.expressions.slips import arrays, literal
 from kvql_server.sql.expressions.slips.base import Names, Slip
 from kvql_server.sql.expressions.slips.requests import statement_of
 from kvql_server.sql.expressions.syntax import chained
@@ -30,7 +30,7 @@ def of_builder(builder: Builder, missing: Sequence[FieldPath]) -> list[Notice]:
     """Return the notices after the last row. ``missing`` are the fields that no row has had."""
     if not builder.reports_slips:
         return []
-    counts: dict[Slip, int] = dict.fromkeys(literal.of_missing(missing), 0)
+    counts: dict[Slip, int] = dict.fromkeys([*literal.of_missing(missing), *arrays.of_missing(missing)], 0)
     counts |= builder.slips
     counts |= {slip: count for slip, count in builder.skipped.types.items() if isinstance(slip, Slip)}
     call = builder.call
