@@ -135,7 +135,7 @@ class Cursor:
 
     def take(self, result: Result, statement: str | ast.Statement | None = None) -> None:
         """Use ``result`` as the result of this cursor, as if the cursor had executed the statement."""
-        if isinstance(statement, str) and (result.notices or " --" in statement):
+        if isinstance(statement, str) and (result.notices or " --" in statement or " VALUE " in statement):
             self.connection._client.add_advice(result, statement)
         self._result = result
         rows = result.rows

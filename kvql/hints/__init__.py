@@ -53,8 +53,8 @@ def improve(error: Error, source: str | None, namespace: str | None) -> Error:
 
 
 def notices_for(text: str, namespace: str, notices: list[Notice]) -> list[Notice]:
-    """Return the notices of a statement that has run, with advice if it has an option, a JSON path or SELECT RAW."""
-    if not _can_translate(text) or not (notices or re.search(r" --[a-z]", text)):
+    """Return the notices of a statement that has run, with advice if it has an option, a JSON path, RAW or VALUE."""
+    if not _can_translate(text) or not (notices or re.search(r" --[a-z]| VALUE [a-z]", text)):
         return notices
     from kvql.hints.translation import advised
 

@@ -339,7 +339,10 @@ COMMANDS: Final[dict[tuple[str, str], _Template]] = {
 _SHARED_WORDS: Final = frozenset({"SET", "COPY", "RENAME", "EXPIRE", "PERSIST", "DISCARD", "EXEC", "KEYS", "SCAN"})
 """The commands that are probably not meant as those of Redis if their arguments do not fit."""
 _SQL: Final = re.compile(
-    r"(?i)\s*(?:SET\s+(?:ROLE|SESSION|LOCAL|TRANSACTION|CONSTRAINTS|SCHEMA|NAMES|PASSWORD|TIME)\s"
+    r"(?i)\s*(?:SET\s+PASSWORD\s"
+    # these words are keys if an option of Redis follows, or if SQL would need more words
+    r"|SET\s+(?!(?:SESSION|LOCAL|TIME)\s+(?!ZONE\b)[^\s=]+$|.*\s(?:[EP]X(?:AT)?\s+\d+|NX|XX|KEEPTTL)$)"
+    r"(?:ROLE|SESSION|LOCAL|TRANSACTION|CONSTRAINTS|SCHEMA|NAMES|TIME)\s"
     r"|RENAME\s+(?:KEY|TABLE)\s|.*\s(?:FROM|WHERE|LIKE|TO|=|--\S*)(?:\s[^'\"]*)?$|\S+\s+(?:\S+\s+)?(?:FROM|WHERE|LIKE)\s)"
 )
 _OTHERS: Final = re.compile(r"(?:JSON|FT)\.\w+|B[LR]POP|X(?:ADD|READ|RANGE)|P?SUBSCRIBE|PUBLISH|EVAL|Z(?:REV)?RANK")

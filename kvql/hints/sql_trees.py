@@ -7,21 +7,38 @@ from typing import Any
 from kvql import ast, errors
 from kvql.errors import Error
 from kvql.hints import sql_functions as functions
-from kvql.hints.writing import Advice, bounded
+from kvql.hints.writing import Advice, at_path, bounded, update
 from kvql.node import Node, changed, found, replaced
 from kvql.parser import parse
-from kvql.printer import unparse
+from kvql.printer import unparse, words
 from kvql.span import Span
 
 
 def correct(error: Error, text: str, namespace: str) -> Advice | None:
     """Correct a statement that the server has refused, if a rewrite concerns the place of the error."""
     statement = parse(text)[0]
+    if isinstance(statement, ast.Alter) and "has no declared fields" in error.message:
+        return _for_documents(statement)
     if not isinstance(statement, ast.Select | ast.RowWrite | ast.DryRun | ast.CreateIndex | ast.UpdateKey | ast.Upsert):
         return None
     rewriter = Rewriter(text, error)
     meant = rewriter.statement(statement)
     return Advice(unparse(meant), rewriter.remark) if rewriter.has_mended else None
+
+
+def _for_documents(alter: ast.Alter) -> Advice | None:
+    """Turn DROP COLUMN and RENAME COLUMN into changes of all documents."""
+    namespace = words.namespace(alter.name)
+    fields = [at_path([one.name.text]) for one in alter.actions if one.name]
+    match alter.actions:
+        case [ast.Alteration("RENAME_COLUMN", new_name=ast.Name(new))]:
+            assignments = [f"{at_path([new])} = {fields[0]}"]
+        case actions if all(one.action == "DROP_COLUMN" for one in actions):
+            assignments = []
+        case _:
+            return None
+    has_field = " OR ".join([f"{one} IS NOT MISSING" for one in fields])
+    return Advice(update(namespace, assignments, fields, [has_field]), "to change all documents,")
 
 
 def expression(text: str) -> ast.Expression:

@@ -26,6 +26,8 @@ _OF_SYNTAX: Final[tuple[_Translator, ...]] = (
     sql.translate,
     short_forms.translate,
 )
+_SELECT_VALUE: Final = re.compile(r"\s*SELECT (?:DISTINCT )?VALUE ([a-z]\w+)\s+(?:FROM|WHERE)\b")
+"""Matches PartiQL's keyword. Only its capitals distinguish it from the column ``value`` with an alias."""
 _ANY_NAMESPACE: Final = re.compile(r"\b(FROM|UPDATE) ns\b")
 
 
@@ -53,6 +55,9 @@ def advised(text: str, namespace: str, notices: Sequence[Notice]) -> list[Notice
     if option := etcdctl.ignored_option(text):
         hint = _first_hint([etcdctl.translate], text, namespace)
         return [*notices, Notice(f"{option} had no effect, because -- begins a comment", hint, SLIP)]
+    if found := _SELECT_VALUE.match(text):
+        message = f"VALUE is the whole value, and {found[1]} only names its column; if this is meant, add AS"
+        return [*notices, Notice(message, _first_hint([sql.translate], text, namespace), SLIP)]
     return [
         one._replace(hint=_first_hint([sql.translate], text, namespace) or one.hint)
         if sql.MISREAD.search(one.message)

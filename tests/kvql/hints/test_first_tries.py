@@ -138,6 +138,13 @@ def test_a_path_of_jq_may_begin_with_a_key(connection: kvql.Connection, text: st
     assert effect(connection, statement) == [expected]
 
 
+def test_select_value_gets_a_notice(connection: kvql.Connection) -> None:
+    [notice] = connection.execute("SELECT VALUE name FROM main WHERE age = 40").notices
+    assert effect(connection, (notice.hint or "").removeprefix("write ")) == ['[["Cy"]]']
+    for right in ("VALUE AS name", "value name", "VALUE v"):
+        assert not connection.execute(f"SELECT {right} FROM main").notices
+
+
 def test_import_gets_its_from() -> None:
     assert hint_of("import 'a.json' INTO a") == "write IMPORT FROM 'a.json' INTO a"
 
