@@ -22,7 +22,7 @@ from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType, named
 from kvql_server.request import time_slices
 from kvql_server.request.contents import command_of
 from kvql_server.request.context import Call
-from kvql_server.sql.costing import steps_of
+from kvql_server.sql.costing import steps_of, total_steps
 from kvql_server.sql.describing import Column, Description
 from kvql_server.sql.describing.parameters import BOOL, INT8, INTERVAL, MARK, TEXT, Parameters, type_of
 from kvql_server.sql.describing.seen import Relied
@@ -36,7 +36,7 @@ from kvql_server.sql.planning.names import Nest, Pairs
 from kvql_server.sql.planning.opening import STATEMENT
 from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.sources import Plan
-from kvql_server.sql.planning.writes import WriteBinder, from_clause
+from kvql_server.sql.planning.writes import WriteBinder, expressions_in, first_step, from_clause
 from kvql_server.sql.resolving import Resolver, with_public
 from kvql_server.statements.read import history_columns, planned
 from kvql_server.transaction import Transaction
@@ -252,13 +252,12 @@ async def _columns(transaction: Transaction, call: Call, request: pb.Request, pa
     planning = _Planning(request, parameters)
     own, command = call.other(planning.request, call.lane, call.principal, call.work), planning.request.select
     own.places = {}
+    steps = range(planning.own_steps, planning.own_steps + steps_of(command))
     try:
         with ExitStack() as closing:
-            planner, plan = await planned.planned(
-                transaction, own, command, range(steps_of(command)), closing, planning.plan
-            )
+            planner, plan = await planned.planned(transaction, own, command, steps, closing, planning.plan)
     except Error as e:
-        if planning.writes:  # its steps have other numbers
+        if not planning.can_locate(e):
             e.item, e.part = 0, 0
         raise
     columns = planned.typed_columns(planner, plan)
@@ -274,8 +273,12 @@ class _Planning:
         self.writes = {at: one.write for at, one in enumerate(request.queries) if one.HasField("write")}
         self._inserted: dict[int, int] = {}
         """For each INSERT … SELECT: the index of its query."""
+        self.own_steps = 0
+        """If the statement is a write: the steps of its clauses. Its sources and queries get the later numbers."""
         if properties_of(request).is_planned:
             self.writes[STATEMENT] = request
+            command = command_of(request)
+            self.own_steps = first_step(command) + total_steps(expressions_in(command))
         else:
             self.request.select.CopyFrom(command_of(request))
         for index, write in self.writes.items():
@@ -287,6 +290,15 @@ class _Planning:
             if write.insert.HasField("select"):
                 self._inserted[index] = len(self.request.queries)
                 self.request.queries.append(write.insert.select)
+
+    def can_locate(self, error: Error) -> bool:
+        """Return whether the number in an error is the one that the statement would give if it ran."""
+        if not self.writes:
+            return True
+        # each write in WITH counts its steps from the start, and clients do not number those of MERGE
+        if self.writes.keys() != {STATEMENT} or self.writes[STATEMENT].HasField("merge"):
+            return False
+        return error.part == pb.PART_COLUMN or (error.part == pb.PART_STEP and error.item <= self.own_steps)
 
     def plan(self, planner: Planner) -> Plan:
         context, parameters, binders = planner.context, self._parameters, dict[int, WriteBinder]()

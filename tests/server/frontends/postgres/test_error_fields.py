@@ -18,3 +18,23 @@ def test_a_violation_names_the_schema_and_the_table_apart() -> None:
                 con.execute(f"INSERT INTO {schema}.t VALUES (1), (1)")
             found = caught.value.diag
             assert (found.schema_name, found.table_name, found.constraint_name) == (schema, "t", "t_a_key")
+
+
+@pytest.mark.parametrize(
+    "marked",
+    [
+        "UPDATE t SET name = 'x' WHERE id = 1 RETURNING id, ^count(*)",
+        "DELETE FROM t USING generate_series(1, 2) n WHERE id = n RETURNING ^nope",
+        "INSERT INTO t SELECT id + 5, name FROM t RETURNING (SELECT 1), ^nope",
+        "INSERT INTO t VALUES (4 + 1, 'x') ON CONFLICT (id) DO UPDATE SET name = 'y' RETURNING ^nope",
+        "UPDATE docs SET n = 1, ^key = 'z' RETURNING n",
+        # a description numbers these steps differently, so it marks the whole statement
+        "^DELETE FROM t WHERE id = 1 OR id = 2 RETURNING (SELECT nope)",
+        "^WITH w AS (DELETE FROM t RETURNING nope) SELECT 1, id FROM w",
+    ],
+)
+def test_an_error_in_a_described_write_has_its_position(con, marked):
+    con.execute("CREATE NAMESPACE docs")
+    with pytest.raises(psycopg.Error) as caught:
+        con.execute(marked.replace("^", ""))
+    assert caught.value.diag.statement_position == str(marked.index("^") + 1)
