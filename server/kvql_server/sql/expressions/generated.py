@@ -93,7 +93,8 @@ def notices(builder: Builder) -> list[Notice]:
     declared = {(field.name,) for field in builder.scope.fields}
     asked = [path for path in dict.fromkeys(builder.paths.values()) if path.asked]
     missing = [path for path in asked if not path.found and path.steps not in declared]
-    out += [absent(path, builder.scope) for path in missing[:_ABSENT_TOLD_MAX]]
+    # OLD and NEW can lack the same field
+    out += dict.fromkeys([absent(path, builder.scope) for path in missing[:_ABSENT_TOLD_MAX]])
     if len(missing) > _ABSENT_TOLD_MAX:
         out.append(Notice(f"{len(missing) - _ABSENT_TOLD_MAX:,} more fields exist in no row"))
     has_slips = builder.slips or len(types) < len(builder.skipped.types)

@@ -227,7 +227,8 @@ def merge(planner: Planner, command: pb.MergeCommand) -> MergePlan:
     flow = Joiner(context, planner.top).plan(group, has_outer=False)
     nodes = context.nodes
     [choice] = flow.slots([_choice(context, target, clauses)])
-    flow.filter([nodes.operator(pb.OP_GE, [nodes.of_slot(choice), nodes.constant(0)])], "")
+    # with >=, a notice about skipped rows would count this comparison, and not name the user's field
+    flow.filter([nodes.operator(pb.OP_NE, [nodes.of_slot(choice), nodes.constant(-1)])], "")
     slots = frozenset([choice, *target.slots]).union(*[node.slots for one in clauses for node in _computed_by(one)])
     flow.last.need(slots)
     return MergePlan(flow.last, slots, target, choice, [_action(context, binder.names, target, one) for one in clauses])

@@ -164,3 +164,17 @@ def test_a_subquery_in_returning_uses_the_index_of_the_written_table(con: kvql.C
         other.execute("DELETE FROM t WHERE id = 300")
     con.execute("COMMIT")
     assert found == [(20,)]
+
+
+@pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
+@pytest.mark.parametrize(
+    ("statement", "notice"),
+    [
+        ("MERGE INTO main USING (SELECT 1) one ON true WHEN MATCHED AND n > 1 THEN DELETE", "1 row skipped: n is TEXT"),
+        ("UPDATE main SET n = 1 RETURNING old.nope, new.nope", "no row has a field nope"),
+    ],
+)
+def test_a_notice_names_its_field_once(statement, notice):
+    with kvql.connect(":memory:") as con:
+        con.execute("""INSERT INTO main VALUES ('a', {"n": "x"}), ('b', {"n": 5})""")
+        assert [one.message for one in con.execute(statement).notices] == [notice]
