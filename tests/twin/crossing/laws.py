@@ -126,7 +126,8 @@ def checked_view_takes_shown_rows(stage: Stage) -> None:
     row = f"SELECT -1, n, a, b, c FROM t WHERE id = {stage.dice.random.randrange(ROWS)}"
     with stage.created(stage.owner, "VIEW", "v", f"AS {query} WITH CHECK OPTION"):
         with stage.undone(user):
-            stage.ask(user, f"INSERT INTO t {row}")
+            if not stage.ids(user, f"INSERT INTO t {row} RETURNING id"):
+                return  # both ports have refused to load this row
             is_shown = -1 in stage.ids(user, "SELECT id FROM v")
         with stage.undone(user):
             error = stage.attempt(user, f"INSERT INTO v {row}").error
