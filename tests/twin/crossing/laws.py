@@ -36,7 +36,10 @@ def value_is_found(stage: Stage) -> None:
             if has_text and dice.chance(0.5):
                 answer = stage.attempt(side, f"SELECT id FROM t WHERE {form.format(column.name, tree.quoted(text))}")
             else:
-                answer = stage.attempt(side, f"SELECT id FROM t WHERE {form.format(column.name, '$1')}", value)
+                # without a cast, a text beside a JSON column must spell an object or an array
+                is_json_string = not has_text and column.type == "jsonb" and isinstance(value, str)
+                condition = form.format(column.name, "$1::text" if is_json_string else "$1")
+                answer = stage.attempt(side, f"SELECT id FROM t WHERE {condition}", value)
             if (str(id),) not in answer.rows:
                 raise Broken(f"row {id} is not found by its own value")
             stage.script.pop()
