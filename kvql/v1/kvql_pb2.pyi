@@ -1284,6 +1284,7 @@ class Step(_message.Message):
     OP_JSON_ARRAY is written ARRAY[…]; the time in a call of timezone is written TIMESTAMP '…'. Bit 14: an OP_JSON_ARRAY
     with one item is a subscript in pairs that have the field whose name is at `argument`. Bit 16: the column `user` is
     written in quotes, so it never means the current user. Bit 18: `public.` stands before the source of a column.
+    Bit 13 also marks the constant 1 that stands for the missing start of a slice.
     """
     clauses: _builtins.int
     """Language 2. For OP_CALL: the number of further operands after the arguments and the FILTER. They are an OP_SORT for

@@ -158,7 +158,7 @@ def check_member(skipped: Skipped, holder: Any, name: str) -> None:
     """Count a decoded object that lacks a name, but has the path which the name spells."""
     if type(holder) is not dict or name in holder or not (steps := steps_in(name)):
         return
-    found = [holder]
+    found: list[Any] = [holder]
     for step in steps:
         if step == EACH:
             found = [item for one in found if type(one) is list for item in one]
