@@ -25,6 +25,7 @@ _KINDS: Final = ("expressions", "queries", "pairs", "writes", "constraints")
 _OTHER_TYPES: Final = ("json", "jsonb", "float4", "bpchar", "cidr")
 _SPELT_ALIKE: Final = ("text", "varchar", "name", "int2", "int4", "int8", "numeric", "uuid", "time", "macaddr", "mood")
 _COMPARING: Final = re.compile(r"([<>!]?=|<>?|>|@>|<@|&&)\(|IN |BETWEEN |IS (NOT )?DISTINCT|array_(remove|position)")
+_PRECISION: Final = re.compile(r"\b(time|timestamp|timestamptz)\(\d\)")
 _OTHER_NAMES: Final = re.compile(r'\b(?:key|value)\b|"madeAt"|"T"')
 
 
@@ -69,6 +70,26 @@ def _has_other_match(node: Sql) -> bool:
     return is_pattern and re.search(r"\||\\[wm]|\[\[:", node.value(0) or "") is not None
 
 
+def _mixes_floats(node: Sql) -> bool:
+    """Return whether a float shares a column with exact numbers, meets a huge one, or is an item of an array."""
+    if node.label.startswith("pair "):
+        return "float8" in node.label
+    types = {one.type for one in tree.walk(node)}
+    return "float8[]" in types or ("float8" in types and re.search(r"\d{16}", str(node)) is not None)
+
+
+def _inverts_bits(node: Sql) -> bool:
+    return node.label.startswith("precedence") and "~ " in str(node)
+
+
+def _stores_nan(node: Sql) -> bool:
+    return node.label.startswith(("INSERT", "UPDATE", "MERGE")) and "NaN" in str(node)
+
+
+def _replaces_rows(node: Sql) -> bool:
+    return node.label.startswith("MERGE") and "THEN DELETE" in str(node) and "THEN INSERT" in str(node)
+
+
 def _returns_star(node: Sql) -> bool:
     return node.label == "UPDATE" and "UPDATE FROM" in tree.labels(node) and str(node).endswith("RETURNING *")
 
@@ -84,6 +105,11 @@ AVOIDED: Final = (
     Avoided("whole rows", _labelled(r"row of a source|ROW$|row\(|unnamed columns: (s|count)")),
     Avoided("values as texts", _makes_text),
     Avoided("integers", _labelled(r"(to_hex|<<|>>)\(int[24]|pg_typeof")),
+    Avoided("values as texts", lambda node: node.type == "bytea[]"),
+    Avoided("floats beside other numbers", _mixes_floats),
+    Avoided("NaN", _stores_nan),
+    Avoided("precedence of `~`", _inverts_bits),
+    Avoided("a parent that one statement deletes and inserts", _replaces_rows),
     Avoided("regular expressions", _has_other_match),
     Avoided("times", _labelled(r"timezone\(|-\(date, date")),
     Avoided("times", lambda node: node.label.startswith("to_char(timestamp,") and re.search("TZ|tz", str(node))),
@@ -117,11 +143,12 @@ def _is_avoided(case: Case) -> bool:
 
 def _adapted(case: Case) -> Case:
     """Spell a statement so that both sets of rules give it one meaning. This replaces the names of the pair and those
-    with capitals, and changes some constants."""
+    with capitals, removes the precision of times, and changes some constants."""
     done: dict[Sql, Sql] = {}
 
     def visit(part: Any, place: Sql) -> Any:
         if isinstance(part, str):
+            part = _PRECISION.sub(r"\1", part)
             return _OTHER_NAMES.sub(lambda name: name[0].strip('"').lower() + "2", part).removeprefix("ONLY ")
         if part in done:
             return done[part]
