@@ -17,10 +17,7 @@ from tests.server.engines import crash_states
 from tests.server.engines.fake_disk import Change, Disk, Inode
 from tests.server.engines.powerloss import Counts, explore
 
-WORKLOADS = enough(
-    [(as_program, 3, None)],  # it takes each mode in turn
-    soak=[(as_program, 0, "always"), (as_server, 1, "interval"), (as_program, 2, "checkpoint")],
-)
+WORKLOADS = [(as_program, 0, "always"), (as_server, 1, "interval"), (as_program, 2, "checkpoint")]
 STEPS = 16
 STATES_MIN = 1_700
 """The fewest disk states that each workload must give."""
@@ -28,7 +25,8 @@ STATES_MIN = 1_700
 
 @pytest.mark.long
 @pytest.mark.parametrize(("open_folder", "seed", "mode"), WORKLOADS)
-def test_every_state_that_a_crash_can_leave(open_folder: Opener, seed: int, mode: SyncMode | None) -> None:
+@pytest.mark.sampled(6)
+def test_every_state_that_a_crash_can_leave(open_folder: Opener, seed: int, mode: SyncMode) -> None:
     check_reach(explore(open_folder, seed, mode, STEPS), has_layers=True)
 
 

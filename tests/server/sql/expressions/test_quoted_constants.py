@@ -4,6 +4,7 @@ Each statement runs on rows, on columns, with indexes, and often enough that its
 """
 
 import random
+import re
 from contextlib import nullcontext
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -327,7 +328,8 @@ def test_columns_and_kept_plans_answer_as_new_plans_for_rows_do(seed):
     def answer(text, parameters):
         try:
             cursor = connection.execute(text, parameters)
-            return cursor.fetchall(), cursor.notices
+            # the hint of a slip repeats the statement, with the alias that forces a new plan
+            return cursor.fetchall(), re.sub(r" AS k\d+", "", repr(cursor.notices))
         except kvql.Error as e:
             return e.sqlstate
 
