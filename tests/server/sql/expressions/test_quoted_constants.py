@@ -328,8 +328,8 @@ def test_columns_and_kept_plans_answer_as_new_plans_for_rows_do(seed):
     def answer(text, parameters):
         try:
             cursor = connection.execute(text, parameters)
-            # the hint of a slip repeats the statement, with the alias that forces a new plan
-            return cursor.fetchall(), re.sub(r" AS k\d+", "", repr(cursor.notices))
+            # the hint of a slip repeats the statement, with the clauses that choose its road
+            return cursor.fetchall(), re.sub(r" AS k\d+| GROUP BY key", "", repr(cursor.notices))
         except kvql.Error as e:
             return e.sqlstate
 
