@@ -244,7 +244,7 @@ def store(tmp_path: Path) -> Iterator[Store]:
         "SELECT key FROM t ORDER BY value DESC",
         "SHOW DATA",
         "COUNT FROM t LIKE 'k%9'",
-        "UPDATE t SET value = value + 1 RETURNING key, value",
+        "UPDATE t SET value = value + 1 WHERE key LIKE '%7' RETURNING key, value",
         "DELETE FROM t WHERE value < 0 OR key LIKE 'x%'",
         "WATCH t WITH INITIAL",
     ],
