@@ -15,6 +15,7 @@ from kvql_server.system.settings import Settings
 
 if TYPE_CHECKING:
     from kvql_server.statements.watching import events
+    from kvql_server.statements.watching.waiters import Waiters
     from kvql_server.statements.watching.watcher import Watcher
 
 _SHARED_MAX: Final = 1_024
@@ -91,6 +92,16 @@ class Watches:
         self._of_group: Counter[int] = Counter()
         self._of_namespace: Counter[str] = Counter()
         self._batches: dict[tuple[str, int, object], Batch] = {}
+        self._waiters: Waiters | None = None
+
+    @property
+    def waiters(self) -> Waiters:
+        """The clients that wait for a member of a collection. Only a server has them: they need an event loop."""
+        if self._waiters is None:
+            from kvql_server.statements.watching.waiters import Waiters
+
+            self._waiters = Waiters()
+        return self._waiters
 
     def batch(self, position: tuple[str, int, object]) -> Batch | None:
         """Return the changes that follow a position (a namespace, a revision and the watched keys) if another watch has
@@ -144,6 +155,8 @@ class Watches:
     def look_again(self, namespace: str) -> None:
         """Make the watches of a namespace check again whether their users may read it. Call this after the namespace
         was created, changed, dropped or restored."""
+        if self._waiters is not None:
+            self._waiters.look_again(namespace)
         if self._of_namespace[namespace]:
             for watcher in self._running:
                 if watcher.namespace == namespace:
@@ -152,11 +165,15 @@ class Watches:
     def look_again_for(self, user: str | None) -> None:
         """Make the watches of a user, or of all users, check again what the user may read. Call this after a user or a
         role was changed."""
+        if self._waiters is not None:
+            self._waiters.look_again(None)
         for watcher in self._running:
             if user is None or watcher.user == user:
                 watcher.look_again()
 
     def end_all(self, error: Error) -> None:
+        if self._waiters is not None:
+            self._waiters.end_all(error)
         for watcher in list(self._running):
             watcher.end(errors.error(error.sqlstate, error.message, hint=error.hint))
 

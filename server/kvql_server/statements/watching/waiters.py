@@ -1,0 +1,252 @@
+"""Let the clients of a server wait until a collection has a member for them, as BLPOP and POP … WAIT do.
+
+A wait is a series of attempts. Each is a transaction of its own; between them, the client holds no transaction and
+takes no CPU time. The waiters of a key stand in a ``_Line``, which watches the key in the engine. While the key exists,
+the line wakes its oldest waiter that has not seen this state, and the next one only after that attempt has ended.
+
+A waiter makes its attempts in its own task. So nothing is taken for a client whose task or work was cancelled.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from kvql import errors
+from kvql.errors import Error
+from kvql_server.engines import base
+from kvql_server.engines.interests import Interest
+from kvql_server.request.errors import engine_error
+from kvql_server.system.accounts import Held
+from kvql_server.transaction import Transaction
+
+if TYPE_CHECKING:
+    from kvql_server.request.context import Call, Work
+
+T = TypeVar("T")
+KEYS_MAX: Final = 1_024
+"""The maximum number of keys for which one client waits."""
+_LINE_BYTES: Final = 4_096
+"""The estimated memory of a line."""
+_LINGER_S: Final = 1.0
+"""How long a line outlives its last waiter. A worker usually comes back at once."""
+
+
+class _Waiter:
+    """One waiting client."""
+
+    def __init__(self, work: Work, *, is_exclusive: bool) -> None:
+        self.work = work
+        self.is_exclusive = is_exclusive
+        """Whether younger waiters sleep until its attempt has ended."""
+        self.is_awake = False
+        self.is_overdue = False
+        self.alarm = asyncio.Event()
+
+    def wake(self) -> None:
+        self.is_awake = True
+        self.alarm.set()
+
+    def time_out(self) -> None:
+        self.is_overdue = True
+        self.alarm.set()
+
+
+class _Line:
+    """The waiters of one key."""
+
+    def __init__(self, call: Call, namespace: str, key: str, on_end: Callable[[], object]) -> None:
+        self.waiters: dict[_Waiter, int] = {}
+        """The oldest comes first. Each has the revision of the pair for which it was last woken."""
+        self._engine = call.engine
+        self._catalog = call.access.catalog
+        self._namespace = namespace
+        self._key = key
+        self._on_end = on_end
+        self._storage: str | None = None
+        self._exists = False
+        """Whether the key existed at the last look. If not, only a commit can give a reason to wake somebody."""
+        self._must_look = False
+        self._looking: asyncio.Task[None] | None = None
+        self._ending: asyncio.TimerHandle | None = None
+        self._following = asyncio.create_task(self._follow())
+
+    def enter(self, waiter: _Waiter) -> None:
+        self.waiters[waiter] = 0
+        if self._ending is not None:
+            self._ending.cancel()
+            self._ending = None
+
+    def leave(self, waiter: _Waiter) -> None:
+        del self.waiters[waiter]
+        if self.waiters:
+            self.pass_on()
+        else:
+            self._ending = asyncio.get_running_loop().call_later(_LINGER_S, self._end)
+
+    def pass_on(self) -> None:
+        """Wake the next waiter if there is something left."""
+        if self._exists:
+            self._look_soon()
+
+    def restart(self) -> None:
+        """Begin anew, because the namespace or the rights of a user have changed."""
+        self.waiters = dict.fromkeys(self.waiters, 0)
+        self._following.cancel()
+        self._following = asyncio.create_task(self._follow())
+
+    def _end(self) -> None:
+        self._following.cancel()
+        self._on_end()
+
+    async def _follow(self) -> None:
+        """Look at the key now, and after each commit that changes it."""
+        while True:
+            try:
+                with contextlib.closing(Transaction(self._engine, "", tracked=False, read_only=True)) as newest:
+                    record = await self._catalog.namespace(newest, self._namespace)
+                    revision = newest.revision
+                self._storage = None if record is None else record.storage_of(self._namespace)
+                if self._storage is None:
+                    return  # its creation restarts the line
+                self._look_soon()
+                await self._watch(self._storage, revision)
+            except base.Compacted:
+                await asyncio.sleep(0)  # missed commits do no harm, because only the newest state counts
+            except (base.EngineError, Error) as e:
+                self._fail(e)
+                await asyncio.sleep(_LINGER_S)
+
+    async def _watch(self, storage: str, revision: int) -> None:
+        with contextlib.closing(Interest((self._key,))) as interest:
+            commits = self._engine.watch(storage, revision, interest)
+            async with contextlib.aclosing(commits):  # type: ignore[type-var]  # it is a generator
+                async for commit in commits:
+                    if _may_write(commit, self._key):
+                        self._look_soon()
+
+    def _look_soon(self) -> None:
+        self._exists = True
+        self._must_look = True
+        if self._looking is None and self.waiters:
+            self._looking = asyncio.create_task(self._look())
+
+    async def _look(self) -> None:
+        try:
+            while self._must_look and self._storage is not None:
+                self._must_look = False
+                with contextlib.closing(self._engine.snapshot()) as snapshot:
+                    entry = await snapshot.get(self._storage, self._key)
+                self._exists = entry is not None
+                if entry is not None:
+                    self._wake(entry.revision)
+        except base.EngineError as e:
+            self._fail(e)
+        finally:
+            self._looking = None
+
+    def _wake(self, revision: int) -> None:
+        for waiter, seen in self.waiters.items():
+            if not waiter.is_awake and seen != revision:
+                self.waiters[waiter] = revision
+                waiter.wake()
+            if waiter.is_awake and waiter.is_exclusive:
+                return
+
+    def _fail(self, error: base.EngineError | Error) -> None:
+        _cancel(self.waiters, error if isinstance(error, Error) else engine_error(error))
+
+
+def _may_write(commit: base.Commit, key: str) -> bool:
+    if not isinstance(commit.changes, list | tuple):
+        return True  # a look at the key is cheaper than reading a large commit
+    return any(change.key == key and change.entry is not None for change in commit.changes)
+
+
+def _cancel(waiters: Iterable[_Waiter], error: Error) -> None:
+    for waiter in waiters:
+        waiter.work.cancel(errors.error(error.sqlstate, error.message, hint=error.hint))
+
+
+class Waiters:
+    """All waiting clients of a server."""
+
+    def __init__(self) -> None:
+        self._lines: dict[tuple[str, str], _Line] = {}
+
+    async def wait(
+        self,
+        call: Call,
+        namespace: str,
+        keys: Sequence[str],
+        attempt: Callable[[], Awaitable[T | None]],
+        timeout_s: float | None,
+        *,
+        takes: bool = True,
+    ) -> T | None:
+        """Call ``attempt`` whenever one of the keys may have something new, and return its first result that is not
+        None. Return None after ``timeout_s``. The caller has made the first attempt, which has checked the rights.
+
+        The wait ends with an error if ``call.work`` is cancelled, but ignores its deadline. Pass ``takes=False`` if the
+        attempt only reads, so that it can be woken together with others.
+        """
+        if len(keys) > KEYS_MAX:
+            raise errors.error(errors.LIMIT, f"a client can wait for at most {KEYS_MAX:,} keys")
+        account = call.sessions.account(call.principal.name)
+        # the attempts of a user with a rate limit are delayed, which must not delay other users
+        waiter = _Waiter(call.work, is_exclusive=takes and account.pace is None)
+        held = Held(account)
+        held.take(_LINE_BYTES * len(keys))
+        lines = [self._line(call, namespace, key) for key in dict.fromkeys(keys)]
+        for line in lines:
+            line.enter(waiter)
+        timer = None if timeout_s is None else asyncio.get_running_loop().call_later(timeout_s, waiter.time_out)
+        try:
+            return await _attempts(waiter, lines, attempt)
+        finally:
+            call.work.on_cancel = None
+            held.free()
+            if timer is not None:
+                timer.cancel()
+            for line in lines:
+                line.leave(waiter)
+
+    def _line(self, call: Call, namespace: str, key: str) -> _Line:
+        place = namespace, key
+        if place not in self._lines:
+            self._lines[place] = _Line(call, namespace, key, lambda: self._lines.pop(place))
+        return self._lines[place]
+
+    def look_again(self, namespace: str | None) -> None:
+        """Note that a namespace was created, changed, dropped or restored. None stands for a change of rights."""
+        for (name, _), line in self._lines.items():
+            if namespace in (None, name):
+                line.restart()
+
+    def end_all(self, error: Error) -> None:
+        for line in self._lines.values():
+            _cancel(line.waiters, error)
+
+
+async def _attempts(waiter: _Waiter, lines: Sequence[_Line], attempt: Callable[[], Awaitable[T | None]]) -> T | None:
+    loop = asyncio.get_running_loop()
+    work = waiter.work
+
+    def on_cancel() -> None:
+        loop.call_soon_threadsafe(waiter.alarm.set)
+
+    while not waiter.is_overdue:
+        waiter.is_awake = False
+        waiter.alarm.clear()
+        for line in lines:
+            line.pass_on()
+        work.on_cancel = on_cancel  # an attempt may have replaced it
+        if not work.cancelled:
+            await waiter.alarm.wait()
+        if work.cancelled:
+            raise work.why or errors.cancelled()
+        if waiter.is_awake and (result := await attempt()) is not None:
+            return result
+    return None
