@@ -16,7 +16,7 @@ from kvql_server.engines import base
 from kvql_server.engines.disk.files import SEE, File, Files, Reader, write_all
 from kvql_server.engines.entries import Meta
 
-FORMAT: Final = 12
+FORMAT: Final = 13
 """The format of a store's files. It is increased when older releases would misread a new store. Since format 2, dropped
 namespaces keep their pairs under another name. Since format 3, data in the log may be escaped (``record.escape``).
 Since format 4, namespaces can have indexes: an older release would let pairs violate the unique ones. Since format 6,
@@ -24,7 +24,8 @@ declared fields can have defaults: an older release would ignore them, and lose 
 Since format 7, layers can take the place of the checkpoint. Since format 8, they can have the entries of indexes,
 which an older release would take for namespaces. Since format 9, the catalog can have constraints, sequences and views,
 which an older release would ignore. Since format 10, rows can have values that JSON lacks (``docs/format/rows.md``).
-Since format 12, rows can be erased: an older release would ignore the marks in the log, and show the rows."""
+Since format 12, rows can be erased: an older release would ignore the marks in the log, and show the rows.
+``docs/format/folder.md`` lists what format 13 has added."""
 STATEMENTS: Final = 11
 """The first format whose log has the statements of commits. An older release takes such a record for damage."""
 ORIGINS: Final = 12
