@@ -96,7 +96,7 @@ class Counter(Node):
 @node
 class RestoreRevision(Node):
     """The statement RESTORE REVISION, which undoes the commit ``first``, or those from ``first`` to ``last``.
-    ``on_conflict`` is ``NOTHING``, ``UPDATE``, ``KEEP LATER`` or None."""
+    ``on_conflict`` is ``NOTHING``, ``UPDATE``, ``KEEP LATER``, ``MERGE`` or None."""
 
     first: Operand
     last: Operand | None = None

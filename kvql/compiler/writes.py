@@ -199,9 +199,13 @@ def restore_revision(statement: ast.RestoreRevision, bound: Parameters) -> pb.Re
         command.counters.add(namespace=name_of(counter.namespace), column=name_of(counter.column))
     if statement.on_conflict == "KEEP LATER":
         command.on_conflict = command.KEEP_LATER
+    elif statement.on_conflict == "MERGE":
+        command.on_conflict = command.MERGE
     elif statement.on_conflict:
         command.on_conflict = command.DO_NOTHING if statement.on_conflict == "NOTHING" else command.DO_UPDATE
-    if statement.where is not None or command.counters or command.on_conflict == command.KEEP_LATER:
+    if command.on_conflict == command.MERGE:
+        request.language = 5
+    elif statement.where is not None or command.counters or command.on_conflict == command.KEEP_LATER:
         request.language = 4  # an older server would undo all commits of the range
     return commented(request, statement.comment, bound)
 

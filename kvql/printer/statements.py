@@ -206,8 +206,8 @@ def _undo(node: ast.RestoreRevision) -> str:
     if node.counters:
         columns = [f"{name(one.namespace.text)}.{name(one.column.text)}" for one in node.counters]
         text += f" COUNTERS ({', '.join(columns)})"
-    if node.on_conflict == "KEEP LATER":
-        text += " ON CONFLICT KEEP LATER"
+    if node.on_conflict in ("MERGE", "KEEP LATER"):
+        text += f" ON CONFLICT {node.on_conflict}"
     elif node.on_conflict:
         text += f" ON CONFLICT DO {node.on_conflict}"
     return text + _comment(node.comment)

@@ -2612,6 +2612,8 @@ class RestoreRevisionCommand(_message.Message):
         DO_UPDATE: RestoreRevisionCommand._OnConflict.ValueType  # 2
         KEEP_LATER: RestoreRevisionCommand._OnConflict.ValueType  # 3
         """Language 4."""
+        MERGE: RestoreRevisionCommand._OnConflict.ValueType  # 4
+        """Language 5."""
 
     class OnConflict(_OnConflict, metaclass=_OnConflictEnumTypeWrapper): ...
     FAIL: RestoreRevisionCommand.OnConflict.ValueType  # 0
@@ -2620,6 +2622,8 @@ class RestoreRevisionCommand(_message.Message):
     DO_UPDATE: RestoreRevisionCommand.OnConflict.ValueType  # 2
     KEEP_LATER: RestoreRevisionCommand.OnConflict.ValueType  # 3
     """Language 4."""
+    MERGE: RestoreRevisionCommand.OnConflict.ValueType  # 4
+    """Language 5."""
 
     @_typing.final
     class Counter(_message.Message):

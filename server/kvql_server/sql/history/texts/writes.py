@@ -171,6 +171,7 @@ def _undo(out: Printer, undo: pb.RestoreRevisionCommand) -> str:
         flag(f"TO {undo.last}", undo.HasField("last")),
         clause("WHERE", out.expression(undo.where)),
         flag(f"COUNTERS ({counters})", counters),
+        flag("ON CONFLICT MERGE", undo.on_conflict == undo.MERGE),
         flag("ON CONFLICT KEEP LATER", undo.on_conflict == undo.KEEP_LATER),
         flag("ON CONFLICT DO NOTHING", undo.on_conflict == undo.DO_NOTHING),
         flag("ON CONFLICT DO UPDATE", undo.on_conflict == undo.DO_UPDATE),
