@@ -48,6 +48,7 @@ def test_what_runs_passes_check(folder: str) -> None:
 
 
 @pytest.mark.parametrize("folder", FOLDERS)
+@pytest.mark.sampled(3)
 def test_what_runs_passes_check_without_its_tables(folder: str) -> None:
     with closing(Checker()) as checker:
         texts = dict.fromkeys(text for script in _scripts(folder) for text in _running(script))

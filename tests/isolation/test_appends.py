@@ -34,6 +34,7 @@ def shown(anomalies: list[Any]) -> str:
 @pytest.mark.long
 @pytest.mark.parametrize("seed", enough([SEED], soak=[SEED, SEED + 1]))
 @pytest.mark.parametrize("engine", ENGINES)
+@pytest.mark.sampled(2)
 def test_interleaved_transactions(engine: str, seed: int, tmp_path: Path) -> None:
     """Run transactions of eight clients, with their statements in a random order."""
     print(f"seed {seed}")
@@ -94,7 +95,7 @@ def test_across_kills(engine: str, tmp_path: Path) -> None:
     print(f"seed {SEED}")
     history = History()
     with killed_often(engine, tmp_path) as server:
-        kills = asyncio.run(over_killed_server(server, history, 800, SEED))
+        kills = asyncio.run(over_killed_server(server, history, enough(400, soak=800), SEED))
     anomalies = check(history.transactions)
     assert not anomalies, shown(anomalies)
     assert kills > 0, "nobody was killed"

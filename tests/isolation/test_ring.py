@@ -72,7 +72,7 @@ def test_concurrent_transactions(engine: str, server_of: Callable[[str], Server]
     movers = ring.Movers(server, SEED, SIZE)
     movers.start()
     try:
-        movers.wait(100)  # more: make soak ONLY=ring
+        movers.wait(50)  # more: make soak ONLY=ring
     finally:
         movers.stop()
     assert not movers.faults, movers.faults

@@ -185,6 +185,8 @@ async def test_other_tasks_run_beside_a_store_in_this_process() -> None:
             nonlocal ran
             for n in range(20_000):
                 ran = other.done()
+                if ran:
+                    return
                 yield [f"k{n}"]
 
         await con.executemany("UPSERT ? 1", keys())

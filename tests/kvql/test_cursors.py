@@ -11,6 +11,7 @@ import pytest
 
 import kvql
 from kvql import dbapi
+from tests.repetitions import enough
 
 
 @pytest.fixture
@@ -72,15 +73,17 @@ def test_closing_in_any_order(con: dbapi.Connection) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("statement", ["PUT ? ?", "INSERT INTO main VALUES (?, ?)"])
-def test_the_rows_before_an_exception_are_executed(auto: dbapi.Connection, statement: str) -> None:
+@pytest.mark.parametrize(
+    ("statement", "count"), [("PUT ? ?", 5_500), ("INSERT INTO main VALUES (?, ?)", enough(1_100, soak=5_500))]
+)
+def test_the_rows_before_an_exception_are_executed(auto: dbapi.Connection, statement: str, count: int) -> None:
     def rows() -> Iterator[tuple[str, int]]:
-        yield from ((f"k{i}", i) for i in range(5_500))
+        yield from ((f"k{i}", i) for i in range(count))
         raise ZeroDivisionError
 
     with pytest.raises(ZeroDivisionError):
         auto.executemany(statement, rows())
-    assert auto.execute("COUNT").fetchone() == (5_500,)
+    assert auto.execute("COUNT").fetchone() == (count,)
 
 
 def test_executemany_returns_no_rows(auto: dbapi.Connection) -> None:

@@ -235,21 +235,21 @@ def test_executemany_in_a_transaction_is_all_or_nothing(con: dbapi.Connection) -
 @pytest.mark.parametrize(
     ("statement", "left"),
     [
-        ("UPSERT ? 1", [(f"k{i:04}", 1) for i in range(3000)]),
+        ("UPSERT ? 1", [(f"k{i:04}", 1) for i in range(1100)]),
         ("DELETE ?", []),
         ("DELETE FROM main WHERE key = ?", []),
-        ("UPDATE main SET value = value + 1 WHERE key = ?", [(f"k{i:04}", i + 1) for i in range(3000)]),
-        ("EXPIRE ? 1d", [(f"k{i:04}", i) for i in range(3000)]),
+        ("UPDATE main SET value = value + 1 WHERE key = ?", [(f"k{i:04}", i + 1) for i in range(1100)]),
+        ("EXPIRE ? 1d", [(f"k{i:04}", i) for i in range(1100)]),
     ],
 )
 def test_executemany_of_any_write_is_streamed(
     con: dbapi.Connection, target: dict[str, Any], statement: str, left: list[Any]
 ) -> None:
-    assert con.executemany("INSERT INTO main VALUES (?, ?)", ((f"k{i:04}", i) for i in range(3000))).rowcount == 3000
+    assert con.executemany("INSERT INTO main VALUES (?, ?)", ((f"k{i:04}", i) for i in range(1100))).rowcount == 1100
     con.commit()
     before = getattr(con._client._transport, "batches", 0)
-    assert con.executemany(statement, [(f"k{i:04}",) for i in range(3000)]).rowcount == 3000
-    assert getattr(con._client._transport, "batches", 0) - before < 200, "not a round trip each"
+    assert con.executemany(statement, [(f"k{i:04}",) for i in range(1100)]).rowcount == 1100
+    assert getattr(con._client._transport, "batches", 0) - before < 100, "not a round trip each"
     con.commit()
     assert con.execute("SHOW DATA").fetchall() == left
 

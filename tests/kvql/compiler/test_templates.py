@@ -13,6 +13,7 @@ from kvql.parser import parse
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from tests.checkout import ROOT
+from tests.repetitions import enough
 
 SCRIPTS = ROOT / "tests" / "golden"
 VALUES = ("k7", 5, None, True, Decimal("1.50"), 2.5, b"\x00", Json('{"a": 1}'), "ß", ("a", "list"), "\ud800")
@@ -63,14 +64,15 @@ def test_a_template_gives_the_same_request() -> None:
             if template is None:
                 continue
             templates += 1
-            for shift in range(len(VALUES) if count else 1):
+            shifts = range(len(VALUES)) if count else [0]
+            for shift in enough(shifts[templates % 3 :: 3], soak=shifts):
                 others = [VALUES[(shift + at) % len(VALUES)] for at in range(count)]
                 expected = _compiled(lambda given: compiler.compile_statement(statement, given), others)  # noqa: B023 - called at once
                 assert _bound(template, statement, others) == expected
                 inserted += count * (template.values(others) is not None)
             assert template.values([1] * (count + 1)) is None
     assert templates > 1000
-    assert inserted > 10_000
+    assert inserted > enough(3_000, soak=10_000)
 
 
 def _places(node: object) -> list[int]:

@@ -15,12 +15,13 @@ import pytest
 
 from tests.folders import Opener
 from tests.openers import both_ways, seeds
+from tests.repetitions import enough
 from tests.server.engines.steps import HAS_STRACE, NO_STRACE, ROOT, STRACE, Steps, calls, sample
 
 pytestmark = [pytest.mark.long, pytest.mark.skipif(not HAS_STRACE, reason=NO_STRACE)]
 
 
-@seeds(2, quick=0)
+@seeds(enough(1, soak=2), quick=0)
 def test_kills_at_random_system_calls(open_folder: Opener, seed: int) -> None:
     rng = random.Random(seed)
     steps = Steps(open_folder, 1, 24)

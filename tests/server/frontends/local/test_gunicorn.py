@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 import kvql
+from tests.repetitions import enough
 from tests.servers import WAIT_S
 
 APPLICATION = """
@@ -36,7 +37,7 @@ REQUESTS = 600
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("options", [[], ["--preload"]], ids=["forked first", "preloaded"])
+@pytest.mark.parametrize("options", enough([["--preload"]], soak=[[], ["--preload"]]), ids=" ".join)
 def test_the_count_is_exact(options: list[str], tmp_path: Path) -> None:
     (tmp_path / "counter.py").write_text(APPLICATION)
     listener = socket.create_server(("127.0.0.1", 0))

@@ -141,7 +141,7 @@ def test_indexes_and_columns_answer_as_rows_do(connection, field, seed):
         return answered[0], [notice for notice in answered[1] if "compared as a text" not in notice.message]
 
     found = 0
-    for _ in range(400):
+    for _ in range(enough(150, soak=400)):
         condition = f"{field} {chance.choice(forms)}" + chance.choice(["", f" ORDER BY {field} LIMIT 2"])
         parameters = chance.choices(ASKED, k=condition.count("?"))
         expected = answer(f"SELECT key FROM plain WHERE {condition}", parameters)
@@ -150,7 +150,7 @@ def test_indexes_and_columns_answer_as_rows_do(connection, field, seed):
         with columns.forced(columns.SMALL):
             assert answer(f"SELECT key FROM plain WHERE {condition}", parameters) == expected, (condition, parameters)
         found += isinstance(expected, tuple) and bool(expected[0])
-    assert found > 150
+    assert found > enough(50, soak=150)
 
 
 def test_a_text_that_becomes_a_matching_time_is_a_conflict(connection, tmp_path):

@@ -65,6 +65,7 @@ def compare(usual: Any, small: Any, text: str, change: str = "") -> bool:
 
 @pytest.mark.long
 @pytest.mark.parametrize(("way", "seed"), [("rows", 1), ("columns", 2)])
+@pytest.mark.sampled(2)
 def test_generated_queries_on_tables(
     tmp_path: Path, spilled: Counter[str], way: str, seed: int, count: int = 60
 ) -> None:

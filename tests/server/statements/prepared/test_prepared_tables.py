@@ -150,7 +150,7 @@ def test_a_row_without_a_parent_does_not_rely_on_its_definition(two):
         "INSERT INTO e (id, n) VALUES (nextval('e_id_seq'), ?) ON CONFLICT DO NOTHING RETURNING id",
     ],
 )
-@pytest.mark.parametrize("kind", ["PRIMARY KEY", "UNIQUE"])
+@pytest.mark.parametrize("kind", enough(["PRIMARY KEY"], soak=["PRIMARY KEY", "UNIQUE"]))
 def test_programs_that_race_for_numbers_do_not_conflict(tmp_path, text, kind):
     with kvql.connect(tmp_path, autocommit=True) as one:
         one.execute(f"CREATE TABLE e (id SERIAL {kind}, n INTEGER)")
