@@ -235,8 +235,10 @@ class Nodes:
             own = type(value), _spelling(value)
         elif step.op not in NAMED and step.op not in QUERIES:
             own = step.argument
+        elif own is None and node.kind & VOLATILE:
+            own = node.at
         elif own is None:
-            own = node.at if node.kind & VOLATILE else node.name if step.op in FIELDS else node.name.lower()
+            own = node.name if step.op in FIELDS else node.name.lower()
         flags = 0 if step.flags and node.is_open_start else step.flags, node.view_rules
         node.identity = self._identity((step.op, flags, step.arity, own, *[one.identity for one in children]))
         return _summed(node)

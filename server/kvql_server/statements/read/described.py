@@ -301,7 +301,9 @@ class _Planning:
         return error.part == pb.PART_COLUMN or (error.part == pb.PART_STEP and error.item <= self.own_steps)
 
     def plan(self, planner: Planner) -> Plan:
-        context, parameters, binders = planner.context, self._parameters, dict[int, WriteBinder]()
+        context = planner.context
+        parameters = self._parameters
+        binders: dict[int, WriteBinder] = {}
 
         def of_write(index: int, nest: Nest) -> Plan:
             binder = binders[index] = WriteBinder(planner, command_of(self.writes[index]), nest, index)

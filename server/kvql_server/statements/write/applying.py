@@ -96,7 +96,9 @@ class Applier:
         return changed
 
     async def delete(self, rows: Batch, target: Pairs) -> None:
-        transaction, call, record = self._transaction, self._call, self._record
+        transaction = self._transaction
+        call = self._call
+        record = self._record
         if record.children and call.dialect.acts_on_replaced_parents:
             transaction.checks.watch_replacements()
         size = PIECE_ROWS if call.work.yields else 4096

@@ -96,7 +96,8 @@ def extended(base: ast.Expression, steps: Path) -> Any:
         return extended(ast.Column((steps[0],)), steps[1:])
     for step in steps:
         if isinstance(path := base, ast.Each):
-            further = ast.Star() if step == EACH else step if isinstance(step, str) else ast.Literal(step)
+            named = step if isinstance(step, str) else ast.Literal(step)
+            further = ast.Star() if step == EACH else named
             base = ast.Each(path.operand, (*path.steps, further))
         elif step == EACH:
             base = ast.Each(base)

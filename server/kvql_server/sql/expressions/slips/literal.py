@@ -50,7 +50,8 @@ _PAIRS_MAX: Final = 10_000
 def steps_in(text: str) -> Path:
     """Read a path as jq, JSONPath or MongoDB spell it."""
     words = [name or index or "*" for index, name in _STEP.findall(text.removeprefix("$"))]
-    return tuple([EACH if word == "*" else int(word) if _INDEX.fullmatch(word) else word for word in words])
+    steps = [int(word) if _INDEX.fullmatch(word) else word for word in words]
+    return tuple([EACH if step == "*" else step for step in steps])
 
 
 @dataclass(frozen=True)
@@ -227,7 +228,9 @@ async def of_pattern(
     async for page in read(keys.start, keys.end):
         for key, entry in page:
             await work.turn()
-            text = key if is_key else field(entry.value) if field.steps else entry.value
+            text = key if is_key else entry.value
+            if field.steps and not is_key:
+                text = field(entry.value)
             if type(text) is str and wild.matches(text):
                 if literal.matches(text):
                     return {}
