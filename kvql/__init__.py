@@ -14,6 +14,7 @@ from kvql import imports as _imports
 if TYPE_CHECKING:
     from kvql import aio as aio
     from kvql import ast as ast
+    from kvql.client.dict_values import HistoryEntry as HistoryEntry
     from kvql.dbapi import *  # noqa: F403 - the names in ``_HOME``
     from kvql.errors import MetadataWarning as MetadataWarning
     from kvql.errors import ReplicaWarning as ReplicaWarning
@@ -43,6 +44,7 @@ __version__: Final = "0.6.0.dev0"
 _HOME: Final = {
     name: module
     for module, names in {
+        "kvql.client.dict_values": "HistoryEntry",
         "kvql.dbapi": "connect Connection Cursor Binary Date Time Timestamp DateFromTicks TimeFromTicks "
         "TimestampFromTicks STRING BINARY NUMBER DATETIME ROWID Watch Event Position",
         "kvql.errors": "Warning Error InterfaceError DatabaseError DataError OperationalError IntegrityError "

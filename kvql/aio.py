@@ -17,7 +17,7 @@ import os
 from collections.abc import Awaitable, Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any, Generic, TypeVar
 
 from kvql import ast, errors
 from kvql._async import AsyncAttempts as Attempts
@@ -25,6 +25,8 @@ from kvql._async import AsyncConnection
 from kvql._async import AsyncCursor as Cursor
 from kvql._async.connection import SESSION
 from kvql._async.watch import AsyncWatch
+from kvql.aio_store import Store
+from kvql.client.dict_values import Coder, check_coders, decoder_for, unchanged
 from kvql.client.events import Event
 from kvql.client.lane import TransactionState, deadline_ms, ends_transaction
 from kvql.client.messages import Tally
@@ -38,11 +40,24 @@ from kvql.transport import Transport
 from kvql.transport.fetching import Position
 from kvql.transport.target import parse_target
 
-__all__ = ["Attempts", "Connection", "Cursor", "Event", "Position", "Result", "Transaction", "Watch", "connect"]
+# without ``open``, because ``from kvql.aio import *`` must not replace Python's
+__all__ = [
+    "Attempts",
+    "Connection",
+    "Cursor",
+    "Event",
+    "Position",
+    "Result",
+    "Store",
+    "Transaction",
+    "Watch",
+    "connect",
+]
 
 Result = Cursor
 """The result of ``await con.execute(…)``. It is a cursor, from which the caller fetches the rows."""
 T = TypeVar("T")
+Opened = TypeVar("Opened", bound="Connection | Store[Any]")
 
 
 class Connection(AsyncConnection):
@@ -254,25 +269,25 @@ def _refused(statement: ast.Statement, source: str | None) -> Error:
     )
 
 
-class _Opening:
-    """The object that ``connect`` returns. The caller can write ``await`` before it, or use it in ``async with``."""
+class _Opening(Generic[Opened]):
+    """The result of ``connect`` and ``open``. The caller can write ``await`` before it, or use it in ``async with``."""
 
-    def __init__(self, opening: Callable[[], Awaitable[Connection]]) -> None:
+    def __init__(self, opening: Callable[[], Awaitable[Opened]]) -> None:
         self._opening = opening
-        self._connection: Connection | None = None
+        self._opened: Opened | None = None
 
-    def __await__(self) -> Generator[Any, Any, Connection]:
+    def __await__(self) -> Generator[Any, Any, Opened]:
         return self._opening().__await__()
 
-    async def __aenter__(self) -> Connection:
-        self._connection = await self._opening()
-        return self._connection
+    async def __aenter__(self) -> Opened:
+        self._opened = await self._opening()
+        return self._opened
 
     async def __aexit__(
         self, kind: type[BaseException] | None, e: BaseException | None, tb: TracebackType | None
     ) -> None:
-        if self._connection is not None:
-            await self._connection.__aexit__(kind, e, tb)
+        if self._opened is not None:
+            await self._opened.__aexit__(kind, e, tb)
 
 
 def connect(
@@ -293,7 +308,7 @@ def connect(
     isolation: str = "serializable",
     application_name: str | None = None,
     comment: str | None = None,
-) -> _Opening:
+) -> _Opening[Connection]:
     """Connect with ``async with kvql.aio.connect(url) as con`` or ``con = await kvql.aio.connect(url)``.
 
     ``target`` can also be a folder or ``:memory:``, but then statements block the event loop while they run. See
@@ -335,5 +350,40 @@ def connect(
     return _Opening(opening)
 
 
+def open(
+    target: str | os.PathLike[str],
+    *,
+    namespace: str | None = None,
+    encoder: Coder | None = None,
+    decoder: Coder | None = None,
+    floats: bool = False,
+    **options: Any,
+) -> _Opening[Store[Any]]:
+    """Open a namespace as a dict: ``async with kvql.aio.open(url) as store`` or ``store = await kvql.aio.open(url)``.
+
+    The arguments are those of ``kvql.open``, without those for a replica. ``options`` are those of ``connect``.
+    """
+    check_coders(encoder, decoder)
+    if options.pop("replica", False):
+        raise TypeError("kvql.aio.open has no replica: use kvql.open(replica=True), whose reads need no await")
+
+    async def opening() -> Store[Any]:
+        parsed = parse_target(target)
+        connection = await connect(
+            target, namespace=namespace or parsed.namespace or "main", autocommit=True, **options
+        )
+        try:
+            store: Store[Any] = Store(
+                connection, parsed.address, encoder or unchanged, decoder_for(decoder, floats=floats)
+            )
+            await store._create_namespace()
+        except BaseException:
+            await connection.close()
+            raise
+        return store
+
+    return _Opening(opening)
+
+
 def __dir__() -> Sequence[str]:
-    return __all__
+    return [*__all__, "open"]

@@ -1,7 +1,6 @@
 """A namespace as a dict: ``kvql.open``.
 
-Each operation is a statement on a connection of a pool, so threads can share a ``Store``. The statements report a
-missing key by an empty result, because an error would abort an open transaction.
+The operations are those of ``Pairs``. Each runs on a connection of a pool, so threads can share a ``Store``.
 
 A store with a replica reads from it, unless the thread holds a connection. When it gives the connection back, it
 waits until the replica has caught up, so that no later read is older than what the connection has written or seen.
@@ -13,25 +12,25 @@ import inspect
 import os
 import threading
 import weakref
-from collections.abc import Callable, ItemsView, Iterator, KeysView, MutableMapping, Sequence, ValuesView
+from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, MutableMapping, ValuesView
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from datetime import timedelta
-from decimal import Decimal
-from numbers import Real
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 from kvql import ast, errors
+from kvql._sync.pairs import PAGE_ROWS as PAGE_ROWS
+from kvql._sync.pairs import Pairs
 from kvql.blocks import OUTLIVED, Block, Held, TransactionBlock, undone_error, warn
+from kvql.client.dict_values import MISSING, Coder, V, check_coders, checked_key, checked_prefix, decoder_for, unchanged
 from kvql.client.opening import access_of
-from kvql.dbapi import Attempts, Connection, Row
+from kvql.dbapi import Attempts, Connection
 from kvql.hosts import greenlets
 from kvql.names import in_quotes
 from kvql.pool import ConnectionPool
 from kvql.replica.one_state import Listed, Place, calling_place
 from kvql.replica.options import MAX_BYTES, Options, checked_options
 from kvql.transport.target import MEMORY, parse_target
-from kvql.values.texts import shorten
 
 if TYPE_CHECKING:
     from kvql.replica.listeners import Change, Functions
@@ -40,23 +39,13 @@ if TYPE_CHECKING:
     from kvql.replica.threads import Owner
 
 F = TypeVar("F", bound="Callable[[Change], object]")
-PAGE_ROWS: Final = 500
-Coder = Callable[[Any], Any]
-_RETRIES: Final = 100
-"""How often an operation that reads and then writes a pair is repeated after a conflict."""
-_MISSING: Final[Any] = object()
-_MAY_NOT_CREATE: Final = (errors.PERMISSION_DENIED, errors.READ_ONLY, errors.NOT_SUPPORTED)
+T = TypeVar("T")
+_unchanged: Final = unchanged
+"""The pickled stores of earlier releases contain this name."""
 _UNANSWERED: Final = (errors.CANNOT_CONNECT, errors.CONNECTION_LOST, errors.OUTCOME_UNKNOWN, errors.LOGIN_FAILED)
 _CONNECT_S: Final = 10.0
 _DIRECT: Final = (0, 0.0, 0)
 """The result of ``Replica.state`` for a store that reads from the server."""
-_ADD: Final = "INSERT (key, value) VALUES (?, ?) ON CONFLICT DO NOTHING RETURNING key"
-_ADD_WITH_TTL: Final = "INSERT (key, value, key.ttl) VALUES (?, ?, ?) ON CONFLICT DO NOTHING RETURNING key"
-_INCR: Final = (
-    "INSERT (key, value, key.ttl) VALUES (?, ?, ?) "
-    "ON CONFLICT DO UPDATE SET value = coalesce(value, 0) + EXCLUDED.value "
-    "WHERE value IS NULL OR typeof(value) IN ('INTEGER', 'DECIMAL', 'FLOAT') RETURNING value"
-)
 
 
 def open(
@@ -65,6 +54,7 @@ def open(
     namespace: str | None = None,
     encoder: Coder | None = None,
     decoder: Coder | None = None,
+    floats: bool = False,
     replica: bool = False,
     max_stale: float | timedelta | None = None,
     max_bytes: int = MAX_BYTES,
@@ -74,21 +64,20 @@ def open(
 
     A namespace that does not exist is created, with ``keys = 'text'``. ``options`` are those of ``ConnectionPool``.
     ``encoder`` turns each value into one that KVQL can store, and ``decoder`` turns each stored value back.
+    With ``floats``, a number in a JSON value that has too many digits for a float is rounded, and is not a ``Decimal``.
 
     With ``replica``, a store on a server reads from a copy of the namespace in this process. Its reads fail with 08006
     if the copy is older than ``max_stale`` seconds, and with 53400 if it needs more than ``max_bytes``. Other targets
     ignore these three arguments.
     """
     limits = checked_options(max_stale, max_bytes)
-    for name, coder in (("encoder", encoder), ("decoder", decoder)):
-        if coder is not None and not callable(coder):
-            raise TypeError(f"{name} must be a function, not {type(coder).__name__}")
+    check_coders(encoder, decoder)
     namespace = namespace or parse_target(target).namespace or "main"
     if os.fspath(target) == MEMORY:
         options.setdefault("max_size", 1)
     pool = ConnectionPool(target, namespace=namespace, autocommit=True, **options)
     try:
-        store = Store(pool, namespace, encoder=encoder, decoder=decoder)
+        store: Store[Any] = Store(pool, namespace, encoder=encoder, decoder=decoder, floats=floats)
     except BaseException:
         pool.close()
         raise
@@ -101,33 +90,33 @@ def open(
     return store
 
 
-def _unchanged(value: Any) -> Any:
-    return value
-
-
 def _stop_all(owners: list[Owner]) -> None:
     for owner in owners:
         owner.stop()
 
 
-class Store(MutableMapping[str, Any]):
+class Store(Pairs[V], MutableMapping[str, V]):
     """The pairs of a namespace, in the order of their keys. Each change is committed at once, except in a transaction.
 
     A value that you read is a copy: to change a document, assign it again. Keys that are not ``str`` raise
-    ``TypeError``.
+    ``TypeError``. For type checkers, ``Store[Order]`` is a store whose values have the type ``Order``.
     """
 
     def __init__(
-        self, pool: ConnectionPool, namespace: str, *, encoder: Coder | None = None, decoder: Coder | None = None
+        self,
+        pool: ConnectionPool,
+        namespace: str,
+        *,
+        encoder: Coder | None = None,
+        decoder: Coder | None = None,
+        floats: bool = False,
     ) -> None:
-        self._set_up(pool, namespace, encoder or _unchanged, decoder or _unchanged)
-        # a table without columns is a namespace, too, and its name may contain `_`
-        kind = "TABLE" if "_" in namespace else "NAMESPACE"
-        try:
-            self._rows(f"CREATE {kind} IF NOT EXISTS {self._name} WITH (keys = 'text')")
-        except errors.Error as e:
-            if e.sqlstate not in _MAY_NOT_CREATE:
-                raise
+        self._set_up(pool, namespace, encoder or unchanged, decoder_for(decoder, floats=floats))
+        self._create_namespace()
+
+    def __repr__(self) -> str:
+        state = ", closed" if self._pool._closed else ""
+        return f"<kvql.{type(self).__name__} {self._namespace!r} in {self._pool._parsed.address}{state}>"
 
     def __getstate__(self) -> tuple[Any, ...]:
         state = self._pool, self._namespace, self._encode, self._decode
@@ -139,7 +128,7 @@ class Store(MutableMapping[str, Any]):
             self._add_replica(state[4])  # the first read loads it
 
     def _set_up(
-        self, pool: ConnectionPool, namespace: str, encoder: Coder = _unchanged, decoder: Coder = _unchanged
+        self, pool: ConnectionPool, namespace: str, encoder: Coder = unchanged, decoder: Coder = unchanged
     ) -> None:
         self._pool = pool
         self._namespace = namespace
@@ -247,175 +236,93 @@ class Store(MutableMapping[str, Any]):
         It also covers the tasks that start inside the block, until the block ends."""
         return _Transaction(self, read_only, retries)
 
-    def _rows(self, statement: str, parameters: Sequence[Any] = (), *, writes: bool = True) -> list[Row]:
-        blocks = self._held.blocks
-        if writes or blocks or self._held.undone or self._replica is not None or self._local is not threading.local:
+    def _call(self, work: Callable[..., T], *arguments: Any, writes: bool = True) -> T:
+        held = self._held
+        if held.blocks or held.undone or self._replica is not None or self._local is not threading.local:
             with self._connection(writes=writes) as connection:
-                return _fetch(connection, statement, parameters)
-        # a lone read starts no task and commits nothing, so it needs little of ``_borrow``
-        block = Block()
-        with self._pool._lend(None, None) as connection:
-            blocks[block] = connection  # a finalizer that uses the store must not wait for this connection
-            try:
-                return _fetch(connection, statement, parameters)
-            finally:
-                del blocks[block]
+                return work(connection, *arguments)
+        return self._pool._call(_call_alone, held, writes, work, arguments)
 
     # ── one pair ──────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def __getitem__(self, key: str) -> Any:
+    def __getitem__(self, key: str) -> V:
         if (listed := self._held.listed) is not None:
             pair = listed.pairs.pop(key, None) if listed.place == calling_place() else None
             if pair is None or not listed.pairs:
                 self._held.listed = None
             if pair is not None:
                 return self._decode(pair.load())
-        if (value := self.get(key, _MISSING)) is _MISSING:
+        stored = self._stored(checked_key(key))
+        if stored is MISSING:
             raise KeyError(key)
-        return value
+        return self._decode(stored)
 
-    def get(self, key: str, default: Any = None) -> Any:
-        # the inherited method would take a KeyError of the decoder for a missing key
+    def _stored(self, key: str) -> Any:
         replica = self._replica
-        if replica is not None and not self._held.blocks and (found := replica.find(_checked(key))) is not None:
-            return self._decode(found[0].load()) if found else default
-        rows = self._rows("SELECT value WHERE key = ?", [_checked(key)], writes=False)
-        return self._decode(rows[0][0]) if rows else default
+        if replica is not None and not self._held.blocks and (found := replica.find(key)) is not None:
+            return found[0].load() if found else MISSING
+        return self._call(self._read, key, writes=False)
 
     def __contains__(self, key: object) -> bool:
+        text = checked_key(key)
         replica = self._replica
-        if replica is not None and not self._held.blocks and (found := replica.find(_checked(key))) is not None:
+        if replica is not None and not self._held.blocks and (found := replica.find(text)) is not None:
             return bool(found)
-        return bool(self._rows("SELECT key WHERE key = ?", [_checked(key)], writes=False))
+        return super().contains(text)
 
-    def __setitem__(self, key: str, value: Any) -> None:
+    def contains(self, key: str) -> bool:
+        return key in self
+
+    def __setitem__(self, key: str, value: V) -> None:
         self.set(key, value)
 
     def __delitem__(self, key: str) -> None:
-        if not self._delete(key):
+        if not self.delete(key):
             raise KeyError(key)
-
-    def _delete(self, key: str) -> list[Row]:
-        return self._rows(f"DELETE FROM {self._name} WHERE key = ? RETURNING value", [_checked(key)])
-
-    def set(self, key: str, value: Any, ttl: float | timedelta | None = None) -> None:
-        """Store a pair that expires after ``ttl`` seconds, or never. This replaces an earlier time to live."""
-        if ttl is None:
-            self._rows("UPSERT ? ?", [_checked(key), self._encode(value)])
-        else:
-            self._rows("UPSERT ? ? TTL ?", [_checked(key), self._encode(value), _duration(ttl)])
-
-    def add(self, key: str, value: Any, ttl: float | timedelta | None = None) -> bool:
-        """Store a pair unless the key exists, and return whether it was stored. Only one caller can get True."""
-        if ttl is None:  # a NULL would override the default_ttl of the namespace
-            return bool(self._rows(_ADD, [_checked(key), self._encode(value)]))
-        return bool(self._rows(_ADD_WITH_TTL, [_checked(key), self._encode(value), _duration(ttl)]))
-
-    def touch(self, key: str, ttl: float | timedelta | None = None) -> bool:
-        """Let a pair expire ``ttl`` seconds from now, or never. Return whether the key exists."""
-        statement = f"UPDATE {self._name} SET key.ttl = ? WHERE key = ? RETURNING key"
-        return bool(self._rows(statement, [_duration(ttl), _checked(key)]))
-
-    def incr(self, key: str, by: float | Decimal = 1, ttl: float | timedelta | None = None) -> Any:
-        """Add to a number atomically, and return the sum. A new key starts at 0, and only a new key gets ``ttl``."""
-        if not _is_number(by):
-            raise TypeError(f"by must be a number, not {type(by).__name__}")
-        if self._encode is not _unchanged or self._decode is not _unchanged:
-            return self.transaction(retries=_RETRIES).run(lambda _: self._incr_decoded(key, by, ttl))
-        if rows := self._rows(_INCR, [_checked(key), by, _duration(ttl)]):
-            return rows[0][0]
-        raise _not_a_number(key)
-
-    def _incr_decoded(self, key: str, by: Any, ttl: float | timedelta | None) -> Any:
-        """Add in Python, because the store cannot read an encoded number. Call this in a transaction."""
-        number = self.get(key, _MISSING)
-        if number is _MISSING:
-            self.set(key, by, ttl)
-            return by
-        if number is not None and not _is_number(number):
-            raise _not_a_number(key)
-        total = (number or 0) + by
-        self._rows(f"UPDATE {self._name} SET value = ? WHERE key = ?", [self._encode(total), key])
-        return total
-
-    def pop(self, key: str, default: Any = _MISSING) -> Any:
-        """Remove a pair and return its value. If several clients pop the same key, only one gets the value."""
-        if self._decode is _unchanged:
-            values = [value for (value,) in self._delete(key)]
-        else:  # the pair must stay if the decoder fails
-            deleting = self.transaction(retries=_RETRIES)
-            values = deleting.run(lambda _: [self._decode(value) for (value,) in self._delete(key)])
-        if values:
-            return values[0]
-        if default is _MISSING:
-            raise KeyError(key)
-        return default
-
-    def popitem(self) -> tuple[str, Any]:
-        """Remove the pair with the smallest key, and return it."""
-        absent = object()
-        while rows := self._rows("SHOW KEYS LIMIT 1", writes=False):
-            if (value := self.pop(rows[0][0], absent)) is not absent:  # otherwise another client was faster
-                return rows[0][0], value
-        raise KeyError("popitem(): the namespace is empty")
-
-    def setdefault(self, key: str, default: Any = None) -> Any:
-        """Store ``default`` unless the key exists, and return the stored value. Concurrent callers get the same one."""
-        insert = "INSERT (key, value) VALUES (?, ?) ON CONFLICT DO NOTHING RETURNING value"
-        with self._connection(writes=False):  # only the server knows whether the key exists now
-            while (value := self.get(key, _MISSING)) is _MISSING:
-                if rows := self._rows(insert, [key, self._encode(default)]):
-                    return self._decode(rows[0][0])
-        return value
 
     # ── many pairs ────────────────────────────────────────────────────────────────────────────────────────────────
 
     def __len__(self) -> int:
         count = self._replica.count() if self._replica is not None and not self._held.blocks else None
-        return int(self._rows("COUNT", writes=False)[0][0]) if count is None else count
+        return super().count() if count is None else count
+
+    def count(self, *, prefix: str = "") -> int:
+        if not checked_prefix(prefix):
+            return len(self)
+        pairs = self._copied(prefix)
+        return super().count(prefix=prefix) if pairs is None else len(pairs)
 
     def __iter__(self) -> Iterator[str]:
-        if (pairs := self._copied()) is not None:
-            return (key for key, _ in pairs)
-        return (key for (key,) in self._scan("key"))
+        return self._keys()
 
-    def keys(self) -> KeysView[str]:
+    def keys(self, *, prefix: str = "") -> KeysView[str]:
+        """Return a view of the keys that begin with ``prefix``. ``items`` and ``values`` take it, too."""
+        if checked_prefix(prefix):
+            return KeysView(_Prefixed(self, prefix))
         return KeysView(self) if self._replica is None else _CopiedKeys(self, calling_place())
 
-    def items(self) -> ItemsView[str, Any]:
-        return _Items(self)
+    def items(self, *, prefix: str = "") -> ItemsView[str, V]:
+        return _Items(_Prefixed(self, prefix))
 
-    def values(self) -> ValuesView[Any]:
-        return _Values(self)
+    def values(self, *, prefix: str = "") -> ValuesView[V]:
+        return _Values(_Prefixed(self, prefix))
 
-    def _copied(self) -> list[tuple[str, Pair]] | None:
+    def _keys(self, prefix: str = "") -> Iterator[str]:
+        if (pairs := self._copied(prefix)) is not None:
+            return (key for key, _ in pairs)
+        return super()._keys(prefix)
+
+    def _items(self, prefix: str = "") -> Iterator[tuple[str, V]]:
+        if (pairs := self._copied(prefix)) is not None:
+            return ((key, self._decode(pair.load())) for key, pair in pairs)
+        return super()._items(prefix)
+
+    def _copied(self, prefix: str = "") -> list[tuple[str, Pair]] | None:
         """Return the pairs of the replica in their order, or None if the server must be asked."""
-        return self._replica.in_order() if self._replica is not None and not self._held.blocks else None
-
-    def _scan(self, columns: str) -> Iterator[Row]:
-        """Read a page at a time, so that a slow loop holds no connection and meets no statement timeout."""
-        statement, last = f"SELECT {columns} WHERE key > ? ORDER BY key LIMIT {PAGE_ROWS}", ""
-        while rows := self._rows(statement, [last], writes=False):
-            yield from rows
-            if len(rows) < PAGE_ROWS:
-                return
-            last = rows[-1][0]
-
-    def update(self, other: Any = (), /, **more: Any) -> None:
-        """Store many pairs with few commits. Outside a transaction, a pair that fails does not stop the others."""
-        pairs = dict(other.items() if isinstance(other, Store) else other, **more)
-        rows = [(_checked(key), self._encode(value)) for key, value in pairs.items()]
-        with self._connection() as connection:
-            if connection.autocommit and connection.transaction_state == "none":
-                from kvql.client.upserts import Upserts
-
-                connection._check_open()
-                Upserts(connection._client, rows).write()
-            else:
-                connection.executemany("UPSERT ? ?", rows)
-
-    def clear(self) -> None:
-        self._rows(f"DELETE FROM {self._name}")
+        pairs = self._replica.in_order() if self._replica is not None and not self._held.blocks else None
+        if pairs and prefix:
+            return [pair for pair in pairs if pair[0].startswith(prefix)]
+        return pairs
 
     # ── changes ───────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -424,8 +331,7 @@ class Store(MutableMapping[str, Any]):
         """The revision whose state the replica has. Without a replica, the newest revision of the store."""
         if (state := self._state()) is not None:
             return state[0]
-        with self._connection(writes=False) as connection:
-            return connection.execute("SELECT 1").revision
+        return self._newest_revision()
 
     @property
     def age(self) -> float:
@@ -490,7 +396,7 @@ class Store(MutableMapping[str, Any]):
                 threads.join(owner)
         self._pool.close()
 
-    def __enter__(self) -> Store:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, e: BaseException | None, tb: TracebackType | None) -> None:
@@ -512,21 +418,43 @@ class _CopiedKeys(KeysView[str]):
         return (key for key, _ in pairs)
 
 
+class _Prefixed(Mapping[str, Any]):
+    """The pairs of a store whose keys begin with a prefix."""
+
+    def __init__(self, store: Store[Any], prefix: str) -> None:
+        self.store = store
+        self.prefix = checked_prefix(prefix)
+
+    def __repr__(self) -> str:
+        return f"{self.store!r}, prefix={self.prefix!r}"
+
+    def __getitem__(self, key: str) -> Any:
+        if not checked_key(key).startswith(self.prefix):
+            raise KeyError(key)
+        return self.store[key]
+
+    def __contains__(self, key: object) -> bool:
+        return checked_key(key).startswith(self.prefix) and key in self.store
+
+    def __iter__(self) -> Iterator[str]:
+        return self.store._keys(self.prefix)
+
+    def __len__(self) -> int:
+        return self.store.count(prefix=self.prefix)
+
+
 class _Items(ItemsView[str, Any]):
-    _mapping: Store
+    _mapping: _Prefixed
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
-        store = self._mapping
-        if (pairs := store._copied()) is not None:
-            return ((key, store._decode(pair.load())) for key, pair in pairs)
-        return ((key, store._decode(value)) for key, value in store._scan("key, value"))
+        return self._mapping.store._items(self._mapping.prefix)
 
 
 class _Values(ValuesView[Any]):
-    _mapping: Store
+    _mapping: _Prefixed
 
     def __iter__(self) -> Iterator[Any]:
-        return (value for _, value in self._mapping.items())
+        return (value for _, value in _Items(self._mapping))
 
     def __contains__(self, value: object) -> bool:
         return value in iter(self)
@@ -589,25 +517,17 @@ class _Transaction(Attempts[Connection]):
         return repeats
 
 
-def _fetch(connection: Connection, statement: str, parameters: Sequence[Any]) -> list[Row]:
-    cursor = connection.execute(statement, parameters)
-    cursor.row_factory = None  # the program may have set one on the connection that it has borrowed
-    return [] if cursor.columns is None else cursor.fetchall()
-
-
-def _checked(key: object) -> str:
-    if not isinstance(key, str):
-        raise TypeError(f"a key must be str, not {type(key).__name__}")
-    return key
-
-
-def _is_number(value: object) -> bool:
-    return isinstance(value, Real | Decimal) and not isinstance(value, bool)
-
-
-def _not_a_number(key: str) -> errors.Error:
-    return errors.error(errors.TYPE_MISMATCH, f"the value of {shorten(key)} is not a number")
-
-
-def _duration(ttl: float | timedelta | None) -> timedelta | None:
-    return ttl if ttl is None or isinstance(ttl, timedelta) else timedelta(seconds=ttl)
+def _call_alone(
+    connection: Connection, held: Held, writes: bool, work: Callable[..., T], arguments: tuple[Any, ...]
+) -> T:
+    """Run an operation outside all blocks. It starts no task, so it needs little of ``Store._borrow``."""
+    blocks = held.blocks
+    block = Block()
+    blocks[block] = connection  # a finalizer that uses the store must not wait for this connection
+    try:
+        if writes:
+            block.cover_task()
+        return work(connection, *arguments)
+    finally:
+        block.is_open = False
+        del blocks[block]

@@ -7,11 +7,11 @@ import queue
 import threading
 import time
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
 from types import TracebackType
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from kvql import errors
 from kvql.client.opening import absolute, ca_of, folder_of, place_of
@@ -21,6 +21,7 @@ from kvql.hosts import process
 from kvql.transport import forks
 from kvql.transport.target import parse_target
 
+T = TypeVar("T")
 IDLE_S: Final = 600.0
 """The number of seconds after which an unused connection is closed, if the pool has more than ``min_size`` connections.
 The pool checks this when a thread returns a connection."""
@@ -168,6 +169,44 @@ class ConnectionPool:
         finally:
             try:
                 self._give_back(loan)
+            except BaseException:  # a signal handler has raised
+                self._give_back(loan)
+                raise
+            finally:
+                self._loans.discard(loan)
+                if self._returned.empty():
+                    self._returned.put(None)
+
+    def _call(self, work: Callable[..., T], *arguments: Any) -> T:
+        """Return ``work(connection, *arguments)``. It must leave the settings alone, and begin no transaction.
+
+        So an idle connection needs no commit and no reset afterwards, which would cost more than a read."""
+        if not process.SAME[0]:
+            process.notice()
+        loan = _Loan()
+        idle = self._idle
+        try:
+            with self._lock:
+                if idle and self._autocommit and len(self._loans) < self._max_size:
+                    self._loans.add(loan)
+                    loan.connection = idle[-1][1]
+                    del idle[-1]
+            connection = loan.connection
+            if connection is None:
+                with self._lend(None, None) as connection:
+                    return work(connection, *arguments)
+            result = work(connection, *arguments)
+            returned = time.monotonic(), connection
+            with self._lock:
+                has_surplus = idle and len(idle) >= self._min_size and idle[0][0] < returned[0] - IDLE_S
+                if not (self._closed or has_surplus):
+                    loan.connection = None
+                    idle.append(returned)
+            return result
+        finally:
+            try:
+                if loan.connection is not None:
+                    self._give_back(loan)
             except BaseException:  # a signal handler has raised
                 self._give_back(loan)
                 raise

@@ -50,6 +50,15 @@ class Cursor:
         self._changes: Changes = ()
         self._closed = False
 
+    def __repr__(self) -> str:
+        facts = ["closed"] if self._closed else []
+        if self.columns is not None:
+            facts.append(f"columns={[column.name for column in self.columns]}")
+        if self.rowcount >= 0:
+            facts.append(f"rowcount={self.rowcount}")
+        name = "kvql.Cursor"
+        return f"<{' '.join([name, *facts])}>"
+
     # ── what came back ────────────────────────────────────────────────────────────────────────────────────────────
 
     @property

@@ -119,6 +119,14 @@ class BaseClient:
             with self._shield or nullcontext():
                 finish()
 
+    def is_plain_namespace(self, name: str) -> bool:
+        """Return True if a store in this process has the namespace, without declared columns. Unlike a statement, this
+        loads no further code."""
+        self.check_open()
+        ask = getattr(self._transport, "is_plain_namespace", None)
+        with self._shield or nullcontext():
+            return ask is not None and bool(ask(self._lane.number, name))
+
     def on_commit(self, function: OnCommit | None) -> None:
         """Call ``function`` after each commit of a statement with BATCHES, to show its progress. None ends this."""
         self._lane.tells_changed = function is not None

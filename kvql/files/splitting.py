@@ -6,7 +6,7 @@ parts are sent in their order. Only a pair that fails alone counts as refused.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from kvql.errors import Error
@@ -24,19 +24,37 @@ def write_in_parts(
 
     ``together`` writes some of them with one statement, and returns its error. ``each`` sends a statement for each
     pair, reports those that fail, and returns the number of the others."""
-    waiting = _split(refused, error)
-    written = 0
-    refusals = 0
-    while waiting:
-        part = waiting.pop(0)
-        # where most pairs fail, splitting costs a round trip for each, and saves few commits
-        if len(part) == 1 or refusals > _SPARE_REFUSALS + written // _PAIRS_FOR_REFUSAL:
-            written += each(part)
-        elif (refusal := together(part)) is None:
-            written += len(part)
+    parts = Parts(refused, error)
+    for part in parts:
+        if parts.goes_singly(part):
+            parts.written += each(part)
         else:
-            refusals += 1
-            waiting[:0] = _split(part, refusal)
+            parts.note(part, together(part))
+
+
+class Parts:
+    """The parts of a refused statement that are still to be sent."""
+
+    def __init__(self, refused: range, error: Error) -> None:
+        self.written = 0
+        self._waiting = _split(refused, error)
+        self._refusals = 0
+
+    def __iter__(self) -> Iterator[range]:
+        while self._waiting:
+            yield self._waiting.pop(0)
+
+    def goes_singly(self, part: range) -> bool:
+        # where most pairs fail, splitting costs a round trip for each, and saves few commits
+        return len(part) == 1 or self._refusals > _SPARE_REFUSALS + self.written // _PAIRS_FOR_REFUSAL
+
+    def note(self, part: range, refusal: Error | None) -> None:
+        """Record the outcome of one statement for the whole part."""
+        if refusal is None:
+            self.written += len(part)
+        else:
+            self._refusals += 1
+            self._waiting[:0] = _split(part, refusal)
 
 
 def _split(part: range, error: Error) -> list[range]:

@@ -187,6 +187,10 @@ class LocalTransport:
         if not self._closed and (finish := getattr(self._store, "finish_load", None)) is not None:
             finish()
 
+    def is_plain_namespace(self, lane: int, name: str) -> bool:
+        ask = getattr(self._of_lane(lane), "is_plain_namespace", None)
+        return ask is not None and bool(ask(name))
+
     def interpose(self, wrap: Callable[[LocalStore], T]) -> T:
         """Send all later requests to the store that ``wrap`` makes of the present one. No transaction may be open."""
         for session in self._lanes.values():

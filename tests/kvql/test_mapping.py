@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 import kvql
-from kvql import mapping
+from kvql._sync import pairs as methods
 from tests.servers import Server, wait_until
 
 
@@ -34,7 +34,7 @@ def ttl_of(store: kvql.Store, key: str) -> timedelta | None:
 
 @pytest.mark.long
 def test_it_agrees_with_a_dict(store: kvql.Store, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(mapping, "PAGE_ROWS", 2)
+    monkeypatch.setattr(methods, "PAGE_ROWS", 2)
     keys = ["a", "ann@example.com", "two words", "x'; DELETE a; --", '"', "?", "%", "1", "ü"]
     operations = [
         lambda m, k, v: m[k],
@@ -117,7 +117,7 @@ def test_incr_takes_only_numbers(store: kvql.Store) -> None:
 
 @pytest.mark.long
 def test_a_loop_can_change_the_pairs(store: kvql.Store) -> None:
-    store.update((f"k{n:04}", n) for n in range(2 * mapping.PAGE_ROWS + 1))
+    store.update((f"k{n:04}", n) for n in range(2 * methods.PAGE_ROWS + 1))
     with store.transaction():
         for key, value in store.items():
             if value % 100:

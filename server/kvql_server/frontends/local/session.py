@@ -37,6 +37,7 @@ from kvql_server.request.errors import memory_error
 from kvql_server.request.origin import Origin
 from kvql_server.request.search_path import SearchPath
 from kvql_server.system.settings import Settings
+from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
     from kvql.compiler.templates import Template
@@ -460,6 +461,21 @@ class LocalSession:
         sharing.follow()
         with closing(self._shared.engine.snapshot()) as snapshot:
             return step(snapshot.get(base.SYSTEM_NAMESPACE, NAMESPACE + request.create_namespace.namespace)) is not None
+
+    def is_plain_namespace(self, name: str) -> bool:
+        """Return whether a namespace exists, and is neither a view nor has declared columns."""
+        shared = self._shared
+        if shared.foreign is not None or shared.is_inherited or self._lane.path.temporary or not name.isascii():
+            return False
+        with shared.lock:
+            try:
+                if shared.sharing is not None and not shared.sharing.holds:
+                    shared.sharing.follow()
+                with closing(Transaction(shared.engine, "", tracked=False, read_only=True)) as transaction:
+                    record = step(self._executor.catalog.namespace(transaction, name))
+            except base.EngineError as e:
+                raise _engine_error(e) from e
+        return record is not None and record.query is None and not record.fields
 
     def _hold(self, sharing: Sharing, work: Work, waits: bool) -> None:
         began_s = work.begun_s if work is self._waiting else 0.0

@@ -45,11 +45,12 @@ class ByKeys:
         # the first write must create the namespace that a program begins with
         need(right == READ or step(call.access.catalog.namespace(self._transaction, namespace)))
         self._storage = self._code.bind(self._transaction.storage(namespace))
+        if right == WRITE or self._is_lenient:  # the dict reads a table by SELECT instead
+            self._code.of_tables = bool(record.fields)
         if right == WRITE:
             self._namespace = namespace
             self.table = namespace * record.constrained
             self.is_table = record.constrained and bool(record.fields)
-            self._code.of_tables = bool(record.fields)
             self._code.add("io.writes = writes = []")
         return namespace, record
 

@@ -1,3 +1,4 @@
+# Made by tools/make_sync.py from kvql/_async/upserts.py. Never edit: run `make sync`.
 """Store the pairs of ``Store.update`` outside a transaction: many in one commit, and none stopped by another."""
 
 from __future__ import annotations
@@ -6,11 +7,12 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from kvql import ast, errors
+from kvql._sync.connection import Connection
 from kvql.client.messages import Tally
 from kvql.client.sync import Client
 from kvql.compiler.bulk import compiled_pairs
 from kvql.errors import Error
-from kvql.files.splitting import write_in_parts
+from kvql.files.splitting import Parts
 from kvql.values import Json, from_python
 
 _PAIRS_MAX: Final = 1000
@@ -23,7 +25,16 @@ _FINAL: Final = ("08", "57", errors.OUTCOME_UNKNOWN)
 _ONE: Final = "UPSERT ? ?"
 
 
-class Upserts:
+def upsert_all(connection: Connection, rows: Sequence[tuple[str, Any]]) -> None:
+    if not connection.autocommit or connection.transaction_state != "none":
+        connection.executemany(_ONE, rows)
+        return
+    connection._check_open()
+    with connection._for_script() as own:
+        _Upserts(own._client, rows).write()
+
+
+class _Upserts:
     def __init__(self, client: Client, rows: Sequence[tuple[str, Any]]) -> None:
         self._client = client
         self._rows = rows
@@ -37,7 +48,7 @@ class Upserts:
             if len(batch) == 1:
                 self._each(batch)
             elif batch and (error := self._together(batch)) is not None:
-                write_in_parts(batch, error, self._together, self._each)
+                self._in_parts(Parts(batch, error))
             for at in batch:
                 self._values.pop(at, None)
         self._client.finish_load()
@@ -59,6 +70,13 @@ class Upserts:
                 size = 0
             size += own
         yield range(start, len(self._rows))
+
+    def _in_parts(self, parts: Parts) -> None:
+        for part in parts:
+            if parts.goes_singly(part):
+                parts.written += self._each(part)
+            else:
+                parts.note(part, self._together(part))
 
     def _together(self, part: range) -> Error | None:
         keys = [self._rows[at][0] for at in part]

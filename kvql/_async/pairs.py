@@ -1,0 +1,322 @@
+"""The operations of a namespace as a dict. The subclasses decide on which connection they run.
+
+The statements report a missing key by an empty result, because an error would abort an open transaction.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from datetime import timedelta
+from decimal import Decimal
+from typing import Any, Final, Generic, TypeVar, overload
+
+from kvql import ast, errors
+from kvql._async.connection import AsyncConnection
+from kvql._async.transaction import AsyncAttempts
+from kvql.client.dict_values import (
+    MISSING,
+    HistoryEntry,
+    V,
+    check_condition,
+    checked_key,
+    checked_prefix,
+    duration,
+    is_number,
+    pattern_of,
+    unchanged,
+    with_floats,
+)
+from kvql.client.rows import Row
+from kvql.client.texts import GET, GET_TEXT
+from kvql.compiler import Given
+from kvql.values import Json
+from kvql.values.texts import shorten
+
+T = TypeVar("T")
+PAGE_ROWS: Final = 500
+_RETRIES: Final = 100
+"""How often an operation that reads and then writes a pair is repeated after a conflict."""
+_MAY_NOT_CREATE: Final = (errors.PERMISSION_DENIED, errors.READ_ONLY, errors.NOT_SUPPORTED)
+_ON_CONFLICT: Final = ("keep later", "merge", "do nothing", "do update")
+_REMOVALS: Final = ("DELETE", "EXPIRE")
+_ADD: Final = "INSERT (key, value) VALUES (?, ?) ON CONFLICT DO NOTHING RETURNING key"
+_ADD_WITH_TTL: Final = "INSERT (key, value, key.ttl) VALUES (?, ?, ?) ON CONFLICT DO NOTHING RETURNING key"
+_INCR: Final = (
+    "INSERT (key, value, key.ttl) VALUES (?, ?, ?) "
+    "ON CONFLICT DO UPDATE SET value = coalesce(value, 0) + EXCLUDED.value "
+    "WHERE value IS NULL OR typeof(value) IN ('INTEGER', 'DECIMAL', 'FLOAT') RETURNING value"
+)
+
+
+class AsyncPairs(ABC, Generic[V]):
+    _namespace: str
+    _name: str
+    """The namespace in quotes."""
+    _encode: Callable[[Any], Any]
+    _decode: Callable[[Any], V]
+    _is_plain = True
+    """False if the namespace may be a view or a table, in which ``key`` and ``value`` can be declared columns."""
+
+    @abstractmethod
+    def transaction(self, *, read_only: bool = False, retries: int = 0) -> AsyncAttempts[AsyncConnection]: ...
+
+    @abstractmethod
+    async def _call(self, work: Callable[..., Awaitable[T]], *arguments: Any, writes: bool = True) -> T:
+        """Return ``work(connection, *arguments)``. It must not change the settings of the connection."""
+
+    async def _rows(self, statement: str, parameters: Given = (), *, writes: bool = True) -> list[Row]:
+        return await self._call(_fetch, statement, parameters, writes=writes)
+
+    async def _create_namespace(self) -> None:
+        """Create the namespace if it does not exist, and if the user may do so."""
+        if await self._call(_is_plain_namespace, self._namespace, writes=False):
+            return
+        # a table without columns is a namespace, too, and its name may contain `_`
+        kind = "TABLE" if "_" in self._namespace else "NAMESPACE"
+        try:
+            await self._rows(f"CREATE {kind} IF NOT EXISTS {self._name} WITH (keys = 'text')")
+        except errors.Error as e:
+            if e.sqlstate not in _MAY_NOT_CREATE:
+                raise
+
+    @property
+    def _has_decoder(self) -> bool:
+        return self._decode not in (unchanged, with_floats)
+
+    # ── one pair ──────────────────────────────────────────────────────────────────────────────────────────────────
+
+    @overload
+    async def get(self, key: str) -> V | None: ...
+    @overload
+    async def get(self, key: str, default: V | T) -> V | T: ...
+    async def get(self, key: str, default: Any = None) -> Any:
+        """Return the value of ``key``, or ``default`` if the key does not exist."""
+        stored = await self._stored(checked_key(key))
+        return default if stored is MISSING else self._decode(stored)
+
+    async def _stored(self, key: str) -> Any:
+        """Return the value before it is decoded, or ``MISSING``."""
+        return await self._call(self._read, key, writes=False)
+
+    async def _read(self, connection: AsyncConnection, key: str) -> Any:
+        """In this process, try GET first, because it needs no parser and no planner."""
+        client = connection._client
+        rows: Any = None
+        if self._is_plain and connection._autocommit and client._lane.transaction == "none":
+            done = client.repeat(GET_TEXT, (key,)) if client.is_ready else None
+            rows = done.rows if done is not None and not done.of_tables else await self._try_get(connection, key)
+        if rows is None:
+            rows = await _fetch(connection, "SELECT value WHERE key = ?", [key])
+        value = rows[0][-1] if rows else MISSING
+        return value.to_python() if type(value) is Json else value
+
+    async def _try_get(self, connection: AsyncConnection, key: str) -> list[Row] | None:
+        """Return the rows of a GET, or None if SELECT could answer differently."""
+        self._is_plain = await _is_plain_namespace(connection, connection.namespace)
+        try:
+            return await _fetch(connection, GET, [key]) if self._is_plain else None
+        except errors.KeyNotFound:
+            return []
+        except errors.DataError:  # an invalid key
+            return None
+
+    async def contains(self, key: str) -> bool:
+        """Return whether the key exists."""
+        return bool(await self._rows("SELECT key WHERE key = ?", [checked_key(key)], writes=False))
+
+    async def set(self, key: str, value: V, ttl: float | timedelta | None = None) -> None:
+        """Store a pair that expires after ``ttl`` seconds, or never. This replaces an earlier time to live."""
+        if ttl is None:
+            await self._rows("UPSERT ? ?", [checked_key(key), self._encode(value)])
+        else:
+            await self._rows("UPSERT ? ? TTL ?", [checked_key(key), self._encode(value), duration(ttl)])
+
+    async def add(self, key: str, value: V, ttl: float | timedelta | None = None) -> bool:
+        """Store a pair unless the key exists, and return whether it was stored. Only one caller can get True."""
+        if ttl is None:  # a NULL would override the default_ttl of the namespace
+            return bool(await self._rows(_ADD, [checked_key(key), self._encode(value)]))
+        return bool(await self._rows(_ADD_WITH_TTL, [checked_key(key), self._encode(value), duration(ttl)]))
+
+    async def delete(self, key: str) -> bool:
+        """Remove a pair, and return whether it existed."""
+        return bool(await self._rows(f"DELETE FROM {self._name} WHERE key = ? RETURNING key", [checked_key(key)]))
+
+    async def ttl(self, key: str) -> timedelta | None:
+        """Return the time until a pair expires, or None if it has no time to live or does not exist."""
+        rows = await self._rows("SELECT key.ttl WHERE key = ?", [checked_key(key)], writes=False)
+        left: timedelta | None = rows[0][0] if rows else None
+        return left
+
+    async def touch(self, key: str, ttl: float | timedelta | None = None) -> bool:
+        """Let a pair expire ``ttl`` seconds from now, or never. Return whether the key exists."""
+        statement = f"UPDATE {self._name} SET key.ttl = ? WHERE key = ? RETURNING key"
+        return bool(await self._rows(statement, [duration(ttl), checked_key(key)]))
+
+    async def incr(self, key: str, by: float | Decimal = 1, ttl: float | timedelta | None = None) -> Any:
+        """Add to a number atomically, and return the sum. A new key starts at 0, and only a new key gets ``ttl``."""
+        if not is_number(by):
+            raise TypeError(f"by must be a number, not {type(by).__name__}")
+        if self._encode is not unchanged or self._has_decoder:
+            return await self.transaction(retries=_RETRIES).run(lambda _: self._incr_decoded(key, by, ttl))
+        if rows := await self._rows(_INCR, [checked_key(key), by, duration(ttl)]):
+            return rows[0][0]
+        raise _not_a_number(key)
+
+    async def _incr_decoded(self, key: str, by: Any, ttl: float | timedelta | None) -> Any:
+        """Add in Python, because the store cannot read an encoded number. Call this in a transaction."""
+        number: Any = await self.get(key, MISSING)
+        if number is MISSING:
+            await self.set(key, by, ttl)
+            return by
+        if number is not None and not is_number(number):
+            raise _not_a_number(key)
+        total = (number or 0) + by
+        await self._rows(f"UPDATE {self._name} SET value = ? WHERE key = ?", [self._encode(total), key])
+        return total
+
+    @overload
+    async def pop(self, key: str) -> V: ...
+    @overload
+    async def pop(self, key: str, default: V | T) -> V | T: ...
+    async def pop(self, key: str, default: Any = MISSING) -> Any:
+        """Remove a pair and return its value. If several clients pop the same key, only one gets the value."""
+        if self._has_decoder:  # the pair must stay if the decoder fails
+            values = await self.transaction(retries=_RETRIES).run(lambda _: self._take(key))
+        else:
+            values = await self._take(key)
+        if values:
+            return values[0]
+        if default is MISSING:
+            raise KeyError(key)
+        return default
+
+    async def _take(self, key: str) -> list[V]:
+        rows = await self._rows(f"DELETE FROM {self._name} WHERE key = ? RETURNING value", [checked_key(key)])
+        return [self._decode(value) for (value,) in rows]
+
+    async def popitem(self) -> tuple[str, V]:
+        """Remove the pair with the smallest key, and return it."""
+        absent: Any = object()
+        while rows := await self._rows("SHOW KEYS LIMIT 1", writes=False):
+            if (value := await self.pop(rows[0][0], absent)) is not absent:  # otherwise another client was faster
+                return rows[0][0], value
+        raise KeyError("popitem(): the namespace is empty")
+
+    async def setdefault(self, key: str, default: Any = None) -> V:
+        """Store ``default`` unless the key exists, and return the stored value. Concurrent callers get the same one."""
+        insert = "INSERT (key, value) VALUES (?, ?) ON CONFLICT DO NOTHING RETURNING value"
+        # not ``_stored``: a replica may have a key that no longer exists
+        while (stored := await self._call(self._read, checked_key(key), writes=False)) is MISSING:
+            if rows := await self._rows(insert, [key, self._encode(default)]):
+                return self._decode(rows[0][0])
+        return self._decode(stored)
+
+    # ── many pairs ────────────────────────────────────────────────────────────────────────────────────────────────
+
+    async def count(self, *, prefix: str = "") -> int:
+        """Return the number of keys that begin with ``prefix``."""
+        if checked_prefix(prefix):
+            rows = await self._rows("COUNT LIKE ?", [pattern_of(prefix)], writes=False)
+        else:
+            rows = await self._rows("COUNT", writes=False)
+        return int(rows[0][0])
+
+    def find(self, condition: str, parameters: Given = None) -> AsyncIterator[tuple[str, V]]:
+        """Yield the keys and values for which a condition holds, in the order of the keys.
+
+        Write the condition as after WHERE: ``find("city = ? AND age > ?", ["Ulm", 30])``."""
+        if not isinstance(condition, str):
+            raise TypeError(f"a condition must be str, not {type(condition).__name__}")
+        check_condition(condition)
+        rows = self._scan("key, value", f"({condition}\n)", parameters)  # the condition may end with a comment
+        return ((key, self._decode(value)) async for key, value in rows)
+
+    def _keys(self, prefix: str = "") -> AsyncIterator[str]:
+        return (key async for (key,) in self._scan_prefix("key", prefix))
+
+    def _items(self, prefix: str = "") -> AsyncIterator[tuple[str, V]]:
+        return ((key, self._decode(value)) async for key, value in self._scan_prefix("key, value", prefix))
+
+    def _scan_prefix(self, columns: str, prefix: str) -> AsyncIterator[Row]:
+        if checked_prefix(prefix):
+            return self._scan(columns, "key LIKE ?", [pattern_of(prefix)])
+        return self._scan(columns, "key > ''", None)
+
+    async def _scan(self, columns: str, condition: str, parameters: Given) -> AsyncIterator[Row]:
+        """Read a page at a time, so that a slow loop holds no connection and meets no statement timeout."""
+        after = ""  # the first page has no parameter of ours, which could take the place of a forgotten one
+        given = parameters
+        while True:
+            statement = f"SELECT {columns} WHERE {condition}{after} ORDER BY key LIMIT {PAGE_ROWS}"
+            rows = await self._rows(statement, given, writes=False)
+            for row in rows:  # noqa: RUF100, UP028 - the version for tasks cannot use ``yield from``
+                yield row
+            if len(rows) < PAGE_ROWS:
+                return
+            if isinstance(parameters, Mapping):
+                given = {**parameters, "kvql_last_key": rows[-1][0]}
+                after = " AND key > :kvql_last_key"
+            else:
+                given = [*(parameters or ()), rows[-1][0]]
+                after = f" AND key > ?{len(given)}"
+
+    async def update(self, other: Any = (), /, **more: V) -> None:
+        """Store many pairs with few commits. Outside a transaction, a pair that fails does not stop the others."""
+        from kvql._async.upserts import upsert_all
+
+        if isinstance(other, AsyncPairs):
+            other = {item[0]: item[1] async for item in other._items()}
+        rows = [(checked_key(key), self._encode(value)) for key, value in dict(other, **more).items()]
+        await self._call(upsert_all, rows)
+
+    async def clear(self) -> None:
+        """Remove all pairs in one commit."""
+        await self._rows(f"DELETE FROM {self._name}")
+
+    # ── history ───────────────────────────────────────────────────────────────────────────────────────────────────
+
+    async def history(self, key: str) -> list[HistoryEntry]:
+        """Return the committed changes of a pair that the history still has, oldest first."""
+        statement = (
+            "SELECT key.revision, key.updated_at, key.updated_by, key.event, value "
+            f"FROM HISTORY OF {self._name} WHERE key = ? ORDER BY key.revision"
+        )
+        rows = await self._rows(statement, [checked_key(key)], writes=False)
+        return [
+            HistoryEntry(revision, at, user, event, None if event in _REMOVALS else self._decode(value))
+            for revision, at, user, event, value in rows
+        ]
+
+    async def undo(self, revision: int, *, on_conflict: str | None = None) -> int:
+        """Undo a whole commit, also in other namespaces, by a new commit. Return the number of restored pairs.
+
+        If a value was changed again later, fail with 55000, unless ``on_conflict`` has the words for ON CONFLICT of
+        RESTORE REVISION: ``"keep later"``, ``"merge"``, ``"do nothing"`` or ``"do update"``."""
+        if not isinstance(revision, int) or isinstance(revision, bool):
+            raise TypeError(f"a revision must be int, not {type(revision).__name__}")
+        statement = "RESTORE REVISION ?"
+        if on_conflict is not None:
+            if str(on_conflict).lower() not in _ON_CONFLICT:
+                raise ValueError(f"on_conflict must be one of {_ON_CONFLICT}, not {on_conflict!r}")
+            statement += f" ON CONFLICT {on_conflict}"
+        cursor = await self._call(AsyncConnection.execute, statement, [revision])
+        return cursor.rowcount
+
+    async def _newest_revision(self) -> int:
+        cursor = await self._call(AsyncConnection.execute, "SELECT 1", writes=False)
+        return cursor.revision
+
+
+async def _fetch(connection: AsyncConnection, statement: str | ast.Statement, parameters: Given) -> list[Row]:
+    cursor = await connection.execute(statement, parameters)
+    cursor.row_factory = None  # the program may have set one on the connection that it has borrowed
+    return [] if cursor.columns is None else await cursor.fetchall()
+
+
+async def _is_plain_namespace(connection: AsyncConnection, name: str) -> bool:
+    return connection._client.is_plain_namespace(name)
+
+
+def _not_a_number(key: str) -> errors.Error:
+    return errors.error(errors.TYPE_MISMATCH, f"the value of {shorten(key)} is not a number")

@@ -1,0 +1,106 @@
+"""Store the pairs of ``Store.update`` outside a transaction: many in one commit, and none stopped by another."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
+
+from kvql import ast, errors
+from kvql._async.connection import AsyncConnection
+from kvql.client.messages import Tally
+from kvql.client.tasks import AsyncClient
+from kvql.compiler.bulk import compiled_pairs
+from kvql.errors import Error
+from kvql.files.splitting import Parts
+from kvql.values import Json, from_python
+
+_PAIRS_MAX: Final = 1000
+"""One statement may change so many pairs in every engine."""
+_CHARACTERS_MAX: Final = 1 << 18
+_OF_PAIRS: Final = ("21", "22", "23", "42", "53", "54")
+"""The classes of errors that some of the pairs may not have."""
+_FINAL: Final = ("08", "57", errors.OUTCOME_UNKNOWN)
+"""After these errors, nothing more is sent: the connection is lost, or the statement was cancelled."""
+_ONE: Final = "UPSERT ? ?"
+
+
+async def upsert_all(connection: AsyncConnection, rows: Sequence[tuple[str, Any]]) -> None:
+    if not connection.autocommit or connection.transaction_state != "none":
+        await connection.executemany(_ONE, rows)
+        return
+    connection._check_open()
+    with connection._for_script() as own:
+        await _Upserts(own._client, rows).write()
+
+
+class _Upserts:
+    def __init__(self, client: AsyncClient, rows: Sequence[tuple[str, Any]]) -> None:
+        self._client = client
+        self._rows = rows
+        self._values: dict[int, Any] = {}
+        """The converted values of the current batch, by their positions."""
+        self._failures = Tally()
+
+    async def write(self) -> None:
+        """Store all pairs that can be stored. Then raise the first error; its ``statement`` is the pair's position."""
+        for batch in self._batches():
+            if len(batch) == 1:
+                await self._each(batch)
+            elif batch and (error := await self._together(batch)) is not None:
+                await self._in_parts(Parts(batch, error))
+            for at in batch:
+                self._values.pop(at, None)
+        self._client.finish_load()
+        if self._failures.error is not None:
+            raise self._failures.first_error()
+
+    def _batches(self) -> Iterator[range]:
+        start = 0
+        size = 0
+        for at, (key, given) in enumerate(self._rows):
+            try:
+                value = self._values[at] = from_python(given)
+                own = len(key) + _length(value)
+            except Error:
+                own = _CHARACTERS_MAX + 1  # it goes alone, and gets its error then
+            if size + own > _CHARACTERS_MAX or at - start == _PAIRS_MAX:
+                yield range(start, at)
+                start = at
+                size = 0
+            size += own
+        yield range(start, len(self._rows))
+
+    async def _in_parts(self, parts: Parts) -> None:
+        for part in parts:
+            if parts.goes_singly(part):
+                parts.written += await self._each(part)
+            else:
+                parts.note(part, await self._together(part))
+
+    async def _together(self, part: range) -> Error | None:
+        keys = [self._rows[at][0] for at in part]
+        try:
+            await self._client.run(compiled_pairs(ast.Upsert(()), keys, [self._values[at] for at in part]))
+        except Error as e:
+            if e.sqlstate.startswith(_OF_PAIRS):
+                return e
+            if e.sqlstate.startswith(_FINAL):
+                raise
+            await self._each(part)  # splitting would wait for the same lock again and again
+        return None
+
+    async def _each(self, part: range) -> int:
+        rows = self._rows[part.start : part.stop]
+        tally = await self._client.run_rows(
+            self._client.parse_one(_ONE), rows, carry_on=True, timeout=None, source=_ONE
+        )
+        if tally.error is not None:
+            self._failures.blame(tally.error, part.start + (tally.error.statement or 0))
+            self._failures.failed += tally.failed - 1
+        return tally.row_count
+
+
+def _length(value: Any) -> int:
+    if type(value) is Json:
+        return len(value.text)
+    return len(value) if isinstance(value, str | bytes) else 8

@@ -1,0 +1,98 @@
+"""Check the arguments and convert the values of the dicts of ``kvql.open`` and ``kvql.aio.open``."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from datetime import datetime, timedelta
+from decimal import Decimal
+from functools import lru_cache, partial
+from numbers import Real
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+
+if TYPE_CHECKING:
+    import typing_extensions
+
+    V = typing_extensions.TypeVar("V", default=Any)  # ``typing`` has defaults only from Python 3.13 on
+else:
+    V = TypeVar("V")
+
+Coder = Callable[[Any], Any]
+MISSING: Final[Any] = object()
+
+
+class HistoryEntry(NamedTuple):
+    """One change of a pair. ``event`` is PUT, UPDATE, DELETE or EXPIRE; after the last two, ``value`` is None."""
+
+    revision: int
+    time: datetime
+    user: str | None
+    event: str
+    value: Any
+
+
+def unchanged(value: Any) -> Any:
+    return value
+
+
+def with_floats(value: Any) -> Any:
+    """Round the decimal numbers inside a JSON value to floats. A value that is itself a DECIMAL stays one."""
+    if type(value) is dict:
+        return {name: _rounded(item) for name, item in value.items()}
+    if type(value) is list:
+        return [_rounded(item) for item in value]
+    return value
+
+
+def _rounded(item: Any) -> Any:
+    return float(item) if type(item) is Decimal else with_floats(item)
+
+
+def _decode_with_floats(decoder: Coder, value: Any) -> Any:
+    return decoder(with_floats(value))
+
+
+def decoder_for(decoder: Coder | None, *, floats: bool) -> Coder:
+    """Return the function for each value that is read. It can be pickled if ``decoder`` can."""
+    if not floats:
+        return decoder or unchanged
+    return with_floats if decoder is None else partial(_decode_with_floats, decoder)
+
+
+def check_coders(encoder: object, decoder: object) -> None:
+    for name, coder in (("encoder", encoder), ("decoder", decoder)):
+        if coder is not None and not callable(coder):
+            raise TypeError(f"{name} must be a function, not {type(coder).__name__}")
+
+
+def checked_key(key: object) -> str:
+    if not isinstance(key, str):
+        raise TypeError(f"a key must be str, not {type(key).__name__}")
+    return key
+
+
+def checked_prefix(prefix: object) -> str:
+    if not isinstance(prefix, str):
+        raise TypeError(f"a prefix must be str, not {type(prefix).__name__}")
+    return prefix
+
+
+def pattern_of(prefix: str) -> str:
+    """Return the pattern of LIKE for the keys that begin with ``prefix``."""
+    return re.sub(r"[\\%_]", r"\\\g<0>", prefix) + "%"
+
+
+@lru_cache(maxsize=64)
+def check_condition(condition: str) -> None:
+    """Raise 42601 unless the text is one expression, so that it cannot change the statement around it."""
+    from kvql.syntax.parsing import parse_expression
+
+    parse_expression(condition)
+
+
+def is_number(value: object) -> bool:
+    return isinstance(value, Real | Decimal) and not isinstance(value, bool)
+
+
+def duration(ttl: float | timedelta | None) -> timedelta | None:
+    return ttl if ttl is None or isinstance(ttl, timedelta) else timedelta(seconds=ttl)
