@@ -282,6 +282,8 @@ class Access:
         transaction.open(name, record.storage_of(name), rights.reach, record.conversion)
         if record.constrained and right > READ:
             transaction.writing.constrain(name)
+        if record.has_collections and right > READ:
+            transaction.writing.watch_heads(record.storage_of(name))
         return record
 
     async def reach(self, transaction: Transaction, principal: Principal, name: str) -> Reach | None:
@@ -489,6 +491,8 @@ class Access:
                 transaction.open(name, record.storage_of(name), rights.reach, record.conversion)
                 if record.constrained and right > READ:
                     transaction.writing.constrain(name)
+                if record.has_collections and right > READ:
+                    transaction.writing.watch_heads(record.storage_of(name))
                 return record, False
             if rights.right:
                 raise lacking(name, record, principal.name, right)

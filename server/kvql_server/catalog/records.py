@@ -27,7 +27,7 @@ from kvql.full_names import is_temporary
 from kvql.names import RESERVED
 from kvql.recent import Recent
 from kvql.values import Json
-from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Pause, at_once
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Pause, at_once, members_storage
 from kvql_server.engines.entries import Meta
 from kvql_server.engines.row_layouts import UNCOMMITTED, Conversion, Scrub, Step
 from kvql_server.model.key_ranges import prefix_end
@@ -340,6 +340,8 @@ class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
     """If this is set, the table is a materialized view: only REFRESH writes its rows, from this query."""
     refresh: str = ""
     """A random text that identifies the REFRESH whose rows a materialized view has. It is empty after WITH NO DATA."""
+    has_collections: bool = False
+    """Whether it ever had a collection. Only then do writes look for heads (``collections.agreement``)."""
 
     @property
     def query(self) -> View | None:
@@ -438,6 +440,10 @@ class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
         """Return the name under which the engine keeps the pairs of this namespace. ``name`` is the namespace's own
         name."""
         return self.storage or name
+
+    def storages(self, storage: str) -> tuple[str, ...]:
+        """Return its ``storage``, and that of its members if it has collections."""
+        return (storage, members_storage(storage)) if self.has_collections else (storage,)
 
     def identity(self, name: str) -> tuple[str, int]:
         """Return what tells this namespace from all others, whichever name it has later."""

@@ -27,7 +27,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Any, ClassVar, Literal, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Literal, Protocol, TypeAlias
 
 import msgspec
 
@@ -79,6 +79,13 @@ SYSTEM_NAMESPACE = "$system"
 """The namespace in which the server keeps users, grants and signing keys. Statements cannot use it."""
 ERASURE_MARK = "erase/"
 """The deletion of a system key with this prefix erases states of a pair: see ``erasures``."""
+MEMBERS: Final = "/members"
+"""The end of the name of a storage with the members of collections. For an engine, it is a namespace like any other."""
+
+
+def members_storage(storage: str) -> str:
+    """Return the storage with the members of the collections whose heads are in ``storage``."""
+    return storage + MEMBERS
 
 
 class Entry(Protocol):

@@ -110,6 +110,8 @@ class Chain:
         if puts and runs.check(self._transaction, call, run, self._name, self._record):
             raise NotCommitted
         writes = [write for commit in self._commits for write in commit.writes]
+        if self._record.has_collections:
+            await self._refuse_heads(list({write.key for write in writes if not isinstance(write, base.Clear)}))
         self._transaction.close()  # while its snapshot is open, the engine must keep all replaced values
         try:
             async with call.admitted(writes, has_locks=False):
@@ -120,3 +122,9 @@ class Chain:
         assert isinstance(last, int)  # these commits have no guards of their own
         call.work.saw(last)
         call.work.is_done = True  # after an error for CANCEL, the client could repeat the commands
+
+    async def _refuse_heads(self, keys: Sequence[str]) -> None:
+        guards = await committing.without_heads(self._transaction, self._storage, keys)
+        if guards is None:
+            raise NotCommitted
+        self._guards += guards

@@ -89,6 +89,8 @@ async def finish_write(transaction: Transaction, call: Call, result: Result, *, 
     """
     if transaction.has_checks:
         await on_demand.constraints.finish(transaction, call)
+    if transaction.writing.head_watches:
+        await on_demand.agreement.finish(transaction, call.work)
     if checks_unique:  # not needed if the commit follows at once, because it checks the unique indexes, too
         await transaction.check_unique(call.work.turn)
     if transaction.statement_writes:

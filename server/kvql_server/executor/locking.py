@@ -16,7 +16,7 @@ from typing import Final
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE, SEQUENCES, Namespace, decode, decode_entry
-from kvql_server.engines.base import SYSTEM_NAMESPACE, Guard, IndexUnchanged, Put
+from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Guard, IndexUnchanged, Put
 from kvql_server.engines.index_entries import Index, entries_of, is_null
 from kvql_server.executor import definition_locks, on_demand, retry_policy
 from kvql_server.executor.handlers import handler_of
@@ -140,7 +140,7 @@ class Locking:
             if storage not in written:
                 await self._take((TABLE, storage, None), modes.ROW_EXCLUSIVE)
         for storage, keys in written.items():
-            if storage != SYSTEM_NAMESPACE:
+            if storage != SYSTEM_NAMESPACE and not storage.endswith(MEMBERS):  # a head's lock covers its members
                 await self._table(storage, keys, storage in whole)
         for storage in self._with_deletions:
             await self._children(storage)

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 from kvql.imports import load
 
 if TYPE_CHECKING:
+    from kvql_server.collections import agreement as agreement
     from kvql_server.executor import autocommit as autocommit
     from kvql_server.executor import batches as batches
     from kvql_server.executor import counting as counting
@@ -52,6 +53,7 @@ if TYPE_CHECKING:
     from kvql_server.transaction import direct as direct
 
 PACKAGES: Final = {
+    "agreement": "kvql_server.collections",
     "autocommit": "kvql_server.executor",
     "batches": "kvql_server.executor",
     "counting": "kvql_server.executor",

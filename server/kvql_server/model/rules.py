@@ -11,6 +11,7 @@ import re
 from collections.abc import Sequence
 from datetime import datetime
 from decimal import Decimal
+from itertools import repeat
 from typing import Any, Final, NamedTuple, Protocol
 
 from kvql import errors
@@ -37,6 +38,8 @@ TTL_MS_MAX: Final = 36_525 * 86_400_000
 """The longest time to live of a pair, in milliseconds: a hundred years."""
 PATTERN_BYTES_MAX: Final = 50_000
 IDEMPOTENCY_KEY_BYTES_MAX: Final = 64
+HEAD_MARK: Final = '{ "collection": '
+"""The start of the head of a collection. No other JSON value has a space after its brace."""
 
 # characters that no key may contain: white space, control characters, bidirectional controls, and the dot
 _FORBIDDEN: Final = re.compile(r"[\s\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069.]")
@@ -243,6 +246,18 @@ def check_savepoint(name: str) -> None:
 # ── values ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+def is_head(value: Any) -> bool:
+    """Return whether the value of a pair stands for a list, a set or another collection."""
+    return type(value) is Json and value.text.startswith(HEAD_MARK)
+
+
+def head_error(namespace: str = "", item: int = 0) -> Error:
+    """Return the error 42809 for a write that treats the summary of a collection as its content."""
+    message = "the value of a collection is only a summary, and cannot be written: use MEMBERS OF"
+    hint = f"SELECT, UPDATE and DELETE reach the members: SELECT * FROM MEMBERS OF {namespace or 'namespace'}"
+    return errors.error(errors.WRONG_OBJECT, message, hint=hint, item=item, part=pb.PART_VALUE if item else 0)
+
+
 def values_are_valid(values: Sequence[Any], words_only: bool) -> bool:
     """Return whether all values can be stored. This is fast, but does not find out which value is invalid.
 
@@ -257,6 +272,8 @@ def values_are_valid(values: Sequence[Any], words_only: bool) -> bool:
             return True
         if kinds == {Json}:
             texts = [value.text for value in values]
+            if any(map(str.startswith, texts, repeat(HEAD_MARK))):
+                return False
             if max(map(len, texts)) * 4 <= VALUE_BYTES_MAX and JSON_NULL.text not in texts:
                 return True
         if kinds == {str}:
@@ -296,6 +313,8 @@ def value_error(value: Any, words_only: bool, item: int, fields: Sequence[_Colum
         return None
     if kind is Json and value.text == JSON_NULL.text:
         return errors.error(errors.INVALID, "the value of a pair cannot be JSON's null", hint="store NULL")
+    if kind is Json and value.text.startswith(HEAD_MARK):
+        return head_error(item=item)
     if words_only and kind is str and _SPACE.search(value) is not None:
         return _invalid(
             f"invalid value {shorten(value)}: text in this namespace holds no white space",

@@ -11,7 +11,7 @@ from kvql import errors
 from kvql.changes import Changes
 from kvql.full_names import is_temporary
 from kvql.values import Json, encoded_size
-from kvql_server.engines.base import Delete, Put
+from kvql_server.engines.base import Delete, Put, members_storage
 from kvql_server.model.key_ranges import denied
 from kvql_server.transaction.interfaces import Work
 from kvql_server.transaction.reading import Reading
@@ -20,6 +20,7 @@ from kvql_server.transaction.write_set import PutNew, has_none
 
 if TYPE_CHECKING:
     from kvql_server.transaction.checks import Checks
+    from kvql_server.transaction.head_watch import HeadWatch
 
 
 class Writing:
@@ -33,6 +34,7 @@ class Writing:
         "_reading",
         "_snapshots",
         "_writes",
+        "head_watches",
         "read_only",
         "statement_writes",
         "unchecked",
@@ -46,6 +48,8 @@ class Writing:
         self._guards = reading.guards
         self._is_block = is_block
         self._checks: Checks | None = None
+        self.head_watches: dict[str, HeadWatch] = {}
+        """One for each storage with collections that the transaction may write."""
         self.read_only = read_only
         self.statement_writes: StatementWrites | None = None
         """The writes of the running statement, if its result counts them."""
@@ -75,6 +79,8 @@ class Writing:
         is_new = own is not None and (isinstance(own, PutNew) or not self._reading.lives(own))
         put = (PutNew if is_new else Put)(namespace, key, value, expires_at)
         self._writes.add(put, encoded_size(value))
+        if namespace in self.head_watches:
+            self.head_watches[namespace].note((key,))
         if is_new and type(own) is Delete and self._checks is not None:
             self._checks.note_rewrite(namespace, key)
         if is_checked:
@@ -115,24 +121,28 @@ class Writing:
             self._writes.weigh((before - self._writes.bytes) * 3 // 4)
         self._note_page(namespace, keys, is_checked, effect)
 
-    def delete_many(self, namespace: str, keys: Sequence[str], is_checked: bool = False) -> None:
+    def delete_many(
+        self, namespace: str, keys: Sequence[str], is_checked: bool = False, effect: int | None = DELETED
+    ) -> None:
         """Do the same as ``delete`` for a page of different keys, but faster."""
         storage = self._names.storage(namespace)
         if not self._takes_page(storage, keys):
             for key in keys:
-                self.delete(namespace, key)
+                self.delete(namespace, key, effect)
             return
         self._writes.add_new(list(map(Delete, repeat(storage), keys)), keys, 0)
-        self._note_page(namespace, keys, is_checked, DELETED)
+        self._note_page(namespace, keys, is_checked, effect)
 
     def _takes_page(self, storage: str, keys: Sequence[str]) -> bool:
         """Return whether these are the first writes to several keys, and the user may make them all."""
         may_write = not self.read_only and storage not in self._names.reaches
         return may_write and len(keys) > 1 and has_none(self._writes.of(storage), keys)
 
-    def _note_page(self, namespace: str, keys: Sequence[str], is_checked: bool, effect: int) -> None:
+    def _note_page(self, namespace: str, keys: Sequence[str], is_checked: bool, effect: int | None) -> None:
         storage = self._names.storage(namespace)
-        if self.statement_writes is not None:
+        if storage in self.head_watches:
+            self.head_watches[storage].note(keys)
+        if effect is not None and self.statement_writes is not None:
             self.statement_writes.add_new(namespace, keys, effect)
         if not is_checked and self.is_constrained(storage):
             self.checks.touched.setdefault(storage, {}).update(dict.fromkeys(keys))
@@ -150,6 +160,8 @@ class Writing:
         storage = self._names.storage(namespace)
         if self._checks is not None and storage in self._checks.tables:
             self._checks.touched.setdefault(storage, {}).setdefault(key, self._writes.write(storage, key))
+        if storage in self.head_watches:
+            self.head_watches[storage].note((key,))
         self._writes.add(Delete(storage, key), 0)
 
     def move_from(self, namespace: str, key: str) -> int:
@@ -173,6 +185,8 @@ class Writing:
         self._writes.clear(storage := self._names.storage(namespace))
         if self.is_constrained(storage):
             self.checks.cleared.add(storage)
+        if storage in self.head_watches:
+            self._writes.clear(members_storage(storage))
 
     def _check_writable(self, namespace: str, key: str | None = None) -> None:
         """Raise an error if the transaction is read-only, or if the user may not write the key. Without ``key``, the
@@ -181,6 +195,28 @@ class Writing:
             raise errors.error(errors.READ_ONLY, "cannot write in a read-only transaction")
         if self._names.reaches and (reach := self._names.reach(namespace)) is not None and not reach.may_write(key):
             raise denied(namespace, key)
+
+    # ── namespaces with collections ───────────────────────────────────────────────────────────────────────────
+
+    def watch_heads(self, storage: str) -> HeadWatch:
+        """Record the writes to a storage from now on, for ``collections.agreement``."""
+        if storage not in self.head_watches:
+            from kvql_server.transaction.head_watch import HeadWatch
+
+            self.head_watches[storage] = HeadWatch()
+        return self.head_watches[storage]
+
+    def put_head(self, namespace: str, key: str, value: Json | None, expires_at: int | None) -> None:
+        """Write a head that agrees with its members, or delete it. The write does not count as a change."""
+        watch = self.watch_heads(self._names.storage(namespace))
+        was_touched = watch.has(key)
+        if value is None:
+            self.delete(namespace, key, effect=None)
+        else:
+            self.put(namespace, key, value, expires_at, effect=None)
+        watch.changed.add(key)
+        if not was_touched:  # otherwise it stays, because this write may be taken back alone
+            watch.discard(key)
 
     # ── tables with constraints ───────────────────────────────────────────────────────────────────────────────
 

@@ -17,10 +17,10 @@ from heapq import heapify, heappush
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvql.result import Notice
-from kvql.values import display
+from kvql.values import Json, display
 from kvql_server.catalog.records import DROPPED, NAMESPACE, ROLE, STORAGE, USER, Catalog, Dropped, Namespace, decode
 from kvql_server.engines import base
-from kvql_server.engines.base import SYSTEM_NAMESPACE, Put, Write
+from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Put, Write, members_storage
 from kvql_server.engines.index_entries import Definition
 from kvql_server.engines.management import ManagedEngine, scrubbing
 from kvql_server.model.key_ranges import prefix_end
@@ -42,6 +42,7 @@ SETTING: Final = "setting/history"
 Limits: TypeAlias = tuple[int, int]
 """How much history is kept: the time in microseconds, and the size in bytes."""
 IN_MEMORY: Final[Limits] = base.HISTORY_US, base.HISTORY_BYTES
+_WITH_MEMBERS: Final = Json.dump({"members": True})
 _LONG_US: Final = 6 * base.HISTORY_US
 """In this time, ten small changes a second fill a history of the default size in memory."""
 
@@ -67,10 +68,26 @@ def doubt(engine: ManagedEngine, record: Namespace) -> Notice | None:
     return Notice(message, "raise the option history_bytes, or use a store in a folder")
 
 
+def _keep_history(engine: ManagedEngine, storage: str, record: Namespace, keep_us: int, bytes_max: int) -> None:
+    for one in record.storages(storage):
+        engine.keep_history(one, keep_us, bytes_max)
+
+
+def _forget(engine: ManagedEngine, storage: str, *, has_collections: bool) -> None:
+    engine.forget(storage)
+    if has_collections:
+        engine.forget(members_storage(storage))
+
+
+def removal_mark(record: Namespace) -> Json:
+    """Return the value by which the catalog remembers that a storage was removed permanently."""
+    return _WITH_MEMBERS if record.has_collections else Json.dump({})
+
+
 def _keep(engine: ManagedEngine, catalog: Catalog, storage: str, record: Namespace) -> None:
     catalog.records[storage] = record
     keep_us, bytes_max = of(record, engine.history_defaults)
-    engine.keep_history(storage, keep_us, bytes_max)
+    _keep_history(engine, storage, record, keep_us, bytes_max)
     if (files := scrubbing(engine)) is not None:
         files.scrub(storage, record.scrubs(keep_us if bytes_max else 0))
 
@@ -102,13 +119,13 @@ async def choose(engine: ManagedEngine, catalog: Catalog, setting: str) -> None:
 def lift(engine: ManagedEngine, name: str, record: Namespace) -> None:
     """Let the history of a namespace grow beyond its size, until ``apply`` is called."""
     keep_us, bytes_max = of(record, engine.history_defaults)
-    engine.keep_history(record.storage_of(name), keep_us, bytes_max and 1 << 62)
+    _keep_history(engine, record.storage_of(name), record, keep_us, bytes_max and 1 << 62)
 
 
 async def apply(engine: ManagedEngine, catalog: Catalog, name: str) -> None:
     with closing(Transaction(engine, "", tracked=False, read_only=True)) as transaction:
         record = await catalog.namespace(transaction, name) or Namespace("")
-    engine.keep_history(record.storage_of(name), *of(record, engine.history_defaults))
+    _keep_history(engine, record.storage_of(name), record, *of(record, engine.history_defaults))
 
 
 def follow(call: Call, writes: Iterable[Write]) -> bool:
@@ -167,7 +184,8 @@ def _take_effect(
             purged |= not dropped.until
         elif key.startswith(STORAGE) and isinstance(write, Put) and write.expires_at is not None:
             # another server has removed a dropped namespace permanently
-            engine.forget(storage := key[len(STORAGE) :])
+            storage = key[len(STORAGE) :]
+            _forget(engine, storage, has_collections=write.value == _WITH_MEMBERS)
             for known in (catalog.owners, catalog.dropped_storages, catalog.quotas, catalog.records):
                 known.pop(storage, None)
         elif key == SETTING and isinstance(write, Put):
@@ -194,7 +212,7 @@ def keep_in_copy(store: Copy, catalog: Catalog) -> None:
         snapshot.close()
     for storage in store.with_history():
         # the others were removed permanently, and their pairs are freed when their history ends
-        store.keep_history(storage, *limits.get(storage, IN_MEMORY))
+        store.keep_history(storage, *limits.get(storage.removesuffix(MEMBERS), IN_MEMORY))
 
 
 RANGES: Final = tuple((prefix, prefix_end(prefix)) for prefix in (NAMESPACE, DROPPED, STORAGE, SETTING))
@@ -205,6 +223,7 @@ async def begin(engine: ManagedEngine, catalog: Catalog, *, again: bool = False)
     """Tell the engine how much history each existing or dropped namespace keeps. Call this when the server starts, and
     ``again`` after another program has changed the catalog."""
     with closing(Transaction(engine, "", tracked=False, read_only=True)) as transaction:
+        known = catalog.records
         catalog.records = {}
         if (setting := await transaction.get(SYSTEM_NAMESPACE, SETTING)) is not None:
             _set_default(engine, catalog, setting.value)
@@ -219,7 +238,7 @@ async def begin(engine: ManagedEngine, catalog: Catalog, *, again: bool = False)
             engine.indexes.declare(storage, _indexes(record))
         before, catalog.owners = catalog.owners, {storage: record.owner for storage, record in records}
         for storage in before.keys() - catalog.owners.keys():
-            engine.forget(storage)
+            _forget(engine, storage, has_collections=storage in known and known[storage].has_collections)
             catalog.quotas.pop(storage, None)
         catalog.dropped_storages = {dropped.namespace.storage: DROPPED + key for key, dropped in kept}
         catalog.ends = [(dropped.until, DROPPED + key) for key, dropped in kept]
@@ -228,7 +247,7 @@ async def begin(engine: ManagedEngine, catalog: Catalog, *, again: bool = False)
             for key, entry in page:
                 # an entry with an expiry time belongs to a namespace that was removed permanently
                 if entry.expires_at is not None:
-                    engine.forget(key[len(STORAGE) :])
+                    _forget(engine, key[len(STORAGE) :], has_collections=entry.value == _WITH_MEMBERS)
 
 
 def _indexes(record: Namespace) -> list[Definition]:

@@ -103,7 +103,7 @@ async def put_away(
     keep_us = 0 if purge else retention.of(found, call.engine.history_defaults)[0]
     now, storage = call.clock.now(), found.storage_of(name)
     files = management.archiving(call.engine)
-    gives_way = bool(keep_us) and files is not None and files.needs_space_of(storage)
+    gives_way = bool(keep_us) and files is not None and any(map(files.needs_space_of, found.storages(storage)))
     if gives_way:
         keep_us = 0
     record = msgspec.structs.replace(found, storage=storage, created_at=found.created_at or entry.created_at)
@@ -277,16 +277,17 @@ async def remove_due(engine: ManagedEngine, catalog: Catalog) -> bool:
 
 async def _remove(transaction: Transaction, engine: ManagedEngine, catalog: Catalog, keys: list[str]) -> bool:
     """Remove dropped namespaces and their pairs permanently. Return False if this commit conflicts with another one."""
-    storages = []
+    storages: dict[str, Namespace] = {}
     for key in keys:
         entry = await transaction.get(SYSTEM_NAMESPACE, key)
         if entry is None:
             continue  # the namespace was restored meanwhile, so there is nothing to remove
         record = decode_entry(entry, Dropped)
         storage = record.namespace.storage
-        storages.append(storage)
-        engine.forget(storage)
-        transaction.clear(storage)
+        storages[storage] = record.namespace
+        for one in record.namespace.storages(storage):
+            engine.forget(one)
+            transaction.clear(one)
         transaction.delete(SYSTEM_NAMESPACE, key)
         transaction.delete(SYSTEM_NAMESPACE, SEQUENCE + storage)
         if record.namespace.fields:
@@ -297,8 +298,10 @@ async def _remove(transaction: Transaction, engine: ManagedEngine, catalog: Cata
             transaction.delete(SYSTEM_NAMESPACE, layout.marker)
     # After a restart, the server may read the removed pairs from the log again. These records tell it to ignore them.
     # They come last, because the first one takes all these namespaces out of the history (``engines.definitions``).
-    for storage in storages:
-        transaction.put(SYSTEM_NAMESPACE, STORAGE + storage, Json.dump({}), transaction.time + base.HISTORY_US)
+    for storage, namespace in storages.items():
+        transaction.put(
+            SYSTEM_NAMESPACE, STORAGE + storage, retention.removal_mark(namespace), transaction.time + base.HISTORY_US
+        )
     if storages and isinstance(await transaction.commit(), Conflict):
         return False
     for storage in storages:

@@ -158,6 +158,7 @@ _READERS: Final[dict[str, options.Reader]] = {
     "history_bytes": options.count("history_bytes"),
     MAX_KEYS: options.count(MAX_KEYS),
     MAX_BYTES: options.size(MAX_BYTES),
+    "max_hash_bytes": options.size("max_hash_bytes"),
     PUBLIC: options.switch(PUBLIC),
     "max_age": options.duration_ms("max_age", 0),
     "types": content_types.read_option,

@@ -20,10 +20,19 @@ from kvql_server.statements.prepared.code import Code, need
 from kvql_server.statements.write.admission import Admission
 from kvql_server.statements.write.runs import COUNTED_AS, DEFAULT_TTL, PUT, UPDATE, UPSERT, names_columns
 from kvql_server.transaction import Transaction
+from kvql_server.transaction.direct import Reader
 
 KEYS_MAX: Final = 16
 Ending = tuple[str, str, int]
 """The arguments of ``Code.function``."""
+
+
+def _refuse_heads(io: Reader) -> None:
+    """Leave a statement that writes the head of a collection to the executor, which also changes the members."""
+    for write in io.writes:
+        old = io.get(write.namespace, write.key)
+        if old is not None and rules.is_head(old.value):
+            raise Unusual
 
 
 class ByKeys:
@@ -52,6 +61,8 @@ class ByKeys:
             self.table = namespace * record.constrained
             self.is_table = record.constrained and bool(record.fields)
             self._code.add("io.writes = writes = []")
+            if record.has_collections:
+                self._code.last.append(f"{self._code.bind(_refuse_heads)}(io)")
         return namespace, record
 
     def _count(self, inserted: str = "0", updated: str = "0", deleted: str = "0", upserted: str = "0") -> None:

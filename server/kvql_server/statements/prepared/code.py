@@ -128,6 +128,8 @@ class Code:
         self.lines: list[str] = []
         self.first: list[str] = []
         """Lines that run once, before ``lines``."""
+        self.last: list[str] = []
+        """The lines that run after all others."""
         self.depth = 0
         self.changes = "()"
         """The code for ``Result.changes``."""
@@ -241,7 +243,7 @@ class Code:
         for hole in sorted(self._unused):  # the planner may have read it from the request, as it reads a LIMIT
             if type(value := self._values[hole]) is not pb.Expression:
                 self._checks.append(f"if not is_same({self._parameters[hole]}, {self.bind(value)}): return None")
-        body = ["notices = []", *self.first, *before, *self.lines, *after]
+        body = ["notices = []", *self.first, *before, *self.lines, *after, *self.last]
         if "now" in _NAME.findall("\n".join(body)):
             body.insert(0, "now = io.direct.time")
         columns = self.bind(self.columns)

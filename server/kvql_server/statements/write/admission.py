@@ -39,6 +39,7 @@ class Admission:
         self.rule, self.words = rule_of(transaction, namespace, record), words_only(call, record)
         self.reach = transaction.reach(namespace)
         self._is_constrained = record.constrained
+        self.has_collections = record.has_collections
         self._zone = ""
         if record.fields:  # the expressions take long to import, and plain pairs do not need them
             from kvql_server.sql.expressions.library.environment import rules_of

@@ -124,6 +124,8 @@ class Assignments:
         targets, fields = self.targets, self._admission.fields
         if len(entries) < _MANY or not self.new_fields.has_compared or (fields and not self._sets_declared):
             return []
+        if self._admission.has_collections and any(rules.is_head(entry.value) for entry in entries):
+            return []
         if self._editor is not None:
             return self._edit_all(entries, rows) if self._editor.is_plain and not fields else []
         if any(one.column or one.rest or int in map(type, one.path) for one in targets):
@@ -177,6 +179,8 @@ class Assignments:
         changed_inside = set[str | int]()
         target = self.targets[0]
         may_slip = self._is_suspect
+        if self._admission.has_collections and rules.is_head(value) and not (self._is_upsert and self._sets_whole):
+            return value, self._end_of_collection(values)
         try:
             if (editor := self._editor) is not None:
                 document = editor.begin(value, values, self.new_fields)
@@ -222,6 +226,13 @@ class Assignments:
         if (may_slip or type(value) is not Json) and type(entry.value) is Json:
             self._count_slips([entry], [values])
         return value, expires_at
+
+    def _end_of_collection(self, values: Sequence[Any]) -> int | None:
+        """Return the new time of expiry of a head. Nothing else can be assigned."""
+        if any(one.column not in (TTL, EXPIRES_AT) for one in self.targets):
+            raise rules.head_error(self._admission.namespace)
+        new = unglued(values[0], None, ()) if type(values[0]) is Glued else values[0]
+        return end_of(self.targets[0].column, new, self._now)
 
     def _count_slips(self, entries: Sequence[Entry], rows: Sequence[Sequence[Any]]) -> None:
         """Count the slips in documents that were changed. ``rows`` has the new values for each."""

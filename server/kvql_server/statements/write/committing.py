@@ -14,10 +14,12 @@ from kvql_server.catalog.records import NAMESPACE, ROLE, USER
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Put, RangeUnchanged
 from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.rules import is_head
 from kvql_server.request.context import Call
 from kvql_server.request.idempotency import Key
 from kvql_server.sql.history import texts
 from kvql_server.statements.write.runs import PUT, Run
+from kvql_server.transaction import Transaction
 
 _NAMESPACES, _ROLES, _USERS = [(prefix, prefix_end(prefix)) for prefix in (NAMESPACE, ROLE, USER)]
 
@@ -33,6 +35,16 @@ def relied(call: Call, revision: int, key: Key | None = None) -> list[base.Guard
     if key is not None:
         guards.append(RangeUnchanged(SYSTEM_NAMESPACE, key.name, key.name + "\0", revision))
     return guards
+
+
+async def without_heads(snapshot: Transaction, storage: str, keys: Sequence[str]) -> list[base.Guard] | None:
+    """Return the guards that these keys get no members, or None if one of them is a collection already."""
+    from kvql_server.collections.layout import key_range
+
+    if any(entry is not None and is_head(entry.value) for entry in await snapshot.reading.stored(storage, keys)):
+        return None
+    members = base.members_storage(storage)
+    return [RangeUnchanged(members, *key_range(key), snapshot.revision) for key in set(keys)]
 
 
 def built(call: Call, run: Run, storage: str, indexes: Sequence[int]) -> list[base.Transaction]:

@@ -57,6 +57,10 @@ async def checked(call: Call, run: Run) -> Batch:
         batch.storage, batch.reach = snapshot.storage(namespace), snapshot.reach(namespace)
         batch.creates = record if new else None
         batch.failures = check(snapshot, call, run, namespace, record)
+        if record.has_collections and run.mode != PUT:
+            guards = await committing.without_heads(snapshot, batch.storage, run.keys)
+            batch.meets_head = guards is None
+            batch.head_guards = guards or []
     return batch
 
 
@@ -82,6 +86,9 @@ class Batch:
         self.key: Key | None = None
         """The repeat key whose stored result must be unchanged at the first commit."""
         self.creates: Namespace | None = None
+        self.meets_head = False
+        """Whether a statement replaces a collection, and so needs a transaction."""
+        self.head_guards: list[base.Guard] = []
         self.failures: dict[int, Error] = {}
         self.replaced: dict[int, tuple[str, Json, Any]] = {}
         """For each UPDATE that replaces a document by a scalar: the key, the document and the new value."""
@@ -96,7 +103,7 @@ class Batch:
 
     @property
     def relied(self) -> list[base.Guard]:
-        return committing.relied(self.call, self.checked_at, None if self.completed else self.key)
+        return committing.relied(self.call, self.checked_at, None if self.completed else self.key) + self.head_guards
 
     @property
     def puts(self) -> base.PutRun | None:

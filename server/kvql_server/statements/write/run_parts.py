@@ -25,7 +25,7 @@ from kvql_server.statements.write.runs import Run, compute, read
 
 
 class Diverted(Exception):
-    """The remaining statements need transactions, because they may have to wait, or may not all fit."""
+    """The remaining statements need transactions, because they may have to wait, may not all fit, or meet a head."""
 
     def __init__(self, done: Progress) -> None:
         self.done = done
@@ -71,6 +71,8 @@ async def _write_part(call: Call, key: Key | None, run: Run, done: Progress) -> 
     # check the rights before the group begins, because others may run during the search for similar names, and their
     # commits must not get into the group
     batch = await checked(call, part)
+    if batch.meets_head:
+        raise Diverted(done)
     puts = batch.puts
     files = file_reading(call.engine)
     try:

@@ -8,6 +8,7 @@ from kvql.errors import Error
 from kvql.result import Notice, Result
 from kvql_server.catalog.records import CHECK, NAMESPACE, Namespace, encode
 from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.model.rules import head_error, is_head
 from kvql_server.request.context import Call
 from kvql_server.sql.history import texts
 from kvql_server.statements.key_rule import padded
@@ -111,6 +112,8 @@ async def _write_statement(
             entry = await transaction.get(namespace, key)
             if entry is None:
                 raise missing(key, item, UPDATE_HINT)
+            if is_head(entry.value):
+                raise head_error(namespace, item)
             expires_at = entry.expires_at
             note_replaced(slips, call, key, entry.value, run.values[at])
         elif run.mode == PUT and await transaction.get(namespace, key) is not None:

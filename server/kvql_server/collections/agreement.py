@@ -1,0 +1,73 @@
+"""Keep members in agreement with heads that a statement has written as it writes any pair.
+
+**The rule:** members go with a head that is deleted or replaced, and expire with it. Only this package changes the
+value of a head.
+
+In a namespace with collections, ``transaction.writing`` records every written key, and ``finish`` applies the rule at
+the end of the statement. Runs, chains and prepared writes do not get there, so they leave a statement that meets a
+head to the general path.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import islice
+
+from kvql_server.collections.heads import Head, is_summary
+from kvql_server.collections.member_pairs import PAGE, MemberPairs
+from kvql_server.engines.base import Entry
+from kvql_server.model.rules import head_error, is_head
+from kvql_server.transaction import Transaction
+from kvql_server.transaction.head_watch import HeadWatch
+from kvql_server.transaction.interfaces import Work
+
+
+async def finish(transaction: Transaction, work: Work) -> None:
+    """Apply the rule to the keys that were written since the last call."""
+    for storage, watch in list(transaction.writing.head_watches.items()):
+        if not watch.is_pending:
+            continue
+        found: list[tuple[str, Entry | None]] = []
+        keys = _pending(transaction, storage, watch)
+        while page := list(islice(keys, PAGE)):
+            await work.turn()
+            olds = await _committed(transaction, storage, page)
+            for key, old in zip(page, olds, strict=True):
+                if key in watch.changed or (old is not None and is_head(old.value)):
+                    found.append((key, old))
+        for key, old in found:  # only now, because a write may spill the keys that were being read
+            await work.turn()
+            await _follow(transaction, MemberPairs(transaction, work, storage, key), storage, old)
+        watch.forget()
+
+
+def _pending(transaction: Transaction, storage: str, watch: HeadWatch) -> Iterator[str]:
+    if watch.touched is not None:
+        return iter(watch.touched)
+    return (write.key for write in transaction.writes.of(storage).values())
+
+
+async def _committed(transaction: Transaction, storage: str, keys: Sequence[str]) -> list[Entry | None]:
+    """Return the pairs that the writes replace. The commit fails if one of them becomes a head meanwhile."""
+    if storage in transaction.writes.cleared:
+        return [None] * len(keys)
+    olds = await transaction.reading.stored(storage, keys)
+    if transaction.guards.is_tracked:
+        for key, old in zip(keys, olds, strict=True):
+            transaction.guards.reads.keys.setdefault((storage, key), 0 if old is None else old.revision)
+        transaction.writing.widen_guards()
+    return olds
+
+
+async def _follow(transaction: Transaction, members: MemberPairs, storage: str, old: Entry | None) -> None:
+    write = transaction.writes.write(storage, members.key)
+    if write is None:  # it was taken back
+        return
+    if transaction.reading.lives(write):
+        if is_head(write.value):
+            await members.set_expiry(write.expires_at)
+            return
+        if old is not None and is_head(old.value) and is_summary(write.value, Head.of(old.value).kind):
+            raise head_error(transaction.name(storage))
+    await members.delete_all()
+    await members.set_expiry(None)

@@ -1,0 +1,351 @@
+"""The part that all kinds of collections share: rights, creation, limits, and a head that follows the members."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import AsyncIterator, Iterable, Sequence
+from typing import Any, ClassVar, Final, TypeVar
+
+from msgspec.structs import replace
+
+from kvql import errors
+from kvql.values import quote
+from kvql_server.catalog.auth import READ, WRITE
+from kvql_server.catalog.records import NAMESPACE, Namespace, encode
+from kvql_server.collections import layout
+from kvql_server.collections.heads import NOUNS, STREAM, Head
+from kvql_server.collections.layout import AFTER, Member
+from kvql_server.collections.member_pairs import PAGE, MemberPairs, Placed
+from kvql_server.engines import management
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
+from kvql_server.engines.sizes import pair_bytes
+from kvql_server.model import rules
+from kvql_server.model.key_ranges import denied
+from kvql_server.request.context import Call
+from kvql_server.transaction import Transaction
+
+C = TypeVar("C", bound="Collection")
+
+FORMAT: Final = 13
+"""The first format of a folder with collections."""
+BOUND_LENGTH: Final = 64
+"""The number of characters of a place that a head keeps as a bound."""
+SHARED_BYTES_MAX = 12_000_000
+"""The size of a collection that one record of the log in MongoDB can delete. The record has the old values."""
+_OTHER_WRITES: Final = 4
+"""The writes that a deletion needs beside those of the members: the head, its expiry, and a stored result."""
+_FEW: Final = 128
+"""Random members of so small a collection are chosen from all of them."""
+
+
+class WrongKind(errors.ProgrammingError):
+    """The key has a plain value, or a collection of another kind."""
+
+    @classmethod
+    def of(cls, key: str, kind: str) -> WrongKind:
+        message = f"key {quote(key)} is not a {NOUNS[kind]}"
+        return cls(message, sqlstate=errors.WRONG_OBJECT, hint="choose another key, or delete this one first")
+
+
+def may_have_collections(record: Namespace) -> bool:
+    return not (record.fields or record.constrained or record.query)
+
+
+def check_creation(transaction: Transaction, call: Call, namespace: str, record: Namespace) -> None:
+    """Raise an error unless a namespace can get its first collection."""
+    if not may_have_collections(record):
+        message = f"{record.noun} {namespace} has columns, so it cannot have lists, sets or streams"
+        raise errors.error(errors.NOT_SUPPORTED, message, hint="use a namespace without columns")
+    if not transaction.abilities.is_near:
+        raise errors.error(errors.NOT_SUPPORTED, "collections need a store of KVQL")
+    sharing = management.sharing(call.engine)
+    if sharing is not None and sharing.folder_format < FORMAT:
+        hint = "close all programs that use the folder, and open it again"
+        raise errors.error("55006", "the store still has the format of an older release", hint=hint)
+
+
+def count_in(head: Head, key: str, place: str, value: Any) -> None:
+    """Add a new pair to the size and the bounds in the head of the collection ``key``."""
+    head.bytes += pair_bytes(place, value) + len(key) + 1
+    if place[0] != layout.SCORE:
+        head.size += 1
+    if place[0] in layout.ORDERED:
+        bound = place[:BOUND_LENGTH]
+        if not head.low or bound < head.low:
+            head.low = bound
+        if not head.high or bound + AFTER > head.high + AFTER:
+            head.high = bound
+
+
+class Collection:
+    """One collection, as a transaction sees it. A missing key is an empty collection, which its first member creates.
+
+    Open it again after anything else has written its key, or after an error.
+    """
+
+    kind: ClassVar[str]
+
+    def __init__(
+        self,
+        transaction: Transaction,
+        call: Call,
+        namespace: str,
+        key: str,
+        record: Namespace | None,
+        entry: Entry | None,
+    ) -> None:
+        if entry is not None and not rules.is_head(entry.value):
+            raise WrongKind.of(key, self.kind)
+        self.head = Head(self.kind) if entry is None else Head.of(entry.value)
+        if self.head.kind != self.kind:
+            raise WrongKind.of(key, self.kind)
+        self.transaction = transaction
+        self.call = call
+        self.namespace = namespace
+        self.key = key
+        self.exists = entry is not None
+        self.expires_at = None if entry is None else entry.expires_at
+        self._record = record
+        self._saved_bytes = self.head.bytes
+        if entry is not None:
+            self._pairs = MemberPairs(transaction, call.work, transaction.storage(namespace), key)
+
+    @classmethod
+    async def open(
+        cls: type[C], transaction: Transaction, call: Call, namespace: str, key: str, *, writes: bool = False
+    ) -> C:
+        """Read the head. Raise ``WrongKind``, or 42501 if the command ``writes`` and the user may not."""
+        record, entry = await find(transaction, call, namespace, key, writes=writes)
+        return cls(transaction, call, namespace, key, record, entry)
+
+    @property
+    def size(self) -> int:
+        return self.head.size
+
+    # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    async def pages(self, start: str = "", end: str = AFTER, *, reverse: bool = False) -> AsyncIterator[list[Placed]]:
+        """Yield the members from the place ``start`` up to, but not including, ``end``. No page is empty."""
+        left = self.size
+        if not left:
+            return
+        tag = layout.TAGS[self.kind]
+        start = max(start, self.head.low or tag)
+        end = min(end, (self.head.high or tag) + AFTER)
+        async for page in self._pairs.pages(start, end, reverse=reverse):
+            yield page
+            left -= len(page)
+            if left <= 0:
+                return
+
+    async def between(self, start: int, stop: int) -> list[Placed]:
+        """Return the members with the indexes from ``start`` up to ``stop``. Read from the nearer end."""
+        start = max(0, start)
+        stop = min(stop, self.size)
+        if start >= stop:
+            return []
+        reverse = self.size - stop < start
+        skipped = self.size - stop if reverse else start
+        found: list[Placed] = []
+        async for page in self.pages(reverse=reverse):
+            some = page[skipped : skipped + stop - start - len(found)]
+            self._charge(some)
+            found += some
+            skipped = max(0, skipped - len(page))
+            if len(found) == stop - start:
+                break
+        return found[::-1] if reverse else found
+
+    def _charge(self, members: Sequence[Placed]) -> None:
+        """Count the memory of members that a command collects, unless they are few."""
+        if len(members) > _FEW:
+            self.call.work.take(sum([pair_bytes(place, value) for place, value in members]))
+
+    async def _get(self, places: Sequence[str]) -> list[Any]:
+        return await self._pairs.get(places) if self.size else [None] * len(places)
+
+    async def _by_digest(self, tag: str, cursor: int, count: int) -> tuple[int, list[Placed]]:
+        """Return about ``count`` pairs whose digests begin with ``cursor`` or more, and the next cursor, or 0."""
+        found: list[Placed] = []
+        if not self.size:
+            return 0, found
+        async for page in self._pairs.pages(f"{tag}{cursor:016x}", tag + AFTER):
+            self._charge(page)
+            for place, value in page:
+                if len(found) >= max(1, count) and place[:17] != found[-1][0][:17]:
+                    return int(place[1:17], 16), found
+                found.append((place, value))
+        return 0, found
+
+    async def _sample(self, tag: str, count: int) -> list[Placed]:
+        """Return different members at random. In a large collection, these follow a random digest."""
+        count = min(count, self.size)
+        wanted = self.size if self.size <= _FEW else count
+        _, found = await self._by_digest(tag, 0 if wanted == self.size else random.getrandbits(64), wanted)
+        if len(found) < wanted:
+            found += (await self._by_digest(tag, 0, wanted - len(found)))[1]
+        return random.sample(found[:wanted], count)
+
+    # ── writing ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    async def remove_members(self, members: Sequence[Member]) -> None:
+        """Remove different members that this transaction has read."""
+        places = [member.place for member in members]
+        await self.remove_placed(list(zip(places, await self._get(places), strict=True)))
+
+    async def remove_placed(self, members: Sequence[Placed]) -> None:
+        """Remove different members that ``pages`` or ``between`` has returned."""
+        if members:
+            await self._remove_all(members)
+            await self.save()
+
+    async def change_member(self, member: Member, value: Any, score: float | None = None) -> None:
+        """Give a member that this transaction has read another value or score."""
+        raise NotImplementedError  # each kind defines it
+
+    async def take(self, count: int, *, reverse: bool = False) -> list[Placed]:
+        """Remove and return the first members, or the last ones from the end on."""
+        taken: list[Placed] = []
+        if count <= 0 or not self.size:
+            return taken
+        async for page in self.pages(reverse=reverse):
+            self._charge(page)
+            taken += page[: count + 1 - len(taken)]
+            if len(taken) >= count:
+                break
+        # the next member, if the page had it; a search for it might pass many deleted pairs
+        self._move_bound(taken[-1][0], reverse=reverse)
+        del taken[count:]
+        await self.remove_placed(taken)
+        return taken
+
+    async def drop(self, count: int, *, reverse: bool = False) -> None:
+        """Do the same as ``take``, with bounded memory."""
+        count = min(count, self.size)
+        if count <= 0:
+            return
+        async for page in self.pages(reverse=reverse):
+            self._move_bound(page[: count + 1][-1][0], reverse=reverse)
+            await self._remove_all(page[:count])
+            count -= len(page)
+            if count <= 0:
+                break
+        await self.save()
+
+    def _move_bound(self, place: str, *, reverse: bool) -> None:
+        if reverse:
+            self.head.high = place[:BOUND_LENGTH]
+        else:
+            self.head.low = place[:BOUND_LENGTH]
+
+    async def expire_at(self, time: int | None) -> None:
+        """Set or remove the time of expiry, if the collection exists."""
+        if self.exists and time != self.expires_at:
+            self.expires_at = time
+            await self._pairs.set_expiry(time)
+            await self.save()
+
+    async def fill_from(self, source: Collection) -> None:
+        """Make this missing collection a copy of another one of its kind, with its time of expiry."""
+        await self.begin()
+        async for page in source.pages():
+            await self._add_all(page)
+        self.head = replace(source.head, bytes=self.head.bytes)
+        await self.save()
+        await self.expire_at(source.expires_at)
+
+    async def begin(self, values: Iterable[Any] = ()) -> None:
+        """Get ready to add members, and check their values. ``save`` must follow."""
+        if not self.exists:
+            await self._create()
+        for item, value in enumerate(values, 1):
+            if (error := rules.value_error(value, False, item)) is not None:
+                raise error
+
+    async def _create(self) -> None:
+        transaction = self.transaction
+        call = self.call
+        record = self._record
+        if record is None or not record.has_collections:
+            record, _ = await call.access.writable(transaction, call.principal, self.namespace)
+            check_creation(transaction, call, self.namespace, record)
+            record = self._record = replace(record, has_collections=True)
+            transaction.put(SYSTEM_NAMESPACE, NAMESPACE + self.namespace, encode(record), None)
+        remedy = f"ALTER NAMESPACE {self.namespace} SET (keys = 'text')"
+        rules.check_keys((self.key,), rules.KeyRule(record.options.get("keys") == "text", remedy))
+        storage = transaction.storage(self.namespace)
+        self._pairs = MemberPairs(transaction, call.work, storage, self.key)
+        has_expired = await self._pairs.expiry() is not None
+        if has_expired or transaction.writing.watch_heads(storage).has(self.key):
+            await self._pairs.delete_all()  # those of an earlier collection, which would go only later
+        self.expires_at = call.expires_at(record.options.get("default_ttl", 0))
+        if has_expired or self.expires_at is not None:
+            await self._pairs.set_expiry(self.expires_at)
+        self.exists = True
+
+    def _add(self, place: str, value: Any) -> None:
+        self._pairs.put(place, value)
+        count_in(self.head, self.key, place, value)
+
+    def _remove(self, place: str, value: Any) -> None:
+        self._pairs.delete(place)
+        self.head.bytes -= pair_bytes(place, value) + len(self.key) + 1
+        if place[0] != layout.SCORE:
+            self.head.size -= 1
+
+    def _replace(self, place: str, old: Any, value: Any) -> None:
+        self._pairs.put(place, value)
+        self.head.bytes += pair_bytes(place, value) - pair_bytes(place, old)
+
+    async def _add_all(self, members: Iterable[Placed]) -> None:
+        for number, (place, value) in enumerate(members, 1):
+            self._add(place, value)
+            if not number % PAGE:
+                await self._pairs.make_room()
+
+    async def _remove_all(self, members: Iterable[Placed]) -> None:
+        for number, (place, value) in enumerate(members, 1):
+            self._remove(place, value)
+            if not number % PAGE:
+                await self._pairs.make_room()
+
+    async def save(self) -> None:
+        """Write the head. Only a stream exists without members."""
+        head = self.head
+        if head.bytes > self._saved_bytes and not self.transaction.abilities.commits_bulk:
+            self._check_size()
+        self._saved_bytes = head.bytes
+        if not head.size:
+            head.low = head.high = ""
+        if head.size or self.kind == STREAM:
+            self.transaction.writing.put_head(self.namespace, self.key, head.value, self.expires_at)
+            return
+        self.transaction.writing.put_head(self.namespace, self.key, None, None)
+        if self.expires_at is not None:
+            await self._pairs.set_expiry(None)
+        self.exists = False
+        self.expires_at = None
+
+    def _check_size(self) -> None:
+        """Raise 53400 if one commit could not delete the collection."""
+        settings = self.call.settings
+        count = self.head.pair_count
+        key_bytes = count * (len(self.key.encode()) + len(self._pairs.storage) + BOUND_LENGTH)
+        is_too_large = count + _OTHER_WRITES > settings.transaction_writes_max
+        if not self.transaction.abilities.is_only_server:
+            is_too_large |= self.head.bytes + key_bytes > SHARED_BYTES_MAX
+        if is_too_large:
+            message = f"{NOUNS[self.kind]} {quote(self.key)} is full: one commit must be able to delete all its members"
+            raise errors.error(errors.LIMIT, message, hint="spread them over several keys, or use a store in a folder")
+
+
+async def find(
+    transaction: Transaction, call: Call, namespace: str, key: str, *, writes: bool
+) -> tuple[Namespace | None, Entry | None]:
+    """Return the record of a namespace and the pair with this key, as far as they exist for the user."""
+    record = await call.access.find(transaction, call.principal, namespace, WRITE if writes else READ)
+    if record is None:
+        return None, None
+    if writes and (reach := transaction.reach(namespace)) is not None and not reach.may_write(key):
+        raise denied(namespace, key)
+    return record, await transaction.get(namespace, key)
