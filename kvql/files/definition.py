@@ -23,7 +23,10 @@ from kvql.node import changed, replaced
 from kvql.values import sql_types
 
 _START: Final = "-- kvql namespace: "
-_CARRIED: Final = ("values", "keys", "default_ttl", "history", "history_bytes", "max_keys", "max_bytes", "max_age")
+_CARRIED: Final = (
+    "values", "keys", "default_ttl", "history", "history_bytes", "max_keys", "max_bytes", "max_age",
+    "evict", "max_value_bytes",
+)  # fmt: skip
 """The options that a file may set. ``public`` and ``types`` would let a stranger's file publish the namespace."""
 _TYPE: Final = re.compile(
     r'((?:"[^"]*"|[^\WA-Z]|[ .])+?)(?:\(([0-9]{1,9}(?:, [0-9]{1,9})?)\))?(\[]|)( NOT NULL)?(?: DEFAULT (.+))?',
@@ -172,8 +175,7 @@ class Definition:
     def nodes(self) -> tuple[tuple[ast.Option, ...], tuple[ast.FieldDef, ...]]:
         """Return the options and the fields for CREATE NAMESPACE."""
         options = [
-            ast.Option(ast.Name(name), ast.Literal(int(value) if re.fullmatch("[0-9]{1,18}", value) else value))
-            for name, value in self.options.items()
+            ast.Option(ast.Name(name), ast.Literal(_option_value(value))) for name, value in self.options.items()
         ]
         return tuple(options), tuple([self.table.column(_field(name, kind)) for name, kind in self.fields.items()])
 
@@ -331,6 +333,12 @@ def _without_qualifier(text: str, namespace: str) -> str:
     if where is None or found is None or (plain := replaced(where, ast.Column, own)) == where:
         return text
     return text[: found.start(3)] + unparse(plain)
+
+
+def _option_value(text: str) -> int | bool | str:
+    if text == "true":
+        return True
+    return int(text) if re.fullmatch("[0-9]{1,18}", text) else text
 
 
 def _field(name: str, kind: str) -> ast.FieldDef:

@@ -117,10 +117,11 @@ class Writer:
         if len(sizes) <= most and sum(sizes) + sum(lengths) <= _CHARACTERS_MAX:
             yield from [item] if sizes else []
             return
+        text_max = int(self._target.definition.options.get("max_value_bytes", VALUE_BYTES_MAX))
         start = size = 0
         for at, own in enumerate(sizes):
             length = lengths[at] if lengths else 0
-            wrong = _too_large(item.values[at], length) if own + length > _CHARACTERS_MAX else None
+            wrong = _too_large(item.values[at], length, text_max) if own + length > _CHARACTERS_MAX else None
             if at > start and (wrong or size + own + length > _CHARACTERS_MAX or at - start >= min(most, ROWS_MAX)):
                 yield item.part(start, at)
                 start, size = at, 0
@@ -289,13 +290,14 @@ def _at_row(batch: Pairs | Statement, error: Error) -> Error:
     return error
 
 
-def _too_large(value: Any, key_length: int) -> Error | None:
+def _too_large(value: Any, key_length: int, text_max: int) -> Error | None:
     if key_length > KEY_BYTES_MAX:
         return errors.error(errors.INVALID, f"a key has at most {KEY_BYTES_MAX} bytes, this one has {key_length:,}")
     try:
         size = encoded_size(Json.parse(value.text) if type(value) is Json else value)
     except Error as e:
         return e
-    if size <= VALUE_BYTES_MAX:
+    most = text_max if type(value) in (str, bytes) else VALUE_BYTES_MAX
+    if size <= most:
         return None
-    return errors.error(errors.INVALID, f"a value has at most {VALUE_BYTES_MAX:,} bytes, this one has {size:,}")
+    return errors.error(errors.INVALID, f"a value has at most {most:,} bytes, this one has {size:,}")

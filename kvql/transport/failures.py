@@ -8,14 +8,16 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 
-REQUEST_BYTES_MAX: Final = 4 * 1024 * 1024 - 1024
+ENVELOPE_BYTES: Final = 1024
+REQUEST_BYTES_MAX: Final = 4 * 1024 * 1024 - ENVELOPE_BYTES
+"""The limit for a request, unless the server reports a higher one."""
 
 
-def too_long(size: int) -> Error:
+def too_long(size: int, most: int) -> Error:
     error = errors.error(
         errors.LIMIT,
-        f"statement too long: {size:,} bytes; the maximum is {REQUEST_BYTES_MAX:,}",
-        hint="split it into several statements",
+        f"statement too long: {size:,} bytes; the maximum is {most:,}",
+        hint="split it into several statements, or raise the server's setting message_bytes_max",
     )
     error.unsent = True
     return error

@@ -110,6 +110,11 @@ class Login:
         """Whether all servers of the store work, so that clients should spread over them."""
         return self._tokens is not None and "all_active" in self._tokens.features
 
+    @property
+    def message_bytes_max(self) -> int:
+        """The server's limit for a message, or 0 if it is not above the usual one."""
+        return 0 if self._tokens is None else self._tokens.message_bytes_max
+
     def knows_language(self, number: int) -> bool:
         """Return whether the server understands requests with this ``Request.language``."""
         return self._tokens is None or f"language_{number}" in self._tokens.features

@@ -28,6 +28,7 @@ from kvql.errors import Error
 from kvql.transport import OnCommit, cancelled
 from kvql.transport.exchange import ENDS, Outgoing, SessionExchange, has_transaction
 from kvql.transport.failures import (
+    ENVELOPE_BYTES,
     REQUEST_BYTES_MAX,
     commit_unknown,
     no_answer,
@@ -96,15 +97,15 @@ class Conversation:
 
     # ── what the caller wants ─────────────────────────────────────────────────────────────────────────────────────
 
-    def add(self, request: pb.Request) -> SessionExchange:
+    def add(self, request: pb.Request, message_bytes_max: int = 0) -> SessionExchange:
         """Put ``request`` into the queue. It is sent with the next batch (message with requests)."""
         exchange = SessionExchange(self, request)
         request.id = next(self._ids)
         if self.repeats.on:
             inside = request.lane in self._transactions and request.lane not in self._ending
             self.repeats.give(exchange, inside=inside)
-        if exchange.bytes > REQUEST_BYTES_MAX:
-            exchange.fail(too_long(exchange.bytes))
+        if exchange.bytes > REQUEST_BYTES_MAX and exchange.bytes > (most := message_bytes_max - ENVELOPE_BYTES):
+            exchange.fail(too_long(exchange.bytes, max(most, REQUEST_BYTES_MAX)))
             self._stop(exchange)
         elif request.lane in self._resume_later:
             self._held.append(exchange)

@@ -142,7 +142,7 @@ class WireTransport:
             kind = WatchExchange if is_watch else StreamExchange
             self.keep(stream := kind(self, request))
             return stream
-        queued = self._conversation.add(request)
+        queued = self._conversation.add(request, self._login.message_bytes_max)
         self._wanted.set()
         return queued
 

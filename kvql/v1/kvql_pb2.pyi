@@ -542,6 +542,7 @@ class Tokens(_message.Message):
     SERVER_VERSION_FIELD_NUMBER: _builtins.int
     FEATURES_FIELD_NUMBER: _builtins.int
     SERVERS_FIELD_NUMBER: _builtins.int
+    MESSAGE_BYTES_MAX_FIELD_NUMBER: _builtins.int
     access_token: _builtins.str
     """EdDSA-signed JWT with exp, iat, sub, iss, aud and jti."""
     refresh_token: _builtins.str
@@ -552,6 +553,8 @@ class Tokens(_message.Message):
     """Whether the server supports Request.repeat_key. If not, clients must not repeat a write whose answer was lost."""
     server_version: _builtins.str
     """The version of the server, such as 0.1.0. To find out what it can do, use `features`."""
+    message_bytes_max: _builtins.int
+    """The largest message that the server accepts, if that is more than 4 MiB. Otherwise 0."""
     @_builtins.property
     def features(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """What the server can do, for clients that must also work with older servers:
@@ -580,10 +583,11 @@ class Tokens(_message.Message):
         server_version: _builtins.str = ...,
         features: _abc.Iterable[_builtins.str] | None = ...,
         servers: _abc.Iterable[_builtins.str] | None = ...,
+        message_bytes_max: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access_token", b"access_token", "expires_in_s", b"expires_in_s", "features", b"features", "keeps_outcomes", b"keeps_outcomes", "refresh_token", b"refresh_token", "server_version", b"server_version", "servers", b"servers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access_token", b"access_token", "expires_in_s", b"expires_in_s", "features", b"features", "keeps_outcomes", b"keeps_outcomes", "message_bytes_max", b"message_bytes_max", "refresh_token", b"refresh_token", "server_version", b"server_version", "servers", b"servers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

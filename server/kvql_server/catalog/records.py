@@ -15,10 +15,11 @@ from __future__ import annotations
 
 import os
 import re
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable
 from functools import cached_property
 from itertools import dropwhile
-from typing import Any, Final, NamedTuple, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, cast
 
 import msgspec
 from msgspec.structs import replace
@@ -30,8 +31,12 @@ from kvql.values import Json
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Pause, at_once, members_storage
 from kvql_server.engines.entries import Meta
 from kvql_server.engines.row_layouts import UNCOMMITTED, Conversion, Scrub, Step
+from kvql_server.engines.sizes import PAIR_BYTES
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.transaction import Transaction
+
+if TYPE_CHECKING:
+    from kvql_server.catalog.caches import Marks
 
 SEQUENCE: Final = "sequence/"
 """The prefix of the system keys that store the last generated key number of each namespace, and the last number of
@@ -52,6 +57,10 @@ KNOWN: Final = "known/"
 ADMIN: Final = "ADMIN"
 MAX_KEYS: Final = "max_keys"
 MAX_BYTES: Final = "max_bytes"
+EVICT: Final = "evict"
+MAX_VALUE_BYTES: Final = "max_value_bytes"
+EXPIRING: Final = frozenset({"default_ttl", EVICT})
+"""The options with which rows leave a table without a statement."""
 PUBLIC: Final = "public"
 """The option of namespaces that everybody may read by HTTP, through a gateway."""
 GATEWAY: Final = "gateway"
@@ -457,6 +466,10 @@ class Quota(NamedTuple):
     max_keys: int | None
     max_bytes: int | None
     is_table: bool
+    evicts: bool = False
+
+    def allows(self, pairs: int, size: int) -> bool:
+        return (self.max_keys is None or pairs <= self.max_keys) and (self.max_bytes is None or size <= self.max_bytes)
 
 
 class Dropped(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -574,6 +587,10 @@ class Catalog:
         record."""
         self.quotas: dict[str, Quota] = {}
         """Maps the storage of each namespace with the option ``max_keys`` or ``max_bytes`` to its limits."""
+        self.caches: dict[str, Marks] = {}
+        """Maps the storage of each namespace that evicts to the marks of its reads."""
+        self._former_counts = Counter(hits=0, misses=0, evictions=0)
+        """The counts of namespaces that no longer evict."""
         self.public: set[str] = set()
         """The names of all public namespaces. Some may have been dropped already."""
         self.newest = 0
@@ -585,12 +602,36 @@ class Catalog:
     def follow_options(self, name: str, record: Namespace) -> None:
         """Remember the limits of a namespace that was created, changed or restored, and whether it is public."""
         storage, options = record.storage_of(name), record.options
-        self.quotas.pop(storage, None)
+        if EVICT in options:
+            self.quotas.pop(storage, None)
+            self._follow_cache(storage, options)
+        else:
+            self.forget_limits(storage)
         if MAX_KEYS in options or MAX_BYTES in options:
-            self.quotas[storage] = Quota(name, options.get(MAX_KEYS), options.get(MAX_BYTES), bool(record.fields))
+            self.quotas[storage] = Quota(
+                name, options.get(MAX_KEYS), options.get(MAX_BYTES), bool(record.fields), EVICT in options
+            )
         self.public.discard(name)
         if PUBLIC in options:
             self.public.add(name)
+
+    def _follow_cache(self, storage: str, options: dict[str, Any]) -> None:
+        from kvql_server.catalog.caches import Marks
+
+        marks = self.caches.setdefault(storage, Marks())
+        marks.limit(options.get(MAX_KEYS, options.get(MAX_BYTES, 0) // PAIR_BYTES))
+
+    def forget_limits(self, storage: str) -> None:
+        self.quotas.pop(storage, None)
+        if storage in self.caches:
+            self._former_counts.update(self.caches.pop(storage).counts())
+
+    def cache_counts(self) -> Counter[str]:
+        """Return the hits, misses and evictions of all namespaces since this process opened the store."""
+        total = self._former_counts.copy()
+        for marks in self.caches.values():
+            total.update(marks.counts())
+        return total
 
     async def namespace(self, transaction: Transaction, name: str) -> Namespace | None:
         key = NAMESPACE + name

@@ -41,6 +41,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Put, StoreFull, Write
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.system.clock import Clock, SystemClock
+from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.records import change
 
@@ -151,7 +152,9 @@ class Tokens:
         lifetime_s: int,
         refresh_lifetime_s: int,
         clock: Clock | None = None,
+        message_bytes_max: int = 0,
     ) -> None:
+        self._message_bytes_max = message_bytes_max if message_bytes_max > Settings().message_bytes_max else 0
         self._engine = engine
         self._catalog = catalog
         self._clock = clock or SystemClock()
@@ -356,6 +359,7 @@ class Tokens:
             refresh_token=refresh,
             expires_in_s=self._lifetime_s,
             keeps_outcomes=True,
+            message_bytes_max=self._message_bytes_max,
             server_version=__version__,
             features=FEATURES if self._engine.abilities.is_only_server else (*FEATURES, "all_active"),
         )

@@ -513,6 +513,8 @@ class Abilities(msgspec.Struct, frozen=True, kw_only=True):
     an id, and the commit that creates it adds the last entries."""
     limits_history_size: bool = True
     """Whether a history can be limited in bytes, and not only in time."""
+    value_bytes_max: int | None = None
+    """The largest value that the engine can replace, if the option ``max_value_bytes`` allows larger ones."""
     rewrites_files: bool = True
     """Whether KVQL itself removes values from the files: see ``management.Rewriting``."""
     erases_rows: bool = False
@@ -605,6 +607,10 @@ class Engine(Protocol):
         A commit can fail because a pair expires between snapshot and commit. To avoid this, call the method until it
         returns false. Then take a snapshot and commit at once, with the time of the snapshot in ``Transaction.time``.
         """
+
+    async def evict(self, pairs: Sequence[Unchanged]) -> list[Unchanged]:
+        """Remove those of these pairs that still have their revision, and return them. This is one commit, which
+        watches and history show as an expiry."""
 
     def hold_expiry(self, namespace: str) -> None:
         """Postpone the removal of expired pairs in this namespace. To end this, pass "" as the namespace.

@@ -5,11 +5,11 @@ A commit must meet four conditions, in this order:
 1. Files: the pairs that the engine needs are in memory, because a commit cannot wait for a file.
 2. The hold: no long statement blocks writes to its namespace (``write_block``).
 3. Locks: no transaction has locked its rows or its unique values (``request.locks``).
-4. Space: the store and its namespaces stay within their limits (``space``).
+4. Space: the store and its namespaces stay within their limits (``space``). A full cache evicts after the commit.
 
 A statement with a transaction waits for the hold and takes its locks before it gets here, because a wait can make it
 run again. The fast paths never wait for these. They get ``NotAdmitted``, and send their statements the general way.
-A prepared statement without a request only asks ``is_needed``, and goes the general way if the answer is yes.
+A prepared statement without a request goes the general way if a condition may apply.
 """
 
 from __future__ import annotations
@@ -40,12 +40,12 @@ class Admission:
         self._hold = hold
         self._sessions = sessions
 
-    def is_needed(self, *, is_served: bool) -> bool:
+    def is_needed(self) -> bool:
         """Return whether a limit, the hold or a lock may apply. If not, a prepared statement that has read all its
-        pairs can commit without a request. In process, there is no hold, and no lock."""
+        pairs can commit without a request. In process, there is no hold and no lock, so ``Space.fits`` is enough."""
         if self._space.is_limited:
             return True
-        return is_served and (self._hold.call is not None or bool(self._sessions.locks.lockers))
+        return self._hold.call is not None or bool(self._sessions.locks.lockers)
 
     @asynccontextmanager
     async def admitted(
@@ -71,7 +71,8 @@ class Admission:
                     yield
             else:
                 await self._check_space(writes, has_locks)
-                yield
+                async with self._space.evicting(writes, call.work.pause):
+                    yield
         finally:
             if locks is not None:
                 locks.unlocked.discard(call)

@@ -151,9 +151,6 @@ class InProcess(Newest):
             self._lane.unprepared = [statement]
         if not (statement.is_due or (statement.variants and not has_tried)):
             return None
-        commits = template.writes and self._lane.transaction is None
-        if commits and self._executor.admission.is_needed(is_served=False):
-            return None
         return statement if self._has_pairs else None
 
     def run(
@@ -207,6 +204,9 @@ class InProcess(Newest):
             return result
         if statement.last is not None and statement.last.unchecked(io):
             return None  # the check of constraints needs a transaction
+        space = self._executor.space
+        if space.is_limited and not space.fits(io.writes):
+            return None  # a request measures the writes, and evicts
         if shield is not None and (shield.cancelled or shield.pending is not None):
             work.cancel()
         work.check()

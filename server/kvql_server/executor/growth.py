@@ -18,6 +18,9 @@ class Growth:
     def __init__(self) -> None:
         self.pairs = Counter[str]()
         self.bytes = Counter[str]()
+        self.written_pairs = Counter[str]()
+        self.written_bytes = Counter[str]()
+        """The size of the pairs that the commit puts. Eviction cannot make a namespace smaller than that."""
         self.removes = False
         """Whether the commit removes a pair."""
         self._cleared: set[str] = set()
@@ -40,7 +43,10 @@ class Growth:
                     for key, entry in zip(new, entries, strict=False)
                     if entry is not None
                 ]
-                self.pairs[name] += sum(size > 0 for size in new.values()) - len(old)
+                puts = sum(size > 0 for size in new.values())
+                self.written_pairs[name] += puts
+                self.written_bytes[name] += sum(new.values())
+                self.pairs[name] += puts - len(old)
                 self.bytes[name] += sum(new.values()) - sum(size for _, size in old)
                 self.removes |= any(not new[key] for key, _ in old)
 
@@ -55,6 +61,8 @@ class Growth:
             old_size = 0 if entry is None else pair_bytes(key, entry.value)
             self.bytes[run.namespace] += max(0, size - old_size)
         self.pairs[run.namespace] += sum(entry is None for entry in entries)
+        self.written_pairs[run.namespace] += len(largest)
+        self.written_bytes[run.namespace] += sum(largest.values())
 
     def _clear(self, engine: ManagedEngine, name: str) -> None:
         if name not in self._cleared:

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from kvql_server.executor import autocommit as autocommit
     from kvql_server.executor import batches as batches
     from kvql_server.executor import counting as counting
+    from kvql_server.executor import eviction as eviction
     from kvql_server.executor import growth as growth
     from kvql_server.executor import in_block as in_block
     from kvql_server.executor import locking as locking
@@ -57,6 +58,7 @@ PACKAGES: Final = {
     "autocommit": "kvql_server.executor",
     "batches": "kvql_server.executor",
     "counting": "kvql_server.executor",
+    "eviction": "kvql_server.executor",
     "growth": "kvql_server.executor",
     "in_block": "kvql_server.executor",
     "locking": "kvql_server.executor",

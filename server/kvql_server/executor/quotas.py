@@ -1,25 +1,28 @@
 """Enforce the options ``max_keys`` and ``max_bytes`` of namespaces.
 
 A commit that adds pairs or bytes to a full namespace is refused. Deletions, updates that do not grow, and expiry always
-work.
+work. A namespace with ``evict = TRUE`` refuses only a commit that exceeds a limit alone: see ``eviction``.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvql import errors
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Catalog, Quota
-from kvql_server.engines.base import Write
+from kvql_server.engines.base import Pause, Put, Write
 from kvql_server.engines.management import ManagedEngine
+from kvql_server.engines.sizes import pair_bytes
 from kvql_server.executor import on_demand
 
 if TYPE_CHECKING:
+    from kvql_server.executor.eviction import Evictor
     from kvql_server.executor.growth import Growth
 
 _EXPIRY_STEPS: Final = 4
@@ -43,6 +46,43 @@ class Quotas:
         before them."""
         self._unfinished = Counter[str]()
         """The number of unfinished large commits to each namespace with a quota."""
+        self._evictors: dict[str, Evictor] = {}
+
+    def size(self, storage: str) -> tuple[int, int]:
+        """Return the pairs and the bytes that count for the quota of a namespace."""
+        return self._engine.size(storage)
+
+    def fits(self, writes: Sequence[Write]) -> bool:
+        """Return whether these writes would stay within all quotas even if each put were new. This reads no pair."""
+        sizes: dict[str, tuple[int, int]] = {}
+        for write in writes:
+            if isinstance(write, Put) and (quota := self._catalog.quotas.get(write.namespace)) is not None:
+                pairs, size = sizes.get(write.namespace) or self.size(write.namespace)
+                sizes[write.namespace] = pairs + 1, size + pair_bytes(write.key, write.value)
+                if not quota.allows(*sizes[write.namespace]):
+                    return False
+        return not self._unfinished
+
+    async def evict(self, written: Mapping[str, str], newest: int, pause: Pause) -> None:
+        """Bring caches back to their limits after a commit. ``written`` maps its storages to one of its keys each.
+        Pairs that were written after the revision ``newest`` stay."""
+        for storage, key in written.items():
+            quota = self._catalog.quotas.get(storage)
+            if quota is None or not quota.evicts or storage in self._unfinished:
+                continue  # an unfinished commit evicts at its end
+            if not quota.allows(*self.size(storage)):
+                await self._evictor(storage, key).evict(quota, newest, pause)
+
+    def _evictor(self, storage: str, key: str) -> Evictor:
+        caches = self._catalog.caches
+        evictor = self._evictors.get(storage)
+        if evictor is None or evictor.marks is not caches[storage]:
+            self._evictors = {name: one for name, one in self._evictors.items() if name in caches}
+            # if each short program began at the first key, the last keys would stay for ever
+            size = partial(self.size, storage)
+            evictor = on_demand.eviction.Evictor(self._engine, storage, caches[storage], size, hand=key)
+            self._evictors[storage] = evictor
+        return evictor
 
     def concern(self, writes: Sequence[Write]) -> bool:
         """Return whether one of the namespaces that these writes change has a quota."""
@@ -76,7 +116,8 @@ class Quotas:
         if storage not in self._catalog.quotas:
             return True
         growth = on_demand.growth.Growth()
-        growth.pairs[storage], growth.bytes[storage] = pairs, size
+        growth.pairs[storage] = growth.written_pairs[storage] = pairs
+        growth.bytes[storage] = growth.written_bytes[storage] = size
         try:
             self.check(growth)
         except Error:
@@ -91,7 +132,7 @@ class Quotas:
         storages = growth.pairs.keys() & self._catalog.quotas.keys()
         for storage in storages:
             self._unfinished[storage] += 1
-            self._expected.setdefault(storage, _Size(*self._engine.size(storage)))
+            self._expected.setdefault(storage, _Size(*self.size(storage)))
         try:
             self._expect(growth)
             yield
@@ -105,13 +146,32 @@ class Quotas:
         """Return the error for the first quota that a commit of this size would exceed, or None."""
         for storage in growth.pairs.keys() & self._catalog.quotas.keys():
             quota = self._catalog.quotas[storage]
+            if quota.evicts:
+                grows = growth.pairs[storage] > 0 or growth.bytes[storage] > 0
+                if grows and not quota.allows(growth.written_pairs[storage], growth.written_bytes[storage]):
+                    return _too_large(quota, growth.written_pairs[storage], growth.written_bytes[storage])
+                continue
             max_keys, max_bytes = quota.max_keys, quota.max_bytes
-            pairs, size = self._expected.get(storage) or self._engine.size(storage)
+            pairs, size = self._expected.get(storage) or self.size(storage)
             if growth.pairs[storage] > 0 and max_keys is not None and pairs + growth.pairs[storage] > max_keys:
                 return _full(quota, pairs, max_keys, "rows" if quota.is_table else "keys", "max_keys")
             if growth.bytes[storage] > 0 and max_bytes is not None and size + growth.bytes[storage] > max_bytes:
                 return _full(quota, size, max_bytes, "bytes", "max_bytes")
         return None
+
+
+def _too_large(quota: Quota, pairs: int, size: int) -> Error:
+    option = "max_bytes" if quota.allows(pairs, 0) else "max_keys"
+    if option == "max_bytes":
+        room = f"{quota.max_bytes:,} bytes, and this write alone needs {size:,}"
+    else:
+        room = f"{quota.max_keys:,} keys, and this write alone needs {pairs:,}"
+    return errors.error(
+        errors.LIMIT,
+        f"namespace {quota.name} has room for {room}",
+        hint=f"write less at a time, or raise the limit: ALTER NAMESPACE {quota.name} SET ({option} = …)",
+        part=pb.PART_NAMESPACE,
+    )
 
 
 def _full(quota: Quota, used: int, most: int, what: str, option: str) -> Error:

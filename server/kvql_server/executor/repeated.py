@@ -87,7 +87,7 @@ class Repeated:
     def update(self, principal: Principal, values: list[Any]) -> Result | None:
         """Commit a short UPDATE, if no constraint, limit or audit applies to it. It can raise ``EngineError``."""
         executor = self._executor
-        if not self._is_plain_update or executor.admission.is_needed(is_served=True):
+        if not self._is_plain_update or executor.admission.is_needed():
             return None
         begun_s = monotonic()
         if (io := self._reader(principal, begun_s)) is None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from heapq import heappush, nlargest
 from time import monotonic
 from typing import TYPE_CHECKING, Final
@@ -66,9 +66,15 @@ class Space:
         """Whether the store or a namespace has a limit, so that commits must be checked."""
         return bool(self._max_bytes or self._catalog.quotas)
 
+    def fits(self, writes: Sequence[Write]) -> bool:
+        """Return whether it is quickly seen that these writes need neither a refusal nor an eviction."""
+        return not (self._max_bytes and self._is_near(_size(writes))) and self._quotas.fits(writes)
+
     async def admit(self, writes: Sequence[Write]) -> None:
         """Raise error 53400 if the store or a namespace has no space for these writes. Call this right before the
         commit."""
+        if self.fits(writes):
+            return
         is_near, concerns = self._is_near(_size(writes) if self._max_bytes else 0), self._quotas.concern(writes)
         if is_near or concerns:
             growth = on_demand.growth.Growth()
@@ -96,8 +102,25 @@ class Space:
             await pause()
         if self._is_near(size):
             self._check(growth)
+        newest = self._revision()
         with self._quotas.reserved(growth):
             yield
+        await self._quotas.evict(dict.fromkeys(+growth.written_pairs, ""), newest, pause)
+
+    @asynccontextmanager
+    async def evicting(self, writes: Sequence[Write] | PutRun, pause: Pause) -> AsyncIterator[None]:
+        """Evict from the caches that these writes have filled. Commit them inside the ``with`` block."""
+        if isinstance(writes, PutRun):
+            written = {writes.namespace: writes.keys[-1]} if writes.keys else {}
+        else:
+            written = {write.namespace: write.key for write in writes if isinstance(write, Put)}
+        newest = self._revision()
+        yield
+        await self._quotas.evict(written, newest, pause)
+
+    def _revision(self) -> int:
+        with closing(self._engine.snapshot()) as snapshot:
+            return snapshot.revision
 
     async def admit_run(self, run: PutRun) -> None:
         """Raise error 53400 unless there is space for a run, whichever of its statements succeed. This reads no pair

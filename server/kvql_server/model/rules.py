@@ -29,6 +29,7 @@ from kvql.values import (
     encoded_size,
 )
 from kvql.values.json_text import JSON_NULL
+from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 from kvql.values.texts import shorten
 from kvql.values.times import is_infinite
 
@@ -258,14 +259,27 @@ def head_error(namespace: str = "", item: int = 0) -> Error:
     return errors.error(errors.WRONG_OBJECT, message, hint=hint, item=item, part=pb.PART_VALUE if item else 0)
 
 
-def values_are_valid(values: Sequence[Any], words_only: bool) -> bool:
+class ValueLimit(NamedTuple):
+    """The most bytes of a TEXT or BYTES value, with the cause and the remedy for its error."""
+
+    size: int = VALUE_BYTES_MAX
+    cause: str = ""
+    hint: str = "split it over several keys, or raise the option max_value_bytes of the namespace"
+
+
+USUAL_LIMIT: Final = ValueLimit()
+LARGEST_LIMIT: Final = ValueLimit(LARGE_VALUE_BYTES_MAX, hint="split it over several keys")
+_JSON_LIMIT: Final = ValueLimit(hint=LARGEST_LIMIT.hint)
+
+
+def values_are_valid(values: Sequence[Any], words_only: bool, limit: ValueLimit = USUAL_LIMIT) -> bool:
     """Return whether all values can be stored. This is fast, but does not find out which value is invalid.
 
     ``words_only`` forbids texts with white space. The types of the values are not checked here, but when the request is
     decoded.
     """
     if len(values) > _PART:
-        return all(values_are_valid(values[at : at + _PART], words_only) for at in range(0, len(values), _PART))
+        return all(values_are_valid(values[at : at + _PART], words_only, limit) for at in range(0, len(values), _PART))
     if len(values) > 8:
         kinds = set(map(type, values))
         if kinds <= {int, bool, float, type(None)}:
@@ -278,9 +292,9 @@ def values_are_valid(values: Sequence[Any], words_only: bool) -> bool:
                 return True
         if kinds == {str}:
             joined = "".join(values)
-            if len(joined) * 4 <= VALUE_BYTES_MAX or len(max(values, key=len)) * 4 <= VALUE_BYTES_MAX:
+            if len(joined) * 4 <= limit.size or len(max(values, key=len)) * 4 <= limit.size:
                 return not words_only or _SPACE.search(joined) is None
-    return all(value_error(value, words_only, 0) is None for value in values)
+    return all(value_error(value, words_only, 0, (), limit) is None for value in values)
 
 
 def _spelling_bytes(row: Json, fields: Sequence[_Column]) -> int:
@@ -305,7 +319,9 @@ class _Column(Protocol):
     def type(self) -> str: ...
 
 
-def value_error(value: Any, words_only: bool, item: int, fields: Sequence[_Column] = ()) -> Error | None:
+def value_error(
+    value: Any, words_only: bool, item: int, fields: Sequence[_Column] = (), limit: ValueLimit = USUAL_LIMIT
+) -> Error | None:
     """Return the error that says why a value cannot be stored, or None. ``item`` is the value's position in the
     statement, from 1. ``fields`` are the columns, if it is a row."""
     kind = type(value)
@@ -322,20 +338,18 @@ def value_error(value: Any, words_only: bool, item: int, fields: Sequence[_Colum
             item,
             pb.PART_VALUE,
         )
-    if (kind is str or kind is Json) and len(value if kind is str else value.text) * 4 <= VALUE_BYTES_MAX:
+    if kind is not str and kind is not bytes:
+        limit = _JSON_LIMIT
+    if (kind is str or kind is Json) and len(value if kind is str else value.text) * 4 <= limit.size:
         return None
     if kind is datetime and is_infinite(value):
         return _invalid("only a declared column can store an infinite time", "store NULL instead", item, pb.PART_VALUE)
     size = encoded_size(value)
     if size > VALUE_BYTES_MAX and fields and kind is Json:
         size -= _spelling_bytes(value, fields)
-    if size > VALUE_BYTES_MAX:
-        return _invalid(
-            f"a value has at most {VALUE_BYTES_MAX:,} bytes, this one has {size:,}",
-            "split it over several keys",
-            item,
-            pb.PART_VALUE,
-        )
+    if size > limit.size:
+        message = f"a value has at most {limit.size:,} bytes{limit.cause}, this one has {size:,}"
+        return _invalid(message, limit.hint, item, pb.PART_VALUE)
     if kind is Decimal and len(value.as_tuple().digits) > DECIMAL_DIGITS_MAX:
         return errors.error(
             errors.OVERFLOW, f"a decimal has at most {DECIMAL_DIGITS_MAX:,} digits", item=item, part=pb.PART_VALUE

@@ -33,6 +33,7 @@ from kvql_server.transaction import Transaction
 from kvql_server.transaction.write_set import WriteSet
 
 if TYPE_CHECKING:
+    from kvql_server.catalog.caches import Marks
     from kvql_server.executor.blocks import Block
     from kvql_server.request.locks import AskedRows, Locker
     from kvql_server.request.scheduler import Scheduler
@@ -430,6 +431,11 @@ class Call(Struct, eq=False):
     def comment(self) -> str:
         """The comment of the commit, if the request is one by itself."""
         return self.request.comment or self.lane.origin.comment
+
+    def marks(self, transaction: Transaction, namespace: str) -> Marks | None:
+        """Return the object in which reads by key must be noted, or None if the namespace does not evict."""
+        caches = self.access.catalog.caches
+        return caches.get(transaction.storage(namespace)) if caches else None
 
     def admitted(
         self, writes: Sequence[Write] | PutRun | WriteSet, *, has_locks: bool = True

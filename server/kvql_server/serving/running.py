@@ -167,7 +167,14 @@ async def _serve_engine(
     await count_stored(engine, executor.sessions)
     await make_users(engine, settings, port)
     certificates = ports.load_certificates(settings)
-    tokens = Tokens(engine, executor.catalog, settings.token_lifetime_s, settings.refresh_lifetime_s, clock)
+    tokens = Tokens(
+        engine,
+        executor.catalog,
+        settings.token_lifetime_s,
+        settings.refresh_lifetime_s,
+        clock,
+        settings.message_bytes_max,
+    )
     await engine.synced(await tokens.load())
     service = Service(engine, executor, tokens, settings, engine.lock)
     server, healthy = grpc_server(settings, service, host, port)

@@ -33,6 +33,8 @@ NEXT_NUMBERS: Final = 12
 """The first format of a folder in which the counter of a sequence can have the next number."""
 VIEWS: Final = 12
 """The first format of a folder with materialized views, options of views, and views of renamed tables and columns."""
+CACHES: Final = 13
+"""The first format of a folder with the options ``evict`` and ``max_value_bytes``."""
 
 
 def has(engine: Engine, needed: int) -> bool:

@@ -51,11 +51,17 @@ async def get(transaction: Transaction, call: Call) -> Result:
         return await _get_each(transaction, call, call.request.get.keys)
     namespace, _, keys = await _opened(transaction, call, call.request.get.keys)
     rows: list[tuple[Any, ...]] = []
+    marks = call.marks(transaction, namespace)
     if len(keys) == 1 and not call.request.tell_expiry:
-        if (entry := await transaction.get(namespace, keys[0])) is None:
+        entry = await transaction.get(namespace, keys[0])
+        if marks is not None:
+            marks.note(keys[0], entry)
+        if entry is None:
             raise missing(keys[0], 1)
         return Result(KEY_VALUE, [(keys[0], entry.value)], 1, revision=_shown(transaction, call, entry.revision))
     async for at, some, entries in _read(transaction, call, namespace, keys):
+        if marks is not None:
+            marks.note_all(some, entries)
         if None in entries:
             raise missing(some[entries.index(None)], at + entries.index(None) + 1)
         rows += rows_of(call, zip(some, entries, strict=True))
@@ -112,7 +118,10 @@ async def _get_each(transaction: Transaction, call: Call, keys: Sequence[str]) -
     rows: list[tuple[str, Any]] = []
     failures: list[Error] = []
     newest = 0
+    marks = call.marks(transaction, namespace)
     async for at, some, entries in _read(transaction, call, namespace, keys):
+        if marks is not None:
+            marks.note_all(some, entries)
         for index, (key, entry) in enumerate(zip(some, entries, strict=True), at):
             if entry is not None:
                 rows.append((key, entry.value))

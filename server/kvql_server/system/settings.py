@@ -117,8 +117,8 @@ class Settings(Struct, frozen=True):
     """The maximum number of times that a statement outside a transaction is repeated after conflicts with other
     requests."""
     message_bytes_max: int = 4 * MEBIBYTE
-    """The maximum size, in bytes, of one message from or to a client. A higher one helps only other drivers, and the
-    ports for HTTP, Redis and PostgreSQL: KVQL's own client and shell never send a statement above 4 MiB."""
+    """The maximum size, in bytes, of one message from or to a client. A value needs 72 KiB more than its size, and
+    an event of WATCH has two values."""
     expression_steps_max: int = 50_000
     """The maximum number of operators, operands and function calls in one statement. It is enough for a condition of
     16,000 comparisons."""

@@ -19,10 +19,13 @@ from kvql.files.definition import Definition
 from kvql.full_names import full_name
 from kvql.names import listed
 from kvql.node import found as nodes_in
+from kvql.values import VALUE_BYTES_MAX
 from kvql_shell import exits
 from kvql_shell.display.output import Output
 
 _KEYS: Final = "keys"
+_EVICT: Final = "evict"
+_VALUE_BYTES: Final = "max_value_bytes"
 _SEQUENCES: Final = "SELECT sequence_schema, sequence_name FROM information_schema.sequences"
 
 
@@ -33,7 +36,7 @@ def of(source: Client) -> Definition:
 
 
 def create(target: Client, wanted: Definition, *, widens: bool) -> None:
-    """Create the namespace if it does not exist, with the fields and the rule for keys.
+    """Create the namespace if it does not exist, with the fields and the rules for keys and values.
 
     With ``widens``, a namespace that exists and has no rule for keys gets it, too.
     """
@@ -42,6 +45,10 @@ def create(target: Client, wanted: Definition, *, widens: bool) -> None:
     name, (options, _) = ast.Name(target.namespace), wanted.nodes()
     rule = tuple([option for option in options if option.name.text == _KEYS])
     exists = not wanted.create(target, name, rule, checks=False)
+    # a lower limit comes after the pairs, which may be older than it
+    if int(wanted.options.get(_VALUE_BYTES, 0)) > VALUE_BYTES_MAX and _VALUE_BYTES not in of(target).options:
+        with suppress(Error):  # ``complete`` reports it
+            target.run(ast.AlterNamespace(name, tuple([one for one in options if one.name.text == _VALUE_BYTES])))
     if exists and widens and rule and _KEYS not in of(target).options:
         with suppress(Error):  # ``complete`` reports it
             target.run(ast.AlterNamespace(name, rule))
@@ -54,10 +61,10 @@ def complete(target: Client, wanted: Definition, output: Output, *, had_pairs: b
     lacking = [f"field {field}" for field in wanted.fields if target.foreign is not None]
     kind = "MATERIALIZED VIEW" if found.materialized else "TABLE"
     statements = wanted.table.after_rows(found.table, name.text, wanted.declared, foreign=False, kind=kind)
-    for option in wanted.nodes()[0]:
+    for option in sorted(wanted.nodes()[0], key=lambda one: one.name.text == _EVICT):  # it needs a limit first
         key = option.name.text
-        # a shorter history could erase the pairs that the copy has replaced
-        if key not in found.options and not (had_pairs and key.startswith("history")):
+        # a shorter history could erase the pairs that the copy has replaced, and eviction the others
+        if key not in found.options and not (had_pairs and key.startswith(("history", _EVICT))):
             statements[f"option {key}"] = Step(ast.AlterNamespace(name, (option,)))
         elif found.options.get(key) != wanted.options[key]:
             lacking.append(f"option {key}")

@@ -391,6 +391,15 @@ class Oracle:
         self._expire(self._clock.now())
         return False
 
+    async def evict(self, pairs: Sequence[base.Unchanged]) -> list[base.Unchanged]:
+        entries = [self.namespaces[pair.namespace].current(pair.key) for pair in pairs]
+        found = [pair for pair, entry in zip(pairs, entries, strict=True) if entry and entry.revision == pair.revision]
+        if found:
+            removed = [base.Delete(pair.namespace, pair.key) for pair in found]
+            self._apply(removed, _Meta(self._clock.now(), "", ""), expired=True)
+            self._watchers.durable(self._revision)
+        return found
+
     def _expire(self, now: int) -> None:
         removed: list[base.Delete] = []
         while self._expiry and self._expiry[0][0] <= now:

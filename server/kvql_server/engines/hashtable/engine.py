@@ -219,6 +219,9 @@ class HashTableEngine:
             return self._wal.expire_due()
         return self.sharing.expire_due()
 
+    async def evict(self, pairs: Sequence[base.Unchanged]) -> list[base.Unchanged]:
+        return self._wal.evict(pairs)
+
     def hold_expiry(self, namespace: str) -> None:
         self._store.hold_expiry(namespace)
 

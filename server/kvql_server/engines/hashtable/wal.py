@@ -405,15 +405,27 @@ class WriteAheadLog:
         if not due:
             return
         store = self.store
-        (payload,) = record.encode_transactions([base.Transaction((), due)])
         try:
-            self._reserve_for_expiry(len(payload) + record.RECORD_EXTRA_BYTES)
+            self._commit_expiry(due, now)
         except base.StoreFull:
             for delete in due:  # the disk is full, so remember these expired pairs, and try to remove them again later
                 entry = store.current(delete.namespace, delete.key)
                 assert entry is not None
                 store.wheel.add(delete.namespace, delete.key, entry.expires_at)
             raise
+
+    def evict(self, pairs: Sequence[base.Unchanged]) -> list[base.Unchanged]:
+        self.check()
+        with self.store.mutex:
+            found = [pair for pair in pairs if self.store.guards.broken((pair,)) is None]
+            if found:
+                self._commit_expiry([base.Delete(pair.namespace, pair.key) for pair in found], self.clock.now())
+        return found
+
+    def _commit_expiry(self, due: list[base.Delete], now: int) -> None:
+        store = self.store
+        (payload,) = record.encode_transactions([base.Transaction((), due)])
+        self._reserve_for_expiry(len(payload) + record.RECORD_EXTRA_BYTES)
         with self.fail_stop:
             store.apply(due, Meta(now, "", ""), store.revision + 1, expired=True)
             self.append(record.EXPIRY, payload, now)

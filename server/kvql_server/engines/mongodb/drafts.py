@@ -134,6 +134,20 @@ class Draft:
             else:
                 storage, _, key = place.partition("\0")
                 due.setdefault(storage, []).append((key, entry, None))
+        await self._remove(due)
+
+    async def evict(self, pairs: Sequence[Unchanged]) -> list[Unchanged]:
+        """Carry out ``Engine.evict``."""
+        await self.load([f"{pair.namespace}\0{pair.key}" for pair in pairs])
+        found = list(filter(self._holds, pairs))
+        due: dict[str, list[Move]] = {}
+        for pair in found:
+            due.setdefault(pair.namespace, []).append((pair.key, self.present(f"{pair.namespace}\0{pair.key}"), None))
+        await self._remove(due)
+        return found
+
+    async def _remove(self, due: dict[str, list[Move]]) -> None:
+        """Remove pairs as expired, with their entries in indexes."""
         for storage, moves in due.items():
             puts: _Puts = {f"{storage}\0{key}": None for key, _, _ in moves}
             for index in self._indexes_of(storage):

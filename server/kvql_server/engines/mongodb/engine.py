@@ -102,6 +102,7 @@ class MongoEngine:
         has_local_indexes=False,
         limits_history_size=False,
         rewrites_files=False,
+        value_bytes_max=4 << 20,  # a record of the log has the old value and the new one, and perhaps an evicted one
     )
     has_purged = False
     together = nullcontext()  # the group is one record already
@@ -425,6 +426,14 @@ class MongoEngine:
     async def expire(self) -> None:
         if self.log.clock.now() >= self.window.due:
             await self.chores.sweeping.ask(None)
+
+    async def evict(self, pairs: Sequence[base.Unchanged]) -> list[base.Unchanged]:
+        draft = _DRAFT.get()
+        if draft is None:
+            return (await self.drafted(lambda own: own.evict(pairs)))[0]
+        if draft.is_strict:  # a group has its removals first, but its statements may have read these pairs
+            raise Alone
+        return await draft.evict(pairs)
 
     def expire_due(self) -> bool:
         return False

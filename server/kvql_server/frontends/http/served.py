@@ -71,7 +71,8 @@ class Served(StoreAccess):
 
     def metrics(self) -> Metrics:
         executor = self._service.executor
-        return Metrics(status.gauges(executor.engine, executor.sessions, executor.watches), executor.sessions.figures)
+        gauges = status.gauges(executor.engine, executor.sessions, executor.watches, executor.catalog)
+        return Metrics(gauges, executor.sessions.figures)
 
     @asynccontextmanager
     async def call(self, credentials: Credentials, connection: Connection) -> AsyncIterator[Caller]:

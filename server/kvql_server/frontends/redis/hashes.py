@@ -91,7 +91,8 @@ def _json_of(entry: Entry | None) -> Json | None:
 async def _read(pairs: Pairs, key: bytes, function: Callable[[Mapping[str, Any]], T], count: int = 1) -> T:
     """Return the result of ``function`` for the fields of a hash. There are no fields if the key does not exist.
     ``count`` is the number of arguments that the function uses."""
-    value = _json_of(pairs.count_lookup(await pairs.get(key_of(key))))
+    name = key_of(key)
+    value = _json_of(pairs.count_lookup(name, await pairs.get(name)))
 
     def read() -> T:
         fields = {} if value is None else value.load()

@@ -89,10 +89,11 @@ async def _memory(pairs: Pairs, _: bool) -> Fields:
         used = 0
         for name in await pairs.databases(with_current=True):
             used += _size(pairs, name)[1]
+    evicts = await pairs.readable() and pairs.call.marks(pairs.transaction, pairs.namespace) is not None
     return {
         "used_memory": used, "used_memory_human": _human(used), "used_memory_scripts": scripts.held.bytes,
         "number_of_cached_scripts": len(scripts.sources), "maxmemory": most, "maxmemory_human": _human(most),
-        "maxmemory_policy": "noeviction",
+        "maxmemory_policy": "allkeys-lru" if evicts else "noeviction",
     }  # fmt: skip
 
 
@@ -118,9 +119,23 @@ async def _stats(pairs: Pairs, _: bool) -> Fields:
     usages = server.usage.values() if await _is_admin(pairs) else [pairs.session.usage]
     total = Usage(*map(sum, zip(*map(astuple, usages), strict=True)))
     return {
-        "total_connections_received": total.logins, "total_commands_processed": total.commands, "evicted_keys": 0,
-        "keyspace_hits": total.hits, "keyspace_misses": total.misses,
+        "total_connections_received": total.logins, "total_commands_processed": total.commands,
+        "evicted_keys": await _evictions(pairs), "keyspace_hits": total.hits, "keyspace_misses": total.misses,
     }  # fmt: skip
+
+
+async def _evictions(pairs: Pairs) -> int:
+    """Count the evictions in the databases of which the user may read all keys."""
+    catalog = pairs.call.access.catalog
+    if await _is_admin(pairs):
+        return catalog.cache_counts()["evictions"]
+    total = 0
+    for name in await pairs.databases(with_current=True) if catalog.caches else ():
+        marks = pairs.call.marks(pairs.transaction, name)
+        reach = pairs.transaction.reach(name)
+        if marks is not None and (reach is None or reach.reads is None):
+            total += marks.evictions
+    return total
 
 
 async def _replication(*_: object) -> Fields:

@@ -22,6 +22,7 @@ from kvql_server.sql.history import texts
 from kvql_server.statements.key_rule import padded
 from kvql_server.statements.keys import AT_ONCE_MAX
 from kvql_server.statements.write import writes
+from kvql_server.statements.write.admission import value_limit
 from kvql_server.statements.write.runs import Run
 from kvql_server.transaction import Transaction
 
@@ -138,8 +139,12 @@ class Pairs:
         finally:
             writes.forget()
 
-    def count_lookup(self, entry: Entry | None) -> Entry | None:
-        """Count a read for the hits and misses of INFO, and return its result."""
+    def count_lookup(self, key: str, entry: Entry | None) -> Entry | None:
+        """Count a read for the hits and misses of INFO and for eviction, and return its result."""
+        if self.call.access.catalog.caches and self._is_readable is not False:
+            marks = self.call.marks(self.transaction, self.namespace)
+            if marks is not None:
+                marks.note(padded(self._record, (key,))[0], entry)
         if entry is None:
             self.session.usage.misses += 1
         else:
@@ -184,6 +189,10 @@ class Pairs:
 
     async def count(self) -> int:
         return await self.transaction.count(self.namespace, self.call.work.turn) if await self.readable() else 0
+
+    async def value_bytes_max(self) -> int:
+        await self.readable()
+        return rules.USUAL_LIMIT.size if self._record is None else value_limit(self.call, self._record).size
 
     async def readable(self) -> bool:
         """Return whether the namespace exists, and the user may read it."""

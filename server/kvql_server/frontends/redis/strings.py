@@ -7,7 +7,7 @@ from decimal import Decimal, InvalidOperation
 from typing import Any, Final
 
 from kvql.errors import Error
-from kvql.values import EXACT, INTEGER_MAX, INTEGER_MIN, VALUE_BYTES_MAX, check_decimal
+from kvql.values import EXACT, INTEGER_MAX, INTEGER_MIN, check_decimal
 from kvql_server.engines.base import Entry
 from kvql_server.frontends.redis.pairs import DEFAULT, Pairs
 from kvql_server.frontends.redis.replies import OK, Refusal
@@ -37,14 +37,16 @@ def _string(entry: Entry | None) -> bytes | None:
 
 async def get(pairs: Pairs, key: bytes) -> bytes | None:
     """Carry out GET. Unlike all other commands for strings, it accepts a hash, so that clients can read documents."""
-    entry = pairs.count_lookup(await pairs.get(key_of(key)))
+    name = key_of(key)
+    entry = pairs.count_lookup(name, await pairs.get(name))
     return None if entry is None else bytes_of(entry.value)
 
 
 async def mget(pairs: Pairs, *keys: bytes) -> list[bytes | None]:
     names, out = await pairs.names(keys), list[bytes | None]()
     for at in range(0, len(names), AT_ONCE_MAX):
-        entries = map(pairs.count_lookup, await pairs.get_many(names[at : at + AT_ONCE_MAX]))
+        some = names[at : at + AT_ONCE_MAX]
+        entries = map(pairs.count_lookup, some, await pairs.get_many(some))
         values = [None if entry is None or is_hash(entry.value) else bytes_of(entry.value) for entry in entries]
         pairs.call.work.take(sum([len(value) for value in values if value is not None]))
         out += values
@@ -172,8 +174,9 @@ async def setrange(pairs: Pairs, key: bytes, offset: bytes, part: bytes) -> int:
     value = _string(entry) or b""
     if not part:
         return len(value)
-    if start + len(part) > VALUE_BYTES_MAX:  # check this before the gap is filled with zeros
-        raise Refusal(f"ERR string exceeds maximum allowed size ({VALUE_BYTES_MAX:,} bytes)")
+    most = await pairs.value_bytes_max()
+    if start + len(part) > most:  # check this before the gap is filled with zeros
+        raise Refusal(f"ERR string exceeds maximum allowed size ({most:,} bytes)")
     value = value[:start].ljust(start, b"\0") + part + value[start + len(part) :]
     await pairs.replace(name, entry, value_of(value))
     return len(value)

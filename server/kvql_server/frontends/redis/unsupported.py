@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from kvql.values import VALUE_BYTES_MAX
 from kvql_server.frontends.redis.replies import Refusal
 
 _QUEUE: Final = "INSERT INTO jobs VALUES ('job1', 'x')"
@@ -73,7 +72,7 @@ def subcommand(name: bytes, known: str) -> Refusal:
 
 
 def too_large(bytes_max: int) -> Refusal:
-    return Refusal(f"ERR a request has at most {bytes_max:,} bytes, and a value at most {VALUE_BYTES_MAX:,}")
+    return Refusal(f"ERR a request has at most {bytes_max:,} bytes (the setting message_bytes_max)")
 
 
 def refusal(name: bytes) -> Refusal:

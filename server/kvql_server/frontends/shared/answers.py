@@ -78,9 +78,8 @@ def fill_rows(
     size: int = (response.rows if whole else encode_rows(rows, width, response.rows)).ByteSize()
     if size > message_bytes_max - SPARE_BYTES:
         response.ClearField("rows")
-        raise errors.error(
-            errors.TOO_COMPLEX, f"a row of {size:,} bytes is too large to send", hint="select fewer columns at a time"
-        )
+        hint = "select fewer columns at a time, or raise the server's setting message_bytes_max"
+        raise errors.error(errors.TOO_COMPLEX, f"a row of {size:,} bytes is too large to send", hint=hint)
     return size
 
 

@@ -30,6 +30,10 @@ def sequence_options(sequence: Sequence, following: int | None = None) -> str:
     return " ".join(["CYCLE"] * sequence.cycle + [f"{words} {own}" for words, own, usual in options if own != usual])
 
 
+def _option_value(text: str) -> str:
+    return text.upper() if text.isdigit() or text == "true" else literal(text)
+
+
 class Creation:
     """``sequences`` has those of the table's columns, and ``records`` the tables of a view.
 
@@ -56,7 +60,7 @@ class Creation:
             if (default := printer.default(field)) is not None:
                 yield f"ALTER VIEW {self._name} ALTER COLUMN {printer.name(field.name)} SET DEFAULT {default}"
         if options:
-            settings = [f"{name} = {text if text.isdigit() else literal(text)}" for name, text in options.items()]
+            settings = [f"{name} = {_option_value(text)}" for name, text in options.items()]
             yield f"ALTER NAMESPACE {self._name} SET ({', '.join(settings)})"
         for field in filter(self._owns_sequence, separate):
             yield f"ALTER SEQUENCE {printer.relation(field.sequence)} OWNED BY {self._name}.{printer.name(field.name)}"

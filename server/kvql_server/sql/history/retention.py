@@ -18,7 +18,18 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvql.result import Notice
 from kvql.values import Json, display
-from kvql_server.catalog.records import DROPPED, NAMESPACE, ROLE, STORAGE, USER, Catalog, Dropped, Namespace, decode
+from kvql_server.catalog.records import (
+    DROPPED,
+    EVICT,
+    NAMESPACE,
+    ROLE,
+    STORAGE,
+    USER,
+    Catalog,
+    Dropped,
+    Namespace,
+    decode,
+)
 from kvql_server.engines import base
 from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Put, Write, members_storage
 from kvql_server.engines.index_entries import Definition
@@ -50,7 +61,8 @@ _LONG_US: Final = 6 * base.HISTORY_US
 def of(record: Namespace, defaults: Limits) -> Limits:
     """Return how much history a namespace keeps. ``defaults`` are the engine's ``history_defaults``."""
     options = record.options
-    keep_us = options[HISTORY] * 1000 if HISTORY in options else defaults[0]
+    default_us = 0 if EVICT in options else defaults[0]
+    keep_us = options[HISTORY] * 1000 if HISTORY in options else default_us
     return keep_us, options.get(HISTORY_BYTES, defaults[1])
 
 
@@ -186,8 +198,9 @@ def _take_effect(
             # another server has removed a dropped namespace permanently
             storage = key[len(STORAGE) :]
             _forget(engine, storage, has_collections=write.value == _WITH_MEMBERS)
-            for known in (catalog.owners, catalog.dropped_storages, catalog.quotas, catalog.records):
+            for known in (catalog.owners, catalog.dropped_storages, catalog.records):
                 known.pop(storage, None)
+            catalog.forget_limits(storage)
         elif key == SETTING and isinstance(write, Put):
             _set_default(engine, catalog, write.value)
         elif key.startswith(USER):
@@ -239,7 +252,7 @@ async def begin(engine: ManagedEngine, catalog: Catalog, *, again: bool = False)
         before, catalog.owners = catalog.owners, {storage: record.owner for storage, record in records}
         for storage in before.keys() - catalog.owners.keys():
             _forget(engine, storage, has_collections=storage in known and known[storage].has_collections)
-            catalog.quotas.pop(storage, None)
+            catalog.forget_limits(storage)
         catalog.dropped_storages = {dropped.namespace.storage: DROPPED + key for key, dropped in kept}
         catalog.ends = [(dropped.until, DROPPED + key) for key, dropped in kept]
         heapify(catalog.ends)

@@ -19,6 +19,7 @@ from kvql_server.transaction.interfaces import Decided
 
 if TYPE_CHECKING:
     from kvql.inputs import Input
+    from kvql_server.catalog.caches import Marks
     from kvql_server.engines.columns.frame import Frame, View
     from kvql_server.request.context import Work
 
@@ -43,6 +44,8 @@ class Table:
         self.shown = namespace + as_of.suffix(reader)
         self.scan_size = ""
         self.alias = ""
+        self.marks: Marks | None = None
+        """Set if a query reads a namespace that evicts."""
         self.lent: Input | None = None
         """Rows of the client that are read in place of the pairs."""
         self.times: dict[tuple[str, ...], tuple[str, str, str]] = {}
@@ -202,7 +205,10 @@ class Table:
             return await self.reader.get_many(namespace, keys)
         self._looked_up += len(keys)
         if self._looked_up <= GUARDED_MAX:
-            return await transaction.get_many(namespace, keys, self._decided)
+            entries = await transaction.get_many(namespace, keys, self._decided)
+            if self.marks is not None:
+                self.marks.note_all(keys, entries)
+            return entries
         transaction.guard(namespace)
         with transaction.looking():
             return await transaction.get_many(namespace, keys, self._decided)

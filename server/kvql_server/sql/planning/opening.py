@@ -303,6 +303,8 @@ async def _table(
             record = (await layouts.of(transaction, record)).record_since(oldest)
     size, is_known = size_of(transaction, call, namespace)
     table = Table(transaction, namespace, record, reader, size)
+    if call.request.HasField("select"):
+        table.marks = call.marks(transaction, namespace)
     if call.written is not None and namespace in call.written.before:
         table.freeze(call.written.before[namespace])
     if is_known and (len(query.sources) > 1 or query.has_others):

@@ -92,9 +92,19 @@ async def describe(transaction: Transaction, call: Call) -> Result:
     if record.view is None:
         rows += [("setting", option, _shown(option, value)) for option, value in sorted(record.options.items())]
         rows += await sample.contents(transaction, call, name)
+        rows += _cache(transaction, call, name)
         if transaction.abilities.has_history:
             rows += [("history", *row) for row in (await _history(transaction, call, name, record)).items()]
     return Result(DESCRIPTION, rows, len(rows))
+
+
+def _cache(transaction: Transaction, call: Call, name: str) -> list[Row]:
+    """Return the hits, misses and evictions of a namespace that evicts, if the user may read all its keys."""
+    marks = call.marks(transaction, name)
+    reach = transaction.reach(name)
+    if marks is None or (reach is not None and reach.reads is not None):
+        return []
+    return [("cache", what, str(count)) for what, count in marks.counts().items()]
 
 
 async def _tables(transaction: Transaction, call: Call, record: Namespace) -> dict[str, Namespace]:

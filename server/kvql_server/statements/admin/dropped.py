@@ -308,5 +308,5 @@ async def _remove(transaction: Transaction, engine: ManagedEngine, catalog: Cata
         catalog.owners.pop(storage, None)
         catalog.records.pop(storage, None)
         catalog.dropped_storages.pop(storage, None)
-        catalog.quotas.pop(storage, None)
+        catalog.forget_limits(storage)
     return True

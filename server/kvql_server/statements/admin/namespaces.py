@@ -10,14 +10,26 @@ import msgspec
 from kvql import errors
 from kvql.errors import Error
 from kvql.full_names import is_temporary
-from kvql.result import Notice, Result
+from kvql.result import Notice, Result, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
+from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 from kvql_server.catalog.auth import CREATES, READ, of_view
-from kvql_server.catalog.records import MAX_BYTES, MAX_KEYS, NAMESPACE, PUBLIC, Namespace, encode
+from kvql_server.catalog.records import (
+    EVICT,
+    EXPIRING,
+    MAX_BYTES,
+    MAX_KEYS,
+    MAX_VALUE_BYTES,
+    NAMESPACE,
+    PUBLIC,
+    Namespace,
+    encode,
+)
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.model import content_types, rules
 from kvql_server.request.context import Call
 from kvql_server.sql.history import retention
+from kvql_server.statements import formats
 from kvql_server.statements.admin import options
 from kvql_server.statements.key_rule import KEYS, TEXT, WORD, change_rule
 from kvql_server.transaction import Transaction
@@ -40,6 +52,7 @@ async def create(transaction: Transaction, call: Call) -> Result:
             part=pb.PART_NAMESPACE,
         )
     await _check_options(transaction, call, given)
+    _check_eviction(given)
     if is_temporary(name):
         _check_for_table(name, record, given)
         given[retention.HISTORY] = 0
@@ -72,6 +85,8 @@ async def _check_options(transaction: Transaction, call: Call, given: dict[str, 
     if given.get(retention.HISTORY_BYTES) and not transaction.abilities.limits_history_size:
         hint = "limit the history by time: history = '10m'"
         raise errors.error(errors.NOT_SUPPORTED, "option history_bytes is not supported in MongoDB", hint=hint)
+    if given.get(EVICT) or given.get(MAX_VALUE_BYTES):
+        formats.require(call.engine, formats.CACHES)
     if given.get(PUBLIC):
         await call.access.check_publishing(transaction, call.principal, "make a namespace public")
     if content_types.allows_scripts(given.get("types")):
@@ -97,10 +112,22 @@ async def alter(transaction: Transaction, call: Call) -> Result:
             e.item = [option.lower() for option in command.option_names].index(KEYS) + 1
             raise
     kept = {option: value for option, value in (record.options | given).items() if value is not None}
+    _check_eviction(kept)
+    had_history = all(retention.of(record, call.engine.history_defaults))
     published = record.published if PUBLIC in record.options else transaction.revision
     record = msgspec.structs.replace(record, options=kept, published=published if PUBLIC in kept else 0)
     transaction.put(SYSTEM_NAMESPACE, NAMESPACE + name, encode(record), None)
-    return _with_doubt(Result(), call, record, given)
+    notices: list[Notice] = []
+    if had_history and EVICT in kept and retention.HISTORY not in kept:
+        hint = f"to keep history from now on: ALTER NAMESPACE {name} SET (history = '1h')"
+        notices.append(WarningNotice(f"the history of {record.noun} {name} ends, because it evicts", hint))
+    return _with_doubt(Result(notices=notices), call, record, given)
+
+
+def _check_eviction(kept: dict[str, Any]) -> None:
+    if EVICT in kept and MAX_BYTES not in kept and MAX_KEYS not in kept:
+        hint = "set them together: (max_bytes = '1GB', evict = TRUE), or (max_bytes = NULL, evict = FALSE)"
+        raise errors.error(errors.INVALID, "option evict needs max_bytes or max_keys", hint=hint)
 
 
 async def _alter_table(transaction: Transaction, call: Call, command: pb.AlterNamespaceCommand) -> Result:
@@ -121,11 +148,12 @@ def _check_for_table(name: str, record: Namespace, given: dict[str, Any]) -> Non
     """Raise 0A000 for an option that would break a constraint."""
     if record.view is not None:
         raise of_view(name)
-    if record.materialized and given.get("default_ttl"):
+    expires = any(map(given.get, EXPIRING))
+    if record.materialized and expires:
         raise errors.error(errors.NOT_SUPPORTED, f"rows of materialized view {name} cannot expire")
     if is_temporary(name) and given.keys() & {retention.HISTORY, PUBLIC}:
         raise errors.error(errors.NOT_SUPPORTED, "a temporary table has no history, and cannot be public")
-    if record.children and given.get("default_ttl"):
+    if record.children and expires:
         raise errors.error(errors.NOT_SUPPORTED, f"rows of table {name} cannot expire: a foreign key references it")
     if record.keyed and given.get(KEYS, TEXT) != TEXT:
         raise errors.error(errors.NOT_SUPPORTED, f"table {name} needs keys = 'text' for its primary key")
@@ -159,6 +187,8 @@ _READERS: Final[dict[str, options.Reader]] = {
     MAX_KEYS: options.count(MAX_KEYS),
     MAX_BYTES: options.size(MAX_BYTES),
     "max_hash_bytes": options.size("max_hash_bytes"),
+    MAX_VALUE_BYTES: options.size(MAX_VALUE_BYTES, 1, LARGE_VALUE_BYTES_MAX),
+    EVICT: options.switch(EVICT),
     PUBLIC: options.switch(PUBLIC),
     "max_age": options.duration_ms("max_age", 0),
     "types": content_types.read_option,

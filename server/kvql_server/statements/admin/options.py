@@ -121,7 +121,7 @@ def count(name: str, least: int = 0) -> Reader:
     return read
 
 
-def size(name: str, least: int = 0) -> Reader:
+def size(name: str, least: int = 0, most: int | None = None) -> Reader:
     """Return a function that reads a number of bytes, such as ``'256MB'`` or 268435456. As in PostgreSQL's settings, a
     kB has 1,024 bytes."""
 
@@ -131,6 +131,8 @@ def size(name: str, least: int = 0) -> Reader:
             value = int(found[1]) * 1024 ** _UNITS.index(found[2].lower())
         if type(value) is not int:
             raise errors.error(errors.INVALID, f"option {name} must be a size", hint=f"write {name} = '256MB'")
+        if most is not None and value > most:
+            raise errors.error(errors.INVALID, f"option {name} can be at most {most:,}")
         if not least <= value < 2**63:
             raise errors.error(errors.INVALID, f"option {name} is out of range")
         return value

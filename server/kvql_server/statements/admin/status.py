@@ -12,6 +12,7 @@ from typing import Any, Final
 from kvql import errors
 from kvql.result import Result, ResultColumn
 from kvql.values import Type
+from kvql_server.catalog.records import Catalog
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.request.context import Call
@@ -27,7 +28,8 @@ async def show(transaction: Transaction, call: Call) -> Result:
         if not await call.access.is_admin(transaction, call.principal):
             raise errors.error(errors.PERMISSION_DENIED, "permission denied: only administrators may see the status")
     figures = call.sessions.figures
-    rows: list[Any] = [(name, None, None, value) for name, value in gauges(call.engine, call.sessions, call.watches)]
+    numbers = gauges(call.engine, call.sessions, call.watches, call.access.catalog)
+    rows: list[Any] = [(name, None, None, value) for name, value in numbers]
     rows += [("statements_total", *outcome) for outcome in figures.outcomes()]
     for kind, timer in sorted(figures.statements.items()):
         rows += _times("statement_seconds", kind, timer)
@@ -42,7 +44,7 @@ def _times(name: str, kind: str | None, timer: Timer) -> list[tuple[str, str | N
     return [(f"{name}_{part}", kind, None, value) for part, value in values.items() if count or part == "count"]
 
 
-def gauges(engine: ManagedEngine, sessions: Sessions, watches: Sized) -> Iterator[Gauge]:
+def gauges(engine: ManagedEngine, sessions: Sessions, watches: Sized, catalog: Catalog) -> Iterator[Gauge]:
     """Yield the figures that are a single number."""
     figures, snapshot = sessions.figures, engine.snapshot()
     revision, now = snapshot.revision, snapshot.time
@@ -62,6 +64,8 @@ def gauges(engine: ManagedEngine, sessions: Sessions, watches: Sized) -> Iterato
     yield "deadlocks_total", figures.deadlocks
     yield "locks", len(sessions.locks.holders)
     yield "lock_waiters", sum(map(len, sessions.locks.queues.values()))
+    for name, count in catalog.cache_counts().items():
+        yield f"cache_{name}_total", count
     status = engine.status()
     yield "history_default_seconds", engine.history_defaults[0] // 1_000_000
     if "history" in status:

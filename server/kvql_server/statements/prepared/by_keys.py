@@ -96,8 +96,12 @@ class ByKeys:
     def get(self, command: pb.GetCommand) -> Ending:
         code, self._code.columns = self._code, KEY_VALUE
         with code.block():
-            self._each_key(command, self._open(right=READ)[1])
+            namespace, record = self._open(right=READ)
+            self._each_key(command, record)
             code.add("if e is not None: rows.append((k, e.value))", *["else: raise Unusual"] * (not self._is_lenient))
+            if (marks := self._call.marks(self._transaction, namespace)) is not None:
+                need(self._is_lenient or len(command.keys) == 1)  # after a miss, the executor would count again
+                code.add(f"{code.bind(marks.note)}(k, e)")
         return "rows", "len(rows)", 0
 
     def has(self, command: pb.HasCommand) -> Ending:

@@ -211,8 +211,12 @@ class Loops:
         need(scan.table.is_current and scan.pushed is None)
         single = access.single_key(scan.keys_to_read) if scan.chosen is None else None
         if found := self._partner.get(scan) or (single and single.name):
-            code.open(f"if ({entry} := io.get({storage}, {key} := {found})) is not None:")
+            read = f"io.get({storage}, {key} := {found})"
+            if scan.table.marks is not None:
+                read = f"{code.bind(scan.table.marks.note)}({key} := {found}, io.get({storage}, {key}))"
+            code.open(f"if ({entry} := {read}) is not None:")
             return [scan.keys, scan.entries]
+        need(scan.table.marks is None)  # the operators mark the pairs of a list of keys, or of an index
         code.open(f"for {key}, {entry} in {self._pairs(scan, storage)}:")
         return [scan.keys, scan.entries]
 
@@ -273,7 +277,7 @@ class Loops:
         """Open the blocks for the partners of one row. ``table`` is a variable that is None for the first row."""
         code = self._code
         if isinstance(join, KeyJoin):
-            need(join.scan.table.is_current)
+            need(join.scan.table.is_current and join.scan.table.marks is None)
             key, entry = join.scan.keys.variable, join.scan.entries.variable
             code.unless(f"type({key} := {join.keys.variable}) is not str and {key} is not None")
             code.open(f"if {key} is not None and ({entry} := io.get({self._storage(join.scan)}, {key})) is not None:")

@@ -31,6 +31,7 @@ from kvql_server.statements.undoing.pairs import GONE, Outcome, PairMerge
 from kvql_server.statements.undoing.report import NAMED_MAX, Conflict, Report
 from kvql_server.statements.undoing.trails import Episode, Trails, is_successor
 from kvql_server.statements.undoing.values import Documents, Rows, Span
+from kvql_server.statements.write.admission import value_limit
 from kvql_server.transaction import scratch
 from kvql_server.transaction.spilled_reading import stored_entries
 from kvql_server.transaction.statement_writes import INSERTED, UPDATED
@@ -78,6 +79,7 @@ class PairUndo:
         """The numbers of the deleted rows that are back, by the revisions since which they were absent."""
         self._trails = Trails(commits, self.id[0])
         self._key_rule = rule_of(schema.transaction, name, target)
+        self._value_limit = value_limit(schema.call, target)
         self._words_only = words_only(schema.call, target)
         self._is_verbatim = False
         self._is_unwritten = False
@@ -341,7 +343,7 @@ class PairUndo:
 
     def _admit(self, key: str, value: Any, *, is_new: bool) -> None:
         """Apply today's rules for keys and values."""
-        error = rules.value_error(value, self._words_only, 0, self.target.fields)
+        error = rules.value_error(value, self._words_only, 0, self.target.fields, self._value_limit)
         if is_new and not rules.keys_are_valid((key,), self._key_rule.text, False):
             error = rules.key_error(key, 0, self._key_rule._replace(new=False))
         if error is not None:

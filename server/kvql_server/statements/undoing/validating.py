@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from kvql import errors
 from kvql.errors import Error
 from kvql_server.catalog.auth import rights_on
-from kvql_server.catalog.records import FOREIGN_KEY, Constraint, Index, Namespace
+from kvql_server.catalog.records import EXPIRING, FOREIGN_KEY, Constraint, Index, Namespace
 from kvql_server.model import content_types
 from kvql_server.statements.admin import indexes
 from kvql_server.statements.admin.tables import constraints, rows, views
@@ -130,7 +130,7 @@ class Validation:
             was = self._commits.catalogs.now.stored(Relation(constraint.parent, parent).id)
             open_table(self._transaction, constraint.parent, parent)
             is_first = was is None or not was.record.children
-            if is_first and ("default_ttl" in parent.options or await rows.expire(self._schema, constraint.parent)):
+            if is_first and (EXPIRING & parent.options.keys() or await rows.expire(self._schema, constraint.parent)):
                 message = f"constraint {constraint.name} cannot reference rows that expire"
                 raise errors.error(errors.NOT_SUPPORTED, message)
         await constraints.validate(self._schema, table, constraint)
@@ -140,9 +140,9 @@ class Validation:
         new = {name: value for name, value in record.options.items() if value != self._now.options.get(name)}
         if content_types.allows_scripts(new.get("types")):
             await call.access.check_publishing(transaction, call.principal, "let a namespace serve scripts")
-        if record.children and "default_ttl" in new:
+        for option in sorted(EXPIRING & new.keys()) if record.children else ():
             reason = "its rows cannot expire, because a foreign key references it"
-            self._report.withdraw(self._part("option default_ttl"), Conflict(self._name, reason))
+            self._report.withdraw(self._part(f"option {option}"), Conflict(self._name, reason))
         with self._blaming(f"option {KEYS}"):
             if record.keyed and not allows_text(record):
                 raise errors.error(errors.NOT_SUPPORTED, "its primary key needs keys = 'text'")

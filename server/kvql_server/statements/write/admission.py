@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Container, Sequence
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.values.json_text import is_json_null
-from kvql_server.catalog.records import Namespace
+from kvql_server.catalog.records import MAX_VALUE_BYTES, Namespace
 from kvql_server.engines.base import Engine
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import denied
@@ -18,6 +18,23 @@ from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
     from kvql_server.statements.constraints.rules import Completer
+
+_ENVELOPE_BYTES: Final = 72 << 10
+"""The part of a message that an answer may need besides one value."""
+
+
+def value_limit(call: Call, record: Namespace) -> rules.ValueLimit:
+    """Return the limit for TEXT and BYTES in a namespace. A server takes no value that it could not send back."""
+    size = record.options.get(MAX_VALUE_BYTES)
+    if size is None:
+        return rules.USUAL_LIMIT
+    limits = [rules.LARGEST_LIMIT if size == rules.LARGEST_LIMIT.size else rules.ValueLimit(size)]
+    if (of_engine := call.engine.abilities.value_bytes_max) is not None:
+        limits.append(rules.ValueLimit(of_engine, " in this kind of store", rules.LARGEST_LIMIT.hint))
+    if call.is_served:
+        sent = max(call.settings.message_bytes_max - _ENVELOPE_BYTES, rules.USUAL_LIMIT.size)
+        limits.append(rules.ValueLimit(sent, " with this server's message_bytes_max", "raise this setting"))
+    return min(limits)
 
 
 def stored(value: Any) -> Any:
@@ -33,10 +50,12 @@ class Admission:
 
     complete: Completer | None = None
     """Adds the generated columns to a row, and applies the CHECKs of its table."""
+    limit = rules.LARGEST_LIMIT
 
     def __init__(self, transaction: Transaction, call: Call, namespace: str, record: Namespace) -> None:
         self.namespace, self.fields = namespace, record.fields
         self.rule, self.words = rule_of(transaction, namespace, record), words_only(call, record)
+        self.limit = value_limit(call, record)
         self.reach = transaction.reach(namespace)
         self._is_constrained = record.constrained
         self.has_collections = record.has_collections
@@ -86,7 +105,7 @@ class Admission:
         if self.complete is not None:
             value = self.complete(value, kept, old)
         value = stored(value)
-        error = rules.value_error(value, self.words, item, self.fields)
+        error = rules.value_error(value, self.words, item, self.fields, self.limit)
         if error is not None:
             raise error
         return value
@@ -107,5 +126,5 @@ class Admission:
         return (
             is_free
             and rules.keys_are_valid(keys, self.rule.text, is_new)
-            and rules.values_are_valid(values, self.words)
+            and rules.values_are_valid(values, self.words, self.limit)
         )

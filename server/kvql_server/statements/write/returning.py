@@ -9,6 +9,7 @@ from typing import Any, Final
 from kvql import errors
 from kvql.codec import encode_rows
 from kvql.v1 import kvql_pb2 as pb
+from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 from kvql_server.engines.base import Entry
 from kvql_server.request.context import PIECE_ROWS
 from kvql_server.request.memory import Memory, weight
@@ -37,6 +38,8 @@ class Returning:
         self._builder = builder = context.builder
         self._memory = Memory(context.settings.query_bytes_max, context.work.held)
         self._row_max = context.settings.message_bytes_max - MESSAGE_SPARE_BYTES
+        if not builder.call.is_served:  # in process, nothing is sent, and the largest value must fit
+            self._row_max += LARGE_VALUE_BYTES_MAX
         self._reply = 0
         self._inserts = plan.old.presence is not None
         self._deletes = plan.new.presence is not None

@@ -83,7 +83,7 @@ async def test_a_large_request(door: Door) -> None:
     assert await wire("MSET", *(part for n in range(3) for part in (n, b"x" * 1_000_000))) == b"OK"
     for large in (("SET", "a", b"x" * 5_200_000, "EX", 5), ("DEL", *range(140_000))):
         wire.send(request(*large) + request("STRLEN", 1))
-        assert "a request has at most 4,194,304 bytes, and a value at most 1,048,576" in await wire.reply()
+        assert "a request has at most 4,194,304 bytes (the setting message_bytes_max)" in await wire.reply()
         assert await wire.reply() == 1_000_000
     wire.send(request("MULTI") + request("SET", "a", 1) + request("SET", "b", b"x" * 5_200_000) + request("EXEC"))
     assert "EXECABORT" in [await wire.reply() for _ in range(4)][-1]

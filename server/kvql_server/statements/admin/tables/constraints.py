@@ -16,7 +16,18 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, sql_types
 from kvql_server.catalog import records
 from kvql_server.catalog.auth import CREATES
-from kvql_server.catalog.records import CHECK, FOREIGN_KEY, NO_ACTION, PRIMARY_KEY, UNIQUE, Constraint, Index, Namespace
+from kvql_server.catalog.records import (
+    CHECK,
+    EVICT,
+    EXPIRING,
+    FOREIGN_KEY,
+    NO_ACTION,
+    PRIMARY_KEY,
+    UNIQUE,
+    Constraint,
+    Index,
+    Namespace,
+)
 from kvql_server.sql.expressions import Scope
 from kvql_server.sql.expressions.library.readings import NUMBERS
 from kvql_server.statements.admin.tables import formulas, rows
@@ -254,9 +265,10 @@ async def link(schema: Schema, table: str, key: Constraint) -> None:
     if len(key.parent_columns) != len(key.columns):
         raise errors.error(_INVALID_KEY, "number of referencing and referenced columns for foreign key disagree")
     await check_types(schema, table, key)
-    if not parent.children and ("default_ttl" in parent.options or await rows.expire(schema, key.parent)):
+    if not parent.children and (EXPIRING & parent.options.keys() or await rows.expire(schema, key.parent)):
         message = f'a foreign key cannot reference table "{key.parent}", because its rows expire'
-        raise errors.error(errors.NOT_SUPPORTED, message, hint="remove default_ttl, and SET key.ttl = NULL in all rows")
+        option = EVICT if EVICT in parent.options else "default_ttl"
+        raise errors.error(errors.NOT_SUPPORTED, message, hint=f"remove {option}, and SET key.ttl = NULL in all rows")
     await schema.change(key.parent, children=tuple(dict.fromkeys([*parent.children, table])))
     own = (await schema.get(table)).constraints
     await schema.change(table, constraints=changed(own, key.name, parent_columns=key.parent_columns))
