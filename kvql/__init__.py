@@ -14,8 +14,10 @@ from kvql import imports as _imports
 if TYPE_CHECKING:
     from kvql import aio as aio
     from kvql import ast as ast
+    from kvql.cache.store import Cache as Cache
     from kvql.client.dict_values import HistoryEntry as HistoryEntry
     from kvql.dbapi import *  # noqa: F403 - the names in ``_HOME``
+    from kvql.errors import CacheWarning as CacheWarning
     from kvql.errors import MetadataWarning as MetadataWarning
     from kvql.errors import ReplicaWarning as ReplicaWarning
     from kvql.errors import ResultWarning as ResultWarning
@@ -44,12 +46,13 @@ __version__: Final = "0.6.0.dev0"
 _HOME: Final = {
     name: module
     for module, names in {
+        "kvql.cache.store": "Cache",
         "kvql.client.dict_values": "HistoryEntry",
         "kvql.dbapi": "connect Connection Cursor Binary Date Time Timestamp DateFromTicks TimeFromTicks "
         "TimestampFromTicks STRING BINARY NUMBER DATETIME ROWID Watch Event Position",
         "kvql.errors": "Warning Error InterfaceError DatabaseError DataError OperationalError IntegrityError "
         "InternalError ProgrammingError NotSupportedError KeyNotFound MetadataWarning ResultWarning SlipWarning "
-        "ReplicaWarning TransactionWarning",
+        "CacheWarning ReplicaWarning TransactionWarning",
         "kvql.mapping": "open Store",
         "kvql.migrations.api": "migrate",
         "kvql.parser": "parse",
@@ -68,6 +71,7 @@ _HOME: Final = {
 __all__ = ["__version__", "aio", "apilevel", "paramstyle", "threadsafety", *_HOME]
 __all__.remove("open")  # ``from kvql import *`` must not replace Python's ``open``
 __all__.remove("migrate")  # nor a program's own function of this common name
+__all__.remove("Cache")  # nor its class
 __all__.remove("grammar")  # nor import Lark
 
 

@@ -135,6 +135,10 @@ class TransactionWarning(Warning, RuntimeWarning):
     """The writes of a finished block were discarded, a rollback came too late, or a block cannot do what was asked."""
 
 
+class CacheWarning(Warning, RuntimeWarning):
+    """The result of a memoized function was returned, but not stored."""
+
+
 class ReplicaWarning(Warning, RuntimeWarning):
     """A replica is old because its server is away, has gone back to a restored store, or cannot copy its table."""
 

@@ -21,6 +21,7 @@ from kvql.full_names import schema_of
 from kvql.names import KEY, RESERVED, VALUE, exact, in_quotes, part
 from kvql.node import changed, replaced
 from kvql.values import sql_types
+from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 
 _START: Final = "-- kvql namespace: "
 _CARRIED: Final = (
@@ -171,6 +172,14 @@ class Definition:
 
     def _usual_index(self, part: str) -> str | None:
         return self.indexes.get(part.removeprefix("index "))
+
+    @property
+    def large_value_bytes(self) -> int | None:
+        """The option ``max_value_bytes``, if it is set. A file can have any text there."""
+        if "max_value_bytes" not in self.options:
+            return None
+        size = _option_value(self.options["max_value_bytes"])
+        return LARGE_VALUE_BYTES_MAX if isinstance(size, str) else min(size, LARGE_VALUE_BYTES_MAX)
 
     def nodes(self) -> tuple[tuple[ast.Option, ...], tuple[ast.FieldDef, ...]]:
         """Return the options and the fields for CREATE NAMESPACE."""

@@ -117,7 +117,8 @@ class Writer:
         if len(sizes) <= most and sum(sizes) + sum(lengths) <= _CHARACTERS_MAX:
             yield from [item] if sizes else []
             return
-        text_max = int(self._target.definition.options.get("max_value_bytes", VALUE_BYTES_MAX))
+        target = self._target
+        text_max = target.found.large_value_bytes or target.definition.large_value_bytes or VALUE_BYTES_MAX
         start = size = 0
         for at, own in enumerate(sizes):
             length = lengths[at] if lengths else 0

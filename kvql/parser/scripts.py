@@ -301,21 +301,23 @@ def preamble_end(text: str) -> int:
     return 1 if text.startswith(_LEADING_MARK) else 0
 
 
-def _check(node: Any, text: str, start: int, end: int, tokens: int, check: Check | None = None) -> None:
+def _check(
+    node: Any, text: str, start: int, end: int, tokens: int, check: Check | None = None, most: int = STATEMENT_MAX
+) -> None:
     """Raise an error if a statement is too long or nested too deeply, or has a subquery in a wrong place."""
-    if end - start > STATEMENT_MAX // 4 and len(text[start:end].encode(errors="replace")) > STATEMENT_MAX:
-        raise too_long(start)
+    if end - start > most // 4 and len(text[start:end].encode(errors="replace")) > most:
+        raise too_long(start, most)
     if tokens > 100:
         checks.nesting(node, text, start, end, check)
     if checks.SUBQUERY(text, start, end):
         checks.subqueries(node)
 
 
-def too_long(start: int) -> Error:
+def too_long(start: int, most: int = STATEMENT_MAX) -> Error:
     """Return error 54001 for a statement that is longer than the limit."""
     return errors.error(
         errors.TOO_COMPLEX,
-        f"a statement is at most {STATEMENT_MAX // (1024 * 1024)} MiB long",
+        f"a statement is at most {most // (1024 * 1024)} MiB long",
         hint="split it, or pass its data as parameters",
         span=Span(start, start + 1),
     )
@@ -360,7 +362,9 @@ def unended_start(text: str) -> int:
 class Reader:
     """Parses the statements of a stream. It keeps the text that has arrived but is not parsed yet."""
 
-    def __init__(self, stream: Iterator[str], *, columnar: bool = False) -> None:
+    def __init__(self, stream: Iterator[str], *, columnar: bool = False, most: int = STATEMENT_MAX) -> None:
+        """``most`` is the maximum length of a statement, in bytes."""
+        self._most = most
         self._stream = stream
         self._firsts = columns.FIRST if columnar else {}
         self._window = columns.WINDOW_MIN
@@ -416,7 +420,7 @@ class Reader:
                     if following >= len(text) and not _closed(text, end):
                         break
                     if tokens > 20 or end - start > 100 or text.find("(", start, end) >= 0:
-                        _check(node, text[start:end], 0, end - start, tokens)
+                        _check(node, text[start:end], 0, end - start, tokens, None, self._most)
                 except (Refused, Error):
                     break
                 span = tuple.__new__(Span, (start + self.offset, end + self.offset))
@@ -480,7 +484,7 @@ class Reader:
             if self.ended or (split.closed and split.open_at < 0):
                 break
             waiting = len(self.text) - start
-            if waiting > STATEMENT_MAX:
+            if waiting > self._most:
                 yield from self._skip_too_long(start, split)
                 return False
             self.at = start
@@ -492,14 +496,14 @@ class Reader:
         self.at = min(split.end + 1, len(self.text))
         own = self.text[start : split.end].rstrip()
         where = Span(start + self.offset, start + self.offset + len(own))
-        yield parse_one(own, where)
+        yield parse_one(own, where, most=self._most)
         return self.ended and self.at >= len(self.text)
 
     def _skip_too_long(self, start: int, split: _Split) -> Iterator[Parsed]:
         """Yield one error for a statement that is too long, and skip its text up to the next ``;``. If that is too far
         away, raise 54001."""
         hint = "look for an open quote or comment, or a missing ;"
-        began, head, error = start + self.offset, self.text[start : start + _HEAD], too_long(0)
+        began, head, error = start + self.offset, self.text[start : start + _HEAD], too_long(0, self._most)
         if 0 <= split.open_at < len(self.text) - STATEMENT_MAX // 2:
             what = "comment" if self.text[split.open_at] == "/" else "quote"
             error.message += f", and a {what} in this one is not closed within that length"
@@ -519,13 +523,13 @@ class Reader:
         self.at = min(split.end + 1, len(self.text))
 
 
-def parse_one(text: str, where: Span, *, postgres: bool = False) -> Parsed:
+def parse_one(text: str, where: Span, *, postgres: bool = False, most: int = STATEMENT_MAX) -> Parsed:
     """Parse one statement of a script. ``text`` is the text of the statement, ``where`` its position in the script."""
-    if len(text) > STATEMENT_MAX:
-        return Parsed(None, too_long(0).at(None, text[:_HEAD]), where, text)
+    if len(text) > most:
+        return Parsed(None, too_long(0, most).at(None, text[:_HEAD]), where, text)
     try:
         node, start, end, following, tokens = shapes.run(text, 0, False, 0, None, postgres)
-        _check(node, text, start, end, tokens)
+        _check(node, text, start, end, tokens, None, most)
         if following < len(text):
             # the parser found an earlier `;` than the function ``extent``; this means that a quote in the statement is
             # wrong

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import chain
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from kvql import ast, errors
 from kvql.files import text as texts
@@ -18,8 +18,9 @@ from kvql.files.target import Target
 from kvql.files.writes import Statement
 from kvql.names import KEY
 from kvql.node import changed, found
-from kvql.parser import Parsed, read_statements
+from kvql.parser import Parsed
 from kvql.parser.checks import SUBQUERY
+from kvql.parser.scripts import STATEMENT_MAX, Reader
 
 _PAIRS: Final = (ast.Put, ast.Upsert, ast.Insert)
 _Write = ast.Put | ast.Upsert | ast.Insert
@@ -38,7 +39,8 @@ def statements(source: Source, options: Options, target: Target, reject: Reject)
         table = target.found if target.exists else target.definition
         nulls = table.defaulted & _nullable(start)
         positions = Positions(chain([start], chunks))
-        for parsed, origin in _read(positions):
+        # bytes and quotes take two characters each
+        for parsed, origin in _read(positions, STATEMENT_MAX + 2 * (table.large_value_bytes or 0)):
             statement = parsed.statement
             if parsed.error is not None:
                 reject(origin, parsed.error)
@@ -74,10 +76,10 @@ def _with_nulls(statement: _Write, columns: frozenset[str], table: Definition) -
     return statement
 
 
-def _read(positions: Positions) -> Iterator[tuple[Parsed, Origin]]:
+def _read(positions: Positions, most: int) -> Iterator[tuple[Parsed, Origin]]:
     line = 1
     try:
-        for parsed in read_statements(positions):
+        for parsed in cast("Iterator[Parsed]", Reader(iter(positions), most=most).read(None)):
             line = positions.at(parsed.span.start).line
             yield parsed, Origin(line, parsed.text, {"statement": parsed.text})
     except errors.Error as e:

@@ -46,7 +46,7 @@ def create(target: Client, wanted: Definition, *, widens: bool) -> None:
     rule = tuple([option for option in options if option.name.text == _KEYS])
     exists = not wanted.create(target, name, rule, checks=False)
     # a lower limit comes after the pairs, which may be older than it
-    if int(wanted.options.get(_VALUE_BYTES, 0)) > VALUE_BYTES_MAX and _VALUE_BYTES not in of(target).options:
+    if (wanted.large_value_bytes or 0) > VALUE_BYTES_MAX and _VALUE_BYTES not in of(target).options:
         with suppress(Error):  # ``complete`` reports it
             target.run(ast.AlterNamespace(name, tuple([one for one in options if one.name.text == _VALUE_BYTES])))
     if exists and widens and rule and _KEYS not in of(target).options:
