@@ -186,6 +186,9 @@ class Put(msgspec.Struct, frozen=True, gc=False, array_like=True):
     key: str
     value: Any
     expires_at: int | None = None
+    facts: str = ""
+    """What the write has done: see ``model.facts``. The engine keeps it with this step of the history, and never with
+    the pair."""
 
 
 class Delete(msgspec.Struct, frozen=True, gc=False, array_like=True):
@@ -303,6 +306,14 @@ class Change(msgspec.Struct, frozen=True, gc=False):
     entry: Any
     previous: Any
     expired: bool = False
+
+
+class RowFacts(msgspec.Struct, frozen=True, gc=False, order=True):
+    """The ``Put.facts`` of one change in the history."""
+
+    key: str
+    revision: int
+    text: str
 
 
 class Commit(msgspec.Struct, frozen=True, gc=False):
@@ -450,6 +461,13 @@ class Snapshot(Protocol):
     def changes(self, namespace: str, after: int, until: int) -> AsyncIterator[list[Change]]:
         """Return the pairs that differ between the revisions ``after`` and ``until``, in the order of their keys, with
         their entries at both. A page may be empty. Raises :class:`Compacted` if ``after`` is not kept."""
+        raise Compacted("the store keeps no history", self.revision)
+
+    def facts(
+        self, namespace: str, after: int, until: int, start: str = "", end: str | None = None
+    ) -> AsyncIterator[list[RowFacts]]:
+        """Return the facts of the puts to [start, end) between two revisions, as far as they are kept, ordered by key
+        and then by revision. Puts without facts are left out. A page may be empty."""
         raise Compacted("the store keeps no history", self.revision)
 
     def frame(self, namespace: str, start: str = "", end: str | None = None, *, always: bool = False) -> Frame | None:

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from kvql.values import Json
 from kvql_server.engines.base import ERASURE_MARK, Change
 from kvql_server.engines.journal_records import LATER, Erased, Step
+from kvql_server.model.facts import with_earlier_key
 
 OWN_COMMIT: Final = 0
 """Among the ``transitions`` of a mark, this stands for the commit that has the mark."""
@@ -34,6 +35,8 @@ class Erasure(msgspec.Struct, array_like=True):
     """The revisions of further steps that go, because they lead from an erased state to one that stays."""
     blanks: dict[int, list[str]] = {}
     """For the revision of a state that stays, the members that become null."""
+    unlinked: list[int] = []
+    """The revisions of steps that stay, but lose the earlier key in their facts."""
 
     @property
     def mark(self) -> str:
@@ -47,6 +50,9 @@ class Erasure(msgspec.Struct, array_like=True):
         loses_old = step.previous is not None and self.covers(step.previous.revision)
         loses_new = step.entry is not None and (self.covers(step.revision) or step.revision in self.transitions)
         return loses_old, loses_new
+
+    def facts_of(self, step: Step) -> str:
+        return with_earlier_key(step.facts, "") if step.revision in self.unlinked else step.facts
 
     def blanked(self, entry: Any) -> Any:
         if entry is None or entry is LATER or entry.revision not in self.blanks:
@@ -70,7 +76,10 @@ class Erasures(NamedTuple):
     def changes(self, step: Step) -> bool:
         """Return whether a step of a file, which lacks its new state, must be replaced."""
         erasure = self.by_key.get(step.key)
-        return erasure is not None and (any(erasure.losses(step)) or erasure.blanked(step.previous) != step.previous)
+        if erasure is None:
+            return False
+        is_blanked = erasure.blanked(step.previous) != step.previous
+        return any(erasure.losses(step)) or is_blanked or erasure.facts_of(step) != step.facts
 
     def applied(self, step: Step) -> list[Step]:
         """Return the steps that take the place of one. To apply this again changes nothing."""
@@ -80,7 +89,8 @@ class Erasures(NamedTuple):
         loses_old, loses_new = erasure.losses(step)
         previous = None if loses_old else erasure.blanked(step.previous)
         entry = None if loses_new else erasure.blanked(step.entry)
-        steps = [] if previous is None and entry is None else [replace(step, entry=entry, previous=previous)]
+        kept = replace(step, entry=entry, previous=previous, facts="" if loses_new else erasure.facts_of(step))
+        steps = [] if previous is None and entry is None else [kept]
         if loses_old or loses_new:
             is_own = step.revision == self.revision
             # the comment of an earlier commit was a part of the row's metadata

@@ -34,6 +34,8 @@ class Step(msgspec.Struct, frozen=True, gc=False):
     entry: Any
     previous: Any
     expired: bool = False
+    facts: str = ""
+    """See ``base.Put.facts``."""
 
 
 class Erased(Step, frozen=True, gc=False):

@@ -72,8 +72,8 @@ class Chain:
         self._guards.append(Absent(storage, key) if entry is None else Unchanged(storage, key, entry.revision))
         return entry
 
-    def put(self, key: str, value: Any, expires_at: int | None) -> None:
-        self._writes.append(Put(self._storage, key, value, expires_at))
+    def put(self, key: str, value: Any, expires_at: int | None, facts: str = "") -> None:
+        self._writes.append(Put(self._storage, key, value, expires_at, facts))
 
     async def delete(self, keys: Sequence[str]) -> int:
         """Delete those of the pairs that exist, and return their number."""

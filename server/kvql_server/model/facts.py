@@ -15,6 +15,8 @@ from typing import Final, NamedTuple, TypeAlias
 Path: TypeAlias = tuple[str, ...]
 """The names that lead to a part of a value. The empty path is the whole value. An array is one part."""
 
+_LENGTH_MAX: Final = 2_000
+"""A longer text is replaced by a less exact one, which does not name each part."""
 _KEY: Final = "\n"
 _PART: Final = "\t"
 _NAME: Final = "."
@@ -28,6 +30,8 @@ class Kind(Enum):
     ADDED = "+"
     APPENDED = ">"
     COMPUTED = "~"
+    SET_IF_CHANGED = "?"
+    """As in ``n = coalesce(?, n)``. ``Facts.kind_at`` never returns it."""
 
 
 class Facts(NamedTuple):
@@ -38,13 +42,17 @@ class Facts(NamedTuple):
 
     def kind_at(self, path: Path) -> Kind:
         """Return how a part has got its new value, given that it has changed."""
-        return self._named(path) or Kind.SET
+        kind = self.named(path)
+        return Kind.SET if kind is None or kind is Kind.SET_IF_CHANGED else kind
 
-    def _named(self, path: Path) -> Kind | None:
+    def named(self, path: Path) -> Kind | None:
         """Return the kind of a part, or that of the nearest one around it. Return None if it was not written."""
         for length in range(len(path), -1, -1):
-            if path[:length] in self.parts:
-                return self.parts[path[:length]]
+            kind = self.parts.get(path[:length])
+            if kind in (Kind.ADDED, Kind.APPENDED) and length < len(path):
+                return Kind.SET_IF_CHANGED  # on an object, - removes fields, and || sets some
+            if kind is not None:
+                return kind
         return None
 
     def assigns(self, path: Path) -> bool:
@@ -54,26 +62,29 @@ class Facts(NamedTuple):
     @property
     def is_partial(self) -> bool:
         """Whether the write would have kept the other fields of an object."""
-        return () not in self.parts
+        return self.parts.get(()) not in (Kind.SET, Kind.COMPUTED)
 
     def then(self, later: Facts) -> Facts:
         """Return the facts of this write and a later one to the same row, which are committed together."""
         parts = {}
         for path in self.parts | later.parts:
-            first = self._named(path)
-            second = later._named(path)
+            first = self.named(path)
+            second = later.named(path)
             if first is None or second is None or first is second:
                 parts[path] = first or second or Kind.SET
             elif Kind.SET in (first, second):  # the result no longer depends on the value before the commit
                 parts[path] = Kind.SET
             else:
                 parts[path] = Kind.COMPUTED
-        return Facts(parts, self.earlier_key or later.earlier_key)
+        return Facts(parts, self.earlier_key)
 
     @property
     def text(self) -> str:
-        parts = [_NAME.join([kind.value, *map(_escaped, path)]) for path, kind in self.parts.items()]
-        return with_earlier_key(_PART.join(parts) or KEPT, self.earlier_key)
+        text = _text(self.parts)
+        if len(text) > _LENGTH_MAX:
+            dependent = {path: kind for path, kind in self.parts.items() if kind is not Kind.SET or not path}
+            text = _text({(): Kind.SET_IF_CHANGED} | dependent)
+        return with_earlier_key(text if len(text) <= _LENGTH_MAX else COMPUTED, self.earlier_key)
 
 
 SET: Final = Kind.SET.value
@@ -107,13 +118,24 @@ def parsed(text: str) -> Facts:
 
 def combined(first: str, second: str) -> str:
     """Do the same as :meth:`Facts.then` for texts."""
-    return first if first == second else parsed(first).then(parsed(second)).text
+    if _KEY in second:  # another row takes the key
+        return second
+    return _combined(first, second) if first else ""
+
+
+@lru_cache(maxsize=256)
+def _combined(first: str, second: str) -> str:
+    return parsed(first).then(parsed(second)).text
 
 
 @lru_cache(maxsize=256)
 def _parts(text: str) -> dict[Path, Kind]:
     fields = [part.split(_NAME) for part in text.split(_PART) if part != KEPT]
     return {tuple(map(_unescaped, names)): Kind(sign) for sign, *names in fields}
+
+
+def _text(parts: dict[Path, Kind]) -> str:
+    return _PART.join([_NAME.join([kind.value, *map(_escaped, path)]) for path, kind in parts.items()]) or KEPT
 
 
 def _escaped(name: str) -> str:

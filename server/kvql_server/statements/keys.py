@@ -198,14 +198,17 @@ async def rename(transaction: Transaction, call: Call) -> Result:
         raise missing(key, 1)
     if await transaction.get(namespace, new_key) is not None:
         raise exists(new_key, 2)
+    facts = await transaction.writing.facts_of_move(namespace, key)
     effect = transaction.writing.move_from(namespace, key)
-    transaction.writing.move_to(namespace, new_key, entry.value, entry.expires_at, effect)
+    transaction.writing.move_to(namespace, new_key, entry.value, entry.expires_at, effect, facts)
     return Result(row_count=1)
 
 
 async def expire(transaction: Transaction, call: Call) -> Result:
     """Carry out EXPIRE, which sets the time to live of a pair, or PERSIST, which removes it. Clients send PERSIST as an
     EXPIRE with the time 0."""
+    from kvql_server.model.facts import KEPT
+
     command = call.request.expire
     if command.ttl_ms:
         rules.check_ttl(command.ttl_ms)
@@ -213,7 +216,7 @@ async def expire(transaction: Transaction, call: Call) -> Result:
     entry = await transaction.get(namespace, key)
     if entry is None:
         raise missing(key, 1)
-    transaction.put(namespace, key, entry.value, call.expires_at(command.ttl_ms))
+    transaction.put(namespace, key, entry.value, call.expires_at(command.ttl_ms), facts=KEPT)
     return Result(row_count=1)
 
 

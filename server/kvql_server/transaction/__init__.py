@@ -281,9 +281,10 @@ class Transaction:
         expires_at: int | None,
         is_checked: bool = False,
         effect: int | None = UPDATED,
+        facts: str = "",
     ) -> None:
         """Write a pair, as ``Writing.put`` does."""
-        self.writing.put(namespace, key, value, expires_at, is_checked, effect)
+        self.writing.put(namespace, key, value, expires_at, is_checked, effect, facts)
 
     def add_obstacle(self, storage: str, key: str, mode: int) -> None:
         """Record a row that was in the way of a new one. The executor locks it, or waits for its writer."""

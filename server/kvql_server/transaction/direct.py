@@ -338,9 +338,8 @@ class TransactionReader(Reader):
                 for one in writes:
                     effect = self._effect(one, result) if table else None
                     if type(one) is Put:
-                        transaction.put(
-                            transaction.name(one.namespace), one.key, one.value, one.expires_at, is_checked, effect
-                        )
+                        name = transaction.name(one.namespace)
+                        transaction.put(name, one.key, one.value, one.expires_at, is_checked, effect, one.facts)
                     else:
                         transaction.delete(transaction.name(one.namespace), one.key, effect)
                 if check:

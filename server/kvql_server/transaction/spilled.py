@@ -170,14 +170,16 @@ class _WriteBatches(Batches):
         is_json = set(map(type, contents)) == {Json}
         if is_json:
             contents = [content.text for content in contents]
-        return list(map(type, values)), is_json, contents, [put.expires_at for put in puts]
+        facts = [put.facts for put in puts]
+        return list(map(type, values)), is_json, contents, [put.expires_at for put in puts], facts if any(facts) else []
 
     def unpack(self, keys: list[str], packed: Any) -> list[Any]:
-        kinds, is_json, contents, ends = packed
+        kinds, is_json, contents, ends, facts = packed
+        facts = facts or [""] * len(ends)
         values = map(Json, contents) if is_json else contents
         if kinds.count(Put) == len(keys):
-            return list(map(Put, repeat(self._namespace), keys, values, ends))
-        puts = zip(values, ends, strict=True)
+            return list(map(Put, repeat(self._namespace), keys, values, ends, facts))
+        puts = zip(values, ends, facts, strict=True)
         return [
             Delete(self._namespace, key) if kind is Delete else kind(self._namespace, key, *next(puts))
             for key, kind in zip(keys, kinds, strict=True)

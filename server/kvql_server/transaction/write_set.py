@@ -66,7 +66,8 @@ def _plain(writes: Iterable[Put | Delete]) -> list[Write]:
     for write in writes:
         if isinstance(write, PutNew):
             # delete the old pair first, so that the engine gives the new one version 1 and a new time of creation
-            out += (Delete(write.namespace, write.key), Put(write.namespace, write.key, write.value, write.expires_at))
+            out.append(Delete(write.namespace, write.key))
+            out.append(Put(write.namespace, write.key, write.value, write.expires_at, write.facts))
         else:
             out.append(write)
     return out

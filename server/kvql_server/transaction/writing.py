@@ -66,9 +66,10 @@ class Writing:
         expires_at: int | None,
         is_checked: bool = False,
         effect: int | None = UPDATED,
+        facts: str = "",
     ) -> None:
         """Write a pair. ``is_checked`` says that it satisfies the constraints and unique indexes. ``effect`` says how
-        the write counts in ``statement_writes``; None leaves it out."""
+        the write counts in ``statement_writes``; None leaves it out. ``model.facts`` describes ``facts``."""
         self._check_writable(namespace, key)
         if self._writes.must_spill:
             self._spill()
@@ -77,7 +78,13 @@ class Writing:
         namespace = self._names.storages.get(namespace, namespace)
         own = self._writes.of(namespace).get(key)
         is_new = own is not None and (isinstance(own, PutNew) or not self._reading.lives(own))
-        put = (PutNew if is_new else Put)(namespace, key, value, expires_at)
+        if own is not None or namespace in self._writes.cleared:
+            earlier = own.facts if isinstance(own, Put) and self._reading.lives(own) else ""
+            if earlier != facts:
+                from kvql_server.model.facts import combined
+
+                facts = combined(earlier, facts)
+        put = (PutNew if is_new else Put)(namespace, key, value, expires_at, facts)
         self._writes.add(put, encoded_size(value))
         if namespace in self.head_watches:
             self.head_watches[namespace].note((key,))
@@ -105,17 +112,19 @@ class Writing:
         ends: Sequence[int | None],
         is_checked: bool = False,
         effect: int = UPDATED,
+        facts: Sequence[str] = (),
     ) -> None:
         """Do the same as ``put`` for a page of different keys, but faster. ``ends`` are the times of expiry."""
         storage = self._names.storage(namespace)
         if not self._takes_page(storage, keys):
-            for key, value, end in zip(keys, values, ends, strict=True):
-                self.put(namespace, key, value, end, is_checked, effect)
+            for key, value, end, text in zip(keys, values, ends, facts or [""] * len(keys), strict=True):
+                self.put(namespace, key, value, end, is_checked, effect, text)
             return
         texts = [value.text for value in values] if set(map(type, values)) == {Json} else None
         size = sum(map(len, map(str.encode, texts)) if texts else map(encoded_size, values))
         before = self._writes.bytes
-        self._writes.add_new(list(map(Put, repeat(storage), keys, values, ends)), keys, size)
+        described = facts if facts and storage not in self._writes.cleared else repeat("")
+        self._writes.add_new(list(map(Put, repeat(storage), keys, values, ends, described)), keys, size)
         if effect == INSERTED and self._is_block and self._writes.held is None:
             # a program commits new pairs faster to the log, so they count a quarter
             self._writes.weigh((before - self._writes.bytes) * 3 // 4)
@@ -164,13 +173,31 @@ class Writing:
             self.head_watches[storage].note((key,))
         self._writes.add(Delete(storage, key), 0)
 
+    async def facts_of_move(self, namespace: str, key: str) -> str:
+        """Return the facts that a row gets under another key. Call this before it is deleted."""
+        from kvql_server.model import facts
+
+        storage = self._names.storage(namespace)
+        own = self._writes.write(storage, key)
+        if not isinstance(own, Put):
+            return facts.with_earlier_key(facts.KEPT, key)
+        if facts.earlier_key(own.facts):
+            return own.facts
+        if isinstance(own, PutNew) or storage in self._writes.cleared:
+            return ""
+        # if this transaction has inserted the row, the history must not get its first key
+        has_existed = await self._snapshots.current.get(storage, key) is not None
+        return facts.with_earlier_key(own.facts, key) if has_existed else ""
+
     def move_from(self, namespace: str, key: str) -> int:
         """Delete a row that gets another key. Pass the result to ``move_to``, so that it counts as one change."""
         self.delete(namespace, key, effect=None)
         return UPDATED if self.statement_writes is None else self.statement_writes.move_from(namespace, key)
 
-    def move_to(self, namespace: str, key: str, value: Any, expires_at: int | None, effect: int) -> None:
-        self.put(namespace, key, value, expires_at, effect=None)
+    def move_to(
+        self, namespace: str, key: str, value: Any, expires_at: int | None, effect: int, facts: str = ""
+    ) -> None:
+        self.put(namespace, key, value, expires_at, effect=None, facts=facts)
         if self.statement_writes is not None:
             self.statement_writes.move_to(namespace, key, effect)
 

@@ -447,3 +447,16 @@ class HistoryConformance:
         assert len(await history_of(engine, "b")) == 20
         await engine.commit_many([Transaction((), [Put("a", "k", 1)])])
         assert [value for _, _, value in await history_of(engine)] == [1]
+
+    async def test_the_facts_of_puts_are_read_by_key_and_revision(self, engine):
+        first = await self.commit(engine, Put("a", "k", 1, None, "+"), Put("a", "m", 1), Put("b", "k", 1, None, "~"))
+        second = await self.commit(engine, Put("a", "k", 2, None, "~"), Put("a", "j", 1, None, "-\nm"))
+        snapshot = engine.snapshot()
+
+        async def facts(*limits):
+            return [(one.key, one.revision, one.text) async for page in snapshot.facts("a", *limits) for one in page]
+
+        assert await facts(0, second) == [("j", second, "-\nm"), ("k", first, "+"), ("k", second, "~")]
+        assert await facts(0, first) == [("k", first, "+")]
+        assert await facts(first, second, "k", "l") == [("k", second, "~")]
+        snapshot.close()

@@ -118,6 +118,14 @@ class OracleSnapshot(base.Snapshot):
             found[step.key] = base.Change(step.key, step.entry, found.get(step.key, step).previous, step.expired)
         yield [one for _, one in sorted(found.items()) if one.entry or one.previous]
 
+    async def facts(
+        self, namespace: str, after: int, until: int, start: str = "", end: str | None = None
+    ) -> AsyncIterator[list[base.RowFacts]]:
+        journal = self._engine._journal(namespace)
+        steps = journal.records(max(after, journal.oldest(self._now, self.revision)), until)
+        steps = [step for step in steps if step.facts and start <= step.key and (end is None or step.key < end)]
+        yield sorted(base.RowFacts(step.key, step.revision, step.facts) for step in steps)
+
     async def history(
         self, namespace: str, start: str = "", end: str | None = None, after: int = 0
     ) -> AsyncIterator[Page]:
@@ -336,10 +344,12 @@ class Oracle:
         for space in {id(s): s for s in (self.namespaces[namespace] for namespace, _ in before)}.values():
             if space.tombstones > space.tombstones_max:
                 space.forget(min(oldest_open, space.journal.oldest(meta.time, self._revision)))
+        facts = {(write.namespace, write.key): write.facts for write in writes if isinstance(write, Put)}
         for (namespace, key), previous in before.items():
             entry = self.namespaces[namespace].current(key)
             if entry is not None or previous is not None:
-                self._journals[namespace].add(Step(self._revision, meta, key, entry, previous, expired))
+                text = "" if entry is None else facts[namespace, key]
+                self._journals[namespace].add(Step(self._revision, meta, key, entry, previous, expired, text))
 
     def _entry(self, space: Namespace, put: Put, meta: _Meta) -> WholeEntry:
         old = space.current(put.key)

@@ -30,6 +30,8 @@ STATEMENTS: Final = 11
 """The first format whose log has the statements of commits. An older release takes such a record for damage."""
 ORIGINS: Final = 12
 """The same for the origins of commits."""
+FACTS: Final = 13
+"""The same for the facts of puts."""
 COMPRESSED: Final = 5
 """The lowest format in etcd, where the log is compressed. It is otherwise the same as format 4."""
 NAME: Final = "MANIFEST"

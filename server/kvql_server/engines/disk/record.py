@@ -5,6 +5,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from decimal import Decimal
+from functools import lru_cache
 from typing import Any, Final, NamedTuple
 from zlib import crc32
 
@@ -141,12 +142,22 @@ def _decimal_ext(value: Decimal) -> msgspec.msgpack.Ext:
     return msgspec.msgpack.Ext(_DECIMAL, str(value).encode())
 
 
-def _plain_decimal(write: Write) -> Write:
-    """Mark the value of a write if it is a decimal. Decimals are stored as text, so without the mark the value would be
-    a TEXT when the log is read."""
-    if type(write) is Put and type(write.value) is Decimal:
-        return Put(write.namespace, write.key, _decimal_ext(write.value), write.expires_at)
-    return write
+def _logged(writes: Iterable[Write]) -> list[object]:
+    """Return writes as the log has them. Empty facts are left out, as in older formats. A decimal is stored as text, so
+    without its mark it would be a TEXT when the log is read."""
+    out: list[object] = []
+    for write in writes:
+        if type(write) is not Put:
+            out.append(write)
+            continue
+        value = write.value
+        if type(value) is Decimal:
+            value = _decimal_ext(value)
+        if write.facts:
+            out.append((write.namespace, write.key, value, write.expires_at, write.facts))
+        else:
+            out.append((write.namespace, write.key, value, write.expires_at))
+    return out
 
 
 def _described(commit: base.Transaction | base.PutRun) -> list[str]:
@@ -160,11 +171,7 @@ def encode_transactions(transactions: Iterable[base.Transaction]) -> list[bytes]
     """Encode the user, comment and writes of each transaction for the log."""
     out: list[bytes] = []
     for t in transactions:
-        writes = t.writes
-        for write in writes:
-            if type(write) is Put and type(write.value) is Decimal:
-                writes = [_plain_decimal(each) for each in writes]
-                break
+        writes = _logged(t.writes)
         if t.origin:
             out.append(_encode((t.user, t.comment, t.idempotency_key, t.statements, t.origin, writes)))
         elif t.statements:
@@ -187,7 +194,7 @@ def encode_writes(writes: Sequence[Write]) -> bytes:
     Each result is escaped alone. This is safe, because no write begins with a zero or a letter: so nothing that must be
     escaped begins in one result and ends in the next.
     """
-    data = _encode([_plain_decimal(write) for write in writes])
+    data = _encode(_logged(writes))
     # remove the first 1 or 3 bytes, which contain the length of the list: the log stores only the writes themselves
     return escape(data[1 if len(writes) < 16 else 3 :])
 
@@ -243,6 +250,10 @@ def _write(fields: list[Any]) -> Write:
         namespace, key, value, expires_at = fields
         if type(namespace) is type(key) is str and (expires_at is None or type(expires_at) is int):
             return Put(namespace, key, value, expires_at)
+    elif len(fields) == 5:
+        namespace, key, value, expires_at, facts = fields
+        if type(namespace) is type(key) is type(facts) is str and (expires_at is None or type(expires_at) is int):
+            return Put(namespace, key, value, expires_at, shared(facts))
     elif len(fields) == 2:
         namespace, key = fields
         if type(namespace) is type(key) is str:
@@ -250,6 +261,12 @@ def _write(fields: list[Any]) -> Write:
     elif len(fields) == 1 and type(fields[0]) is str:
         return Clear(fields[0])
     raise ValueError("a field of a write has the wrong type")
+
+
+@lru_cache(maxsize=256)
+def shared(text: str) -> str:
+    """Return one object for equal texts, so that repeated statements, origins and facts are in memory once."""
+    return text
 
 
 def encode_reserve(until: int) -> bytes:

@@ -203,7 +203,8 @@ class Backlog:
         if type(entry) is Tombstone:
             entry = None
         if entry is not None or previous is not None:
-            self._note(part, key, entry, previous)
+            last = writes[-1] if isinstance(writes, tuple) else writes
+            self._note(part, key, entry, previous, last.facts if isinstance(last, Put) else "")
 
     def _apply(self, table: Table, key: str, write: base.Write) -> Entry | None:
         """Apply one write to the table. Return the old value and metadata of the pair, or None for a new pair."""
@@ -211,8 +212,8 @@ class Backlog:
             return self._store.put(table, key, write.value, write.expires_at, self.meta, self.revision)[1]
         return self._store.remove(table, key, self.meta, self.revision)
 
-    def _note(self, part: _Part, key: str, entry: Entry | None, previous: Entry | None) -> None:
-        step = Step(self.revision, self.meta, key, entry, previous, self._expired)
+    def _note(self, part: _Part, key: str, entry: Entry | None, previous: Entry | None, facts: str = "") -> None:
+        step = Step(self.revision, self.meta, key, entry, previous, self._expired, facts)
         if self._large:
             part.steps.append(step)
         else:

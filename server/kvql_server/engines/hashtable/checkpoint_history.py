@@ -60,6 +60,23 @@ class StateColumns(msgspec.Struct, array_like=True):
     extras: list[tuple[int, int, int, int | None]]
 
 
+class FactColumn(msgspec.Struct, array_like=True, frozen=True):
+    """The different facts of some steps, and for each step the index of its own, unless all are equal."""
+
+    texts: list[str]
+    which: list[int]
+
+    @classmethod
+    def of(cls, facts: Sequence[str]) -> FactColumn | None:
+        if not any(facts):
+            return None
+        numbers = {text: number for number, text in enumerate(dict.fromkeys(facts))}
+        return cls(list(numbers), [numbers[text] for text in facts] if len(numbers) > 1 else [])
+
+    def at(self, index: int) -> str:
+        return self.texts[self.which[index] if self.which else 0]
+
+
 class StepColumns(msgspec.Struct, array_like=True, frozen=True):
     """Some changes of a namespace, as a checkpoint contains them: a list of all keys, then all revisions, and so on.
 
@@ -73,6 +90,7 @@ class StepColumns(msgspec.Struct, array_like=True, frozen=True):
     metas: list[Meta]
     which: bytes
     states: StateColumns
+    facts: FactColumn | None = None
 
 
 class JournalRow(msgspec.Struct, array_like=True, frozen=True):
@@ -134,7 +152,7 @@ def steps_of(records: list[Record], *, is_complete: bool = False) -> Iterator[St
     """Return the changes one by one. Unless ``is_complete``, leave out a creation if the pair shows all about it."""
     for record in records:
         if type(record) is Step:
-            is_described = record.meta.statements or record.meta.origin
+            is_described = record.meta.statements or record.meta.origin or record.facts
             if record.previous is not None or type(record.entry) is not Entry or is_described or is_complete:
                 yield record
         elif type(record) is Sweep:
@@ -151,7 +169,9 @@ def encode_steps(namespace: str, steps: list[Step]) -> bytes:
     metas, which = encode_metas([step.meta for step in steps])
     states = encode_states([step.previous for step in steps if step.previous is not None])
     revisions = numbers_bytes(array("q", [step.revision for step in steps]))
-    return _encode((namespace, [step.key for step in steps], flags, revisions, metas, which, states))
+    columns = namespace, [step.key for step in steps], flags, revisions, metas, which, states
+    facts = FactColumn.of([step.facts for step in steps])
+    return _encode(columns if facts is None else (*columns, facts))
 
 
 def journals_payload(kept: list[Kept]) -> bytes:
@@ -217,7 +237,8 @@ def read_steps(payload: bytes) -> tuple[str, list[Step]]:
     for key, flags, revision, number in zip(columns.keys, columns.flags, revisions, which, strict=True):
         previous = next(states) if flags & _HAD else None
         entry = None if flags & _GONE else LATER
-        steps.append(Step(revision, columns.metas[number], key, entry, previous, bool(flags & _EXPIRED)))
+        facts = "" if columns.facts is None else columns.facts.at(len(steps))
+        steps.append(Step(revision, columns.metas[number], key, entry, previous, bool(flags & _EXPIRED), facts))
     if next(states, None) is not None:
         raise ValueError("there are more states than steps")
     return columns.namespace, steps
@@ -232,7 +253,7 @@ def linked(steps: list[Step], present: Callable[[str], Entry | None]) -> list[St
             entry = after[step.key] if step.key in after else present(step.key)
             if entry is None:
                 raise ValueError(f"the state of revision {step.revision} is missing")
-            out.append(Step(step.revision, step.meta, step.key, entry, step.previous))
+            out.append(Step(step.revision, step.meta, step.key, entry, step.previous, False, step.facts))
         else:
             out.append(step)
         after[step.key] = step.previous

@@ -185,6 +185,8 @@ class HashTableEngine:
                 sharing.hold_late()
             if self._folder.manifest.format < manifest.ORIGINS:
                 transactions = list(map(self._for_older_programs, transactions))
+            if self._folder.manifest.format < manifest.FACTS:
+                transactions = [replace(one, writes=_without_facts(one.writes)) for one in transactions]
         transactions = self.runner.before_commit(transactions)
         return self._wal.commit_many(transactions, relied)
 
@@ -192,6 +194,8 @@ class HashTableEngine:
         self, transaction: base.Transaction, pages: AsyncIterator[Sequence[base.Write]], pause: base.Pause
     ) -> CommitOutcome:
         transaction = self._for_older_programs(transaction)
+        if self.sharing is not None and self._folder.manifest.format < manifest.FACTS:
+            pages = (_without_facts(page) async for page in pages)
         if self.fetcher is not None:
             pages = self.fetcher.fetched(pages)
         return await self._wal.commit_large(transaction, pages, pause, self.expire_due)
@@ -347,3 +351,7 @@ class HashTableEngine:
             finally:
                 if self._saver is not None:
                     self._saver.close()
+
+
+def _without_facts(writes: Sequence[base.Write]) -> list[base.Write]:
+    return [replace(write, facts="") if type(write) is base.Put else write for write in writes]

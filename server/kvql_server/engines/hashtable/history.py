@@ -11,7 +11,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvql_server.engines import base
-from kvql_server.engines.base import Change, Page, Removed, Summary
+from kvql_server.engines.base import Change, Page, Removed, RowFacts, Summary
 from kvql_server.engines.hashtable.archive.searching import Volumes
 from kvql_server.engines.hashtable.steps import PAGE_CHANGES, Steps, merged
 from kvql_server.engines.hashtable.table import REVISION_MAX
@@ -68,6 +68,14 @@ async def changes(store: Store, namespace: str, after: int, until: int, later: E
         whole, found = found[:-1], found[-1:]  # the last key may have more steps
         yield await _completed(later, whole)
     yield await _completed(later, found)
+
+
+async def facts(
+    store: Store, namespace: str, after: int, until: int, start: str, end: str | None
+) -> AsyncIterator[list[RowFacts]]:
+    await store.settled(namespace)
+    async for page in merged(Steps(store, namespace, after, until, with_sweeps=False).scans(start, end, "key")):
+        yield [RowFacts(key, step.revision, step.facts) for key, step in page if step.facts]
 
 
 async def _completed(later: Entries, found: list[Change]) -> list[Change]:

@@ -140,6 +140,11 @@ class PastSnapshot(base.Snapshot):
     def commits(self, namespace: str, after: int, until: int) -> AsyncIterator[list[base.Summary]]:
         return self.newest.commits(namespace, after, until)
 
+    def facts(
+        self, namespace: str, after: int, until: int, start: str = "", end: str | None = None
+    ) -> AsyncIterator[list[base.RowFacts]]:
+        return self.newest.facts(namespace, after, until, start, end)
+
     def changes(self, namespace: str, after: int, until: int) -> AsyncIterator[list[base.Change]]:
         return self.newest.changes(namespace, after, until)
 

@@ -13,7 +13,6 @@ import os
 import re
 import sys
 from collections.abc import Iterator
-from functools import lru_cache
 from typing import Final
 
 import msgspec
@@ -293,16 +292,11 @@ def carry_out(read: record.Record, state: Recovered, store: Store, path: str, of
         payload = record.decode_payload(read.payload)
     except ValueError as e:
         raise base.Corrupted(f"{path} is damaged at offset {offset}: {e}; {SEE}") from None
-    meta = Meta(read.time, payload.user, payload.comment, _shared(payload.statements), _shared(payload.origin))
+    statements = record.shared(payload.statements)
+    meta = Meta(read.time, payload.user, payload.comment, statements, record.shared(payload.origin))
     store.apply(payload.writes, meta, read.revision, expired=read.kind == record.EXPIRY)
     state.revision = read.revision
     return 1
-
-
-@lru_cache(maxsize=256)
-def _shared(text: str) -> str:
-    """Return one object for equal texts, so that a repeated statement or origin is in memory once."""
-    return text
 
 
 def _carry_out_run(read: record.Record, state: Recovered, store: Store) -> int:

@@ -234,6 +234,15 @@ class Snapshot(base.Snapshot):
         async for page in history.commits(self._store, namespace, after, min(until, self.revision)):
             yield page
 
+    async def facts(
+        self, namespace: str, after: int, until: int, start: str = "", end: str | None = None
+    ) -> AsyncIterator[list[base.RowFacts]]:
+        from kvql_server.engines.hashtable import history
+
+        after = max(after, await self._store.reach(namespace, self.time))
+        async for page in history.facts(self._store, namespace, after, min(until, self.revision), start, end):
+            yield page
+
     def commits_until(self, namespace: str) -> int:
         journal, archive = self._store.history_of(namespace), self._store.archive
         volumes = () if archive is None else archive.of(journal.namespace).volumes

@@ -40,7 +40,16 @@ class Source(Protocol):
 class Steps:
     """The steps after the revision ``after``, up to ``until``. Reading raises ``Compacted`` if they are not kept."""
 
-    def __init__(self, store: Store, namespace: str, after: int, until: int, written_by: int | None = None) -> None:
+    def __init__(
+        self,
+        store: Store,
+        namespace: str,
+        after: int,
+        until: int,
+        written_by: int | None = None,
+        *,
+        with_sweeps: bool = True,
+    ) -> None:
         """With ``written_by``, choose only the steps that replace or remove a state of at most this revision. Call
         ``Store.reach`` first."""
         journal = store.history_of(namespace)
@@ -53,7 +62,7 @@ class Steps:
         self._sources += [
             _Swept(store, sweep, written_by, journal.check_kept)
             for sweep in journal.sweeps
-            if after < sweep.revision <= until
+            if with_sweeps and after < sweep.revision <= until
         ]
 
     def scans(self, start: str, end: str | None, order: Order) -> list[AsyncIterator[Page]]:

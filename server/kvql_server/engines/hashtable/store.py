@@ -127,7 +127,7 @@ class Store:
                     raise
                 table.lose(key, e, meta, revision)
             else:
-                table.journal.add(Step(revision, meta, key, new, old))
+                table.journal.add(Step(revision, meta, key, new, old, False, write.facts))
         elif len(writes) < MANY_WRITES or not self._apply_new(writes, meta, revision):
             commit = Backlog(self, expired=expired)
             commit.add(writes)
@@ -151,7 +151,9 @@ class Store:
         values = [write.value for write in writes]
         entries = list(map(Entry, values, repeat(revision), repeat(meta)))
         self._insert(writes, table, keys, values, entries)
-        table.journal.add_new(list(map(Step, repeat(revision), repeat(meta), keys, entries, repeat(None))))
+        facts = [write.facts for write in writes]
+        steps = map(Step, repeat(revision), repeat(meta), keys, entries, repeat(None), repeat(False), facts)
+        table.journal.add_new(list(steps))
         return True
 
     def _insert(

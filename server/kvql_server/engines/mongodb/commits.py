@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 from typing import Final
 
 from kvql_server.engines import definitions
-from kvql_server.engines.base import SYSTEM_NAMESPACE, Change, Removed, Summary, WholeEntry
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Change, Removed, RowFacts, Summary, WholeEntry
 from kvql_server.engines.mongodb.database import Choice, patiently
 from kvql_server.engines.mongodb.reading import Reader, States
 from kvql_server.engines.mongodb.records import State, span_of
@@ -55,13 +55,27 @@ async def commits(reader: Reader, storage: str, after: int, until: int) -> Async
                 async for page in changes(reader, storage, revision - 1, revision):
                     for change in page:
                         commit.count(change.previous, change.entry)
-            for place, state, previous, was_there in () if revision in cleared else changed:
+            for place, state, previous, was_there, _ in () if revision in cleared else changed:
                 if place.startswith(prefix) and _is_shown(storage, place[len(prefix) :], _pair(state)):
                     expired = type(state) is Removed and state.expired
                     commit.count(previous if was_there else None, _pair(state), expired=expired)
             if commit.inserted or commit.updated or commit.deleted:
                 found.append(commit)
         yield found
+
+
+async def facts(
+    reader: Reader, storage: str, after: int, until: int, start: str, end: str | None
+) -> AsyncIterator[list[RowFacts]]:
+    low, high = span = span_of(storage, start, end)
+    found: list[RowFacts] = []
+    async for one in _groups(reader, storage, after, until):
+        for revision, _, changed in one.decoded.commits if one.group.within(span) else ():
+            if after < revision <= until:
+                described = [change for change in changed if change.facts and low <= change.place < high]
+                found += [RowFacts(change.place[len(storage) + 1 :], revision, change.facts) for change in described]
+        yield []
+    yield sorted(found)
 
 
 async def changes(reader: Reader, storage: str, after: int, until: int) -> AsyncIterator[list[Change]]:

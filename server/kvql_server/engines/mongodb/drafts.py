@@ -399,7 +399,8 @@ class Draft:
                 is_new = old is None or place in renewed or self._live(place) is None
                 version, created_at = (1, 0) if old is None or is_new else (old.version + 1, old.created_at)
                 self.states[place] = WholeEntry(value, revision, version, created_at, 0, user, comment, ends)
-                commit.changes.append((place, packed_value(value), version, created_at, ends, earlier, old is not None))
+                change = place, packed_value(value), version, created_at, ends, earlier, old is not None
+                commit.changes.append((*change, put.facts) if isinstance(put, Put) and put.facts else change)
                 if ends is not None:
                     self._first_expiry = min(self._first_expiry, ends)
             self.growth[storage] = size

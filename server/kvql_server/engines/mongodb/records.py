@@ -98,6 +98,7 @@ class Changed(NamedTuple):
     state: State
     previous: State | None
     was_there: bool
+    facts: str = ""
 
 
 class Decoded(NamedTuple):
@@ -146,14 +147,14 @@ def decoded(group: Group, revision: int, now: int) -> Decoded:
     for user, comment, expired, changes, *described in _decode(group.body) if group.body else ():
         revision += 1
         own: list[Changed] = []
-        for place, value, version, created_at, expires_at, before, was_there in changes:
+        for place, value, version, created_at, expires_at, before, was_there, *facts in changes:
             chain = out.chains.get(place) or out.chains.setdefault(place, [before and _unpacked(before)])
             state: State
             if version:
                 state = WholeEntry(value, revision, version, created_at or now, now, user, comment, expires_at)
             else:
                 state = Removed(revision, now, user, comment, expired)
-            own.append(Changed(place, state, chain[-1], was_there))
+            own.append(Changed(place, state, chain[-1], was_there, *facts))
             chain.append(state)
         out.commits.append((revision, Meta(now, user, comment, *described), own))
     return out

@@ -107,6 +107,14 @@ class Snapshot(base.Snapshot):
         async for page in commits.commits(self._reader, namespace, max(after, oldest), min(until, self.revision)):
             yield page
 
+    async def facts(
+        self, namespace: str, after: int, until: int, start: str = "", end: str | None = None
+    ) -> AsyncIterator[list[base.RowFacts]]:
+        oldest, _ = await self._oldest(namespace)
+        until = min(until, self.revision)
+        async for page in commits.facts(self._reader, namespace, max(after, oldest), until, start, end):
+            yield page
+
     async def changes(self, namespace: str, after: int, until: int) -> AsyncIterator[list[base.Change]]:
         oldest, _ = await self._oldest(namespace)
         if after < oldest:

@@ -92,7 +92,7 @@ class Watches:
                 continue
             before = await _loaded(self._before(storage, revision)) if revision in cleared else {}
             changes = []
-            for place, state, previous, was_there in changed:
+            for place, state, previous, was_there, _ in changed:
                 if place.startswith(prefix):
                     old, is_gone = previous if was_there else before.pop(place, None), type(state) is Removed
                     expired = type(state) is Removed and state.expired

@@ -67,17 +67,23 @@ class _ChainPairs(Pairs):
         return [await self._chain.get(key) for key in keys]
 
     async def put(
-        self, pairs: Mapping[str, Any], expires_at: int | None = DEFAULT, kept: frozenset[str] = frozenset()
+        self,
+        pairs: Mapping[str, Any],
+        expires_at: int | None = DEFAULT,
+        kept: frozenset[str] = frozenset(),
+        facts: str = "",
     ) -> None:
         if expires_at == DEFAULT:
             expires_at = self._chain.default_end
         elif expires_at is not None:
             rules.check_ttl((expires_at - self.now) // 1000)
         for key, value in pairs.items():
-            self._chain.put(key, value, expires_at)
+            self._chain.put(key, value, expires_at, facts)
 
-    async def replace(self, key: str, old: Entry | None, value: Any, kept: frozenset[str] = frozenset()) -> None:
-        self._chain.put(key, value, self._chain.default_end if old is None else old.expires_at)
+    async def replace(
+        self, key: str, old: Entry | None, value: Any, kept: frozenset[str] = frozenset(), facts: str = ""
+    ) -> None:
+        self._chain.put(key, value, self._chain.default_end if old is None else old.expires_at, facts)
 
     def delete(self, keys: Sequence[str]) -> Coroutine[Any, Any, int]:
         return self._chain.delete(keys)

@@ -10,6 +10,7 @@ from __future__ import annotations
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import lru_cache
 from itertools import chain
 from typing import Any, Final, TypeVar
 
@@ -26,12 +27,16 @@ from kvql_server.frontends.redis.pairs import Pairs
 from kvql_server.frontends.redis.replies import OK, Refusal
 from kvql_server.frontends.redis.strings import INFINITY, SYNTAX, decimal_sum, sum_of
 from kvql_server.frontends.redis.values import WRONG_TYPE, integer_of, is_hash, key_of, position_of, value_of
+from kvql_server.model.facts import Kind, of_fields
 from kvql_server.model.redis_texts import bytes_of_field
 from kvql_server.statements.keys import AT_ONCE_MAX
 
 T = TypeVar("T")
 _LONG: Final = 16_384
 """The length of a JSON text, in characters, above which a thread decodes and encodes it."""
+_NAMES_BYTES: Final = 1_000
+_VAGUE: Final = {Kind.SET: Kind.SET_IF_CHANGED, Kind.ADDED: Kind.COMPUTED}
+"""If the names of the written fields are longer, the facts only describe the whole hash, with these kinds."""
 _BYTES: Final = "$base64"
 _SIMPLE: Final = frozenset({str, int})
 _encode: Final = msgspec.json.Encoder().encode
@@ -104,22 +109,31 @@ async def _read(pairs: Pairs, key: bytes, function: Callable[[Mapping[str, Any]]
     return await pairs.call.work.aside(read) if _is_long(value, count) else read()
 
 
-async def _change(pairs: Pairs, key: bytes, function: Callable[[Fields], T], count: int = 1) -> T:
-    """Let ``function`` change the fields of a hash, and return its result. A hash without fields is deleted. ``count``
-    is the number of arguments that the function uses."""
+async def _change(
+    pairs: Pairs, key: bytes, function: Callable[[Fields], T], named: tuple[bytes, ...], kind: Kind = Kind.SET
+) -> T:
+    """Let ``function`` change the fields of a hash, and return its result. A hash without fields is deleted. ``named``
+    are the fields that it writes, and ``kind`` says how."""
     name = key_of(key)
     entry = await pairs.get(name)
     value = _json_of(entry)
-    if _is_long(value, count):
+    if _is_long(value, 2 * len(named)):
         result, new = await pairs.call.work.aside(lambda: _changed(value, function))
     else:
         result, new = _changed(value, function)
     if new is not None:
         if value is None or new.text != value.text:
-            await pairs.replace(name, entry, *_as_row(pairs.fields, value, new))
+            is_short = len(named) <= AT_ONCE_MAX and sum(map(len, named)) <= _NAMES_BYTES
+            facts = _facts(kind, named) if is_short else _VAGUE[kind].value
+            await pairs.replace(name, entry, *_as_row(pairs.fields, value, new), facts=facts)
     elif value is not None and value.text != "{}":  # a KVQL client has stored it empty, so no field was deleted
         await pairs.delete((name,))
     return result
+
+
+@lru_cache(maxsize=256)
+def _facts(kind: Kind, named: tuple[bytes, ...]) -> str:
+    return of_fields(kind, map(_name_of, named))
 
 
 def _changed(value: Json | None, function: Callable[[Fields], T]) -> tuple[T, Json | None]:
@@ -226,7 +240,7 @@ async def hset(pairs: Pairs, key: bytes, *arguments: bytes, command: str = "hset
         fields.update(_new_fields(arguments, command))
         return len(fields) - before
 
-    return await _change(pairs, key, add, len(arguments))
+    return await _change(pairs, key, add, arguments[::2])
 
 
 async def hmset(pairs: Pairs, key: bytes, *arguments: bytes) -> Any:
@@ -242,14 +256,14 @@ async def hsetnx(pairs: Pairs, key: bytes, field: bytes, value: bytes) -> int:
         fields.setdefault(name, new)
         return len(fields) - before
 
-    return await _change(pairs, key, add)
+    return await _change(pairs, key, add, (field,))
 
 
 async def hdel(pairs: Pairs, key: bytes, *wanted: bytes) -> int:
     def remove(fields: Fields) -> int:
         return len([fields.pop(name) for name in fields.keys() & {_name_of(name) for name in wanted}])
 
-    return await _change(pairs, key, remove, len(wanted))
+    return await _change(pairs, key, remove, wanted)
 
 
 async def hincrby(pairs: Pairs, key: bytes, field: bytes, number: bytes) -> int:
@@ -260,7 +274,7 @@ async def hincrby(pairs: Pairs, key: bytes, field: bytes, number: bytes) -> int:
         fields[name] = total = sum_of(old, more)
         return total
 
-    return await _change(pairs, key, add)
+    return await _change(pairs, key, add, (field,), Kind.ADDED)
 
 
 async def hincrbyfloat(pairs: Pairs, key: bytes, field: bytes, number: bytes) -> bytes:
@@ -273,4 +287,4 @@ async def hincrbyfloat(pairs: Pairs, key: bytes, field: bytes, number: bytes) ->
         fields[name] = value_of(total)
         return total
 
-    return await _change(pairs, key, add)
+    return await _change(pairs, key, add, (field,), Kind.ADDED)

@@ -46,8 +46,7 @@ async def _move(pairs: Pairs, key: bytes, new: bytes, *, over: bool) -> int:
     if there is not None and not over:
         return 0
     if name != to:
-        await pairs.delete((name,))
-        await pairs.put({to: entry.value}, entry.expires_at, pairs.columns)
+        await pairs.rename(name, entry, to)
     return 1
 
 

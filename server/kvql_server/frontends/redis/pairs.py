@@ -16,6 +16,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Page
 from kvql_server.frontends.redis.replies import Refusal
 from kvql_server.frontends.redis.values import key_of
 from kvql_server.model import rules
+from kvql_server.model.facts import KEPT
 from kvql_server.model.key_ranges import Reach, denied
 from kvql_server.request.context import Call
 from kvql_server.sql.history import texts
@@ -205,10 +206,14 @@ class Pairs:
     # ── writing ───────────────────────────────────────────────────────────────────────────────────────────────
 
     async def put(
-        self, pairs: Mapping[str, Any], expires_at: int | None = DEFAULT, kept: frozenset[str] = frozenset()
+        self,
+        pairs: Mapping[str, Any],
+        expires_at: int | None = DEFAULT,
+        kept: frozenset[str] = frozenset(),
+        facts: str = "",
     ) -> None:
         """Insert or replace pairs. They expire at ``expires_at`` (microseconds since 1970), or never if it is None.
-        ``kept`` names the declared fields that come from a stored row."""
+        ``kept`` names the declared fields that come from a stored row. ``model.facts`` describes ``facts``."""
         if expires_at:
             rules.check_ttl(max(1, (expires_at - self.now) // 1000))
         keys, values = list(pairs), list(pairs.values())
@@ -216,6 +221,7 @@ class Pairs:
             await self.call.work.turn()
             some = keys[at : at + AT_ONCE_MAX]
             run = Run(pb.WRITE_MODE_UPSERT, some, values[at : at + AT_ONCE_MAX], [len(some)], 0, stop=True, kept=kept)
+            run.facts = [facts] * len(some)
             await writes.carry_out(self.transaction, self.call, run)
             keys[at : at + AT_ONCE_MAX] = run.keys  # numbers may have been padded
         self._is_readable = None  # this may have created the namespace
@@ -236,11 +242,19 @@ class Pairs:
     async def _expire(self, key: str, expires_at: int | None) -> None:
         [entry] = await self.transaction.reading.written(self.namespace, (key,))
         assert entry is not None
-        self.transaction.put(self.namespace, key, entry.value, expires_at)
+        self.transaction.put(self.namespace, key, entry.value, expires_at, facts=KEPT)
 
-    async def replace(self, key: str, old: Entry | None, value: Any, kept: frozenset[str] = frozenset()) -> None:
+    async def replace(
+        self, key: str, old: Entry | None, value: Any, kept: frozenset[str] = frozenset(), facts: str = ""
+    ) -> None:
         """Write a new value. If the pair exists, it keeps its time of expiry."""
-        await self.put({key: value}, DEFAULT if old is None else old.expires_at, kept)
+        await self.put({key: value}, DEFAULT if old is None else old.expires_at, kept, facts)
+
+    async def rename(self, key: str, entry: Entry, new_key: str) -> None:
+        """Give a pair that was read another key. This replaces a pair with that key."""
+        facts = await self.transaction.writing.facts_of_move(self.namespace, padded(self._record, (key,))[0])
+        await self.delete((key,))
+        await self.put({new_key: entry.value}, entry.expires_at, self.columns, facts)
 
     async def delete(self, keys: Sequence[str]) -> int:
         """Delete those of the pairs that exist, and return their number."""

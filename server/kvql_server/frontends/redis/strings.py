@@ -13,6 +13,7 @@ from kvql_server.frontends.redis.pairs import DEFAULT, Pairs
 from kvql_server.frontends.redis.replies import OK, Refusal
 from kvql_server.frontends.redis.times import UNITS, expires_at
 from kvql_server.frontends.redis.values import WRONG_TYPE, bytes_of, integer_of, is_hash, key_of, value_of
+from kvql_server.model.facts import ADDED, COMPUTED, KEPT
 from kvql_server.statements.keys import AT_ONCE_MAX
 
 SYNTAX: Final = "ERR syntax error"
@@ -130,7 +131,7 @@ async def getex(pairs: Pairs, key: bytes, *options: bytes) -> bytes | None:
     value = _string(entry)
     at = expires_at(pairs, words[0], options[1], "getex") if is_timed else None
     if entry is not None and words:
-        await pairs.put({name: entry.value}, at, pairs.columns)
+        await pairs.put({name: entry.value}, at, pairs.columns, KEPT)
     return value
 
 
@@ -162,7 +163,7 @@ async def append(pairs: Pairs, key: bytes, more: bytes) -> int:
     name = key_of(key)
     entry = await pairs.get(name)
     value = (_string(entry) or b"") + more
-    await pairs.replace(name, entry, value_of(value))
+    await pairs.replace(name, entry, value_of(value), facts=COMPUTED)
     return len(value)
 
 
@@ -178,7 +179,7 @@ async def setrange(pairs: Pairs, key: bytes, offset: bytes, part: bytes) -> int:
     if start + len(part) > most:  # check this before the gap is filled with zeros
         raise Refusal(f"ERR string exceeds maximum allowed size ({most:,} bytes)")
     value = value[:start].ljust(start, b"\0") + part + value[start + len(part) :]
-    await pairs.replace(name, entry, value_of(value))
+    await pairs.replace(name, entry, value_of(value), facts=COMPUTED)
     return len(value)
 
 
@@ -201,7 +202,7 @@ async def add(number: int, pairs: Pairs, key: bytes) -> int:
     entry = await pairs.get(name)
     old = 0 if entry is None else entry.value
     total = sum_of(old if type(old) is int else integer_of(_string(entry) or b""), number)
-    await pairs.replace(name, entry, total)
+    await pairs.replace(name, entry, total, facts=ADDED)
     return total
 
 
@@ -217,7 +218,7 @@ async def incrbyfloat(pairs: Pairs, key: bytes, number: bytes) -> bytes:
     entry = await pairs.get(name)
     old = _string(entry)
     total = decimal_sum(b"0" if old is None else old, number)
-    await pairs.replace(name, entry, value_of(total))
+    await pairs.replace(name, entry, value_of(total), facts=ADDED)
     return total
 
 

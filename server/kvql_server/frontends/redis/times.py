@@ -8,6 +8,7 @@ from kvql.values import INTEGER_MAX, INTEGER_MIN
 from kvql_server.frontends.redis.pairs import Pairs
 from kvql_server.frontends.redis.replies import Refusal
 from kvql_server.frontends.redis.values import integer_of, key_of
+from kvql_server.model.facts import KEPT
 
 _SECOND, _MILLISECOND = 1_000_000, 1_000
 UNITS: Final = {
@@ -54,7 +55,7 @@ async def expire(command: str, unit: bytes, pairs: Pairs, key: bytes, number: by
         return 0
     if at <= pairs.now:
         return await pairs.delete((name,))
-    await pairs.put({name: entry.value}, at, pairs.columns)
+    await pairs.put({name: entry.value}, at, pairs.columns, KEPT)
     return 1
 
 
@@ -63,7 +64,7 @@ async def persist(pairs: Pairs, key: bytes) -> int:
     entry = await pairs.get(name)
     if entry is None or entry.expires_at is None:
         return 0
-    await pairs.put({name: entry.value}, None, pairs.columns)
+    await pairs.put({name: entry.value}, None, pairs.columns, KEPT)
     return 1
 
 

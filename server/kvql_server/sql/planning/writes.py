@@ -24,7 +24,18 @@ from kvql_server.sql.costing import count_steps, starts, steps_of, uses, uses_on
 from kvql_server.sql.expressions.decoding import is_default, lone
 from kvql_server.sql.expressions.misspelt_names import ANY, TRUE, Program
 from kvql_server.sql.expressions.scope import Scope, without
-from kvql_server.sql.expressions.trees import AGGREGATE, QUERIES, ROWS, STARS, WINDOW, Node, blamed, terms_of
+from kvql_server.sql.expressions.trees import (
+    AGGREGATE,
+    QUERIES,
+    ROWS,
+    STARS,
+    SUBQUERY,
+    WINDOW,
+    Node,
+    blamed,
+    terms_of,
+    walk,
+)
 from kvql_server.sql.operators.tables import Table
 from kvql_server.sql.planning.binding import refuse
 from kvql_server.sql.planning.names import Member, Named, Names, Nest, Pairs
@@ -47,6 +58,8 @@ class Assignment(NamedTuple):
     subscripts: Sequence[Node]
     """The trees of ``target.rest``."""
     written: pb.Assignment
+    subqueries: Sequence[Node] = ()
+    """Those in ``value``. A plan replaces them there by their results."""
 
     @property
     def nodes(self) -> list[Node]:
@@ -244,7 +257,8 @@ class WriteBinder:
                     self._bind(step, names) if isinstance(step, pb.Expression) else self.context.nodes.constant(step)
                     for step in target.rest
                 ]
-            out.append(Assignment(target, value, steps, one))
+            nested = walk([value] if value else [], lambda node: node.contains & SUBQUERY)
+            out.append(Assignment(target, value, steps, one, [node for node in nested if node.op in QUERIES]))
         return out
 
     def _scope_of_targets(self) -> Scope:
@@ -368,7 +382,7 @@ class WriteBinder:
     def _assigned(self, assignments: Sequence[Assignment]) -> Iterator[tuple[Node, Node]]:
         # the column belongs to the target, but its subscripts can read every source
         names = Names(self.names.nest, self.names, [self.target], states={"excluded": self.target})
-        for _, value, _, written in assignments:
+        for _, value, _, written, _ in assignments:
             if value is not None:
                 yield names.find(written.path) if written.path else self._bind(written.target, names), value
 

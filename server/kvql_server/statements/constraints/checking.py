@@ -22,6 +22,7 @@ from kvql.values import Json
 from kvql_server.catalog import records
 from kvql_server.catalog.records import CASCADE, NAMESPACE, NO_ACTION, RESTRICT, SET_DEFAULT, Constraint, Index
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Delete, Put
+from kvql_server.model.facts import Kind, of_fields
 from kvql_server.model.key_ranges import denied
 from kvql_server.model.rules import value_error
 from kvql_server.request.lock_modes import OUTCOME
@@ -241,17 +242,18 @@ class _Checker:
         assert table.key is not None
         for old, new in moves.items():  # remove all first, because rows may exchange their keys
             await self._turn()
-            moved[old] = new, transaction.writing.move_from(table.name, old), written[old]
+            facts = await transaction.writing.facts_of_move(table.name, old)
+            moved[old] = new, transaction.writing.move_from(table.name, old), facts, written[old]
             written[old] = None, None
             moved = scratch.lightened(transaction.writes, moved)
             written = scratch.lightened(transaction.writes, written)
-        for old, (new, effect, (before, row)) in moved.items():
+        for old, (new, effect, facts, (before, row)) in moved.items():
             await self._turn()
             if await transaction.get(table.name, new) is not None:
                 transaction.add_obstacle(table.storage, new, OUTCOME)
                 shown = values_of([row], table.key.columns)[0] if self._shows(table, old, new) else None
                 raise violations.duplicate(table.name, table.key.name, table.key.columns, shown)
-            transaction.writing.move_to(table.name, new, puts[old].value, puts[old].expires_at, effect)
+            transaction.writing.move_to(table.name, new, puts[old].value, puts[old].expires_at, effect, facts)
             written[new] = before, row
             written = scratch.lightened(transaction.writes, written)
         self._written[table] = written
@@ -318,7 +320,7 @@ class _Checker:
             value = complete(value, row.keys() - key.columns, entry.value)
         if (error := value_error(value, False, 0, fields)) is not None:
             raise error
-        transaction.put(child.name, name, value, entry.expires_at)
+        transaction.put(child.name, name, value, entry.expires_at, facts=of_fields(Kind.SET, key.columns))
 
     # ── checks ────────────────────────────────────────────────────────────────────────────────────────────────
 

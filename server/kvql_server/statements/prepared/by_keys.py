@@ -121,9 +121,11 @@ class ByKeys:
         return "rows", "len(rows)", 0
 
     def expire(self, command: pb.ExpireCommand) -> Ending:
+        from kvql_server.model.facts import KEPT
+
         code, _ = self._code, self._open()
         code.unless(f"(e := io.get({self._storage}, k := {code.hole(command, 'key')})) is None")
-        code.add(f"writes.append(Put({self._storage}, k, e.value, {self._expiry(command, 'io.clock()')}))")
+        code.add(f"writes.append(Put({self._storage}, k, e.value, {self._expiry(command, 'io.clock()')}, {KEPT!r}))")
         self._count(updated="1")
         return "()", "1", 0
 
@@ -159,7 +161,8 @@ class ByKeys:
                     code.unless(f"type(v) is str and {code.bind(sum_in)}(v)")
             if mode == UPDATE:  # a notice reports a document that becomes a scalar
                 code.unless("type(e.value) is Json and type(v) is not Json")
-            code.add(f"writes.append(Put({self._storage}, k, {admit}(k, v, now, {mode != UPDATE}), {ends}))")
+            facts = "facts" if reads_old else "''"
+            code.add(f"writes.append(Put({self._storage}, k, {admit}(k, v, now, {mode != UPDATE}), {ends}, {facts}))")
         self._once_each(len(values))
         self._count(**{COUNTED_AS[mode]: str(len(values))})
         return "()", str(len(values)), 1
@@ -169,5 +172,5 @@ class ByKeys:
             self._code.unless("len({write.key for write in writes}) < len(writes)")
 
     def _value(self, expression: pb.Expression, namespace: str | None, record: Namespace) -> None:
-        """Set ``v`` to the value of one pair. ``namespace`` is None if it does not depend on the old one."""
+        """Set ``v`` and ``facts`` for one pair. ``namespace`` is None if the value does not depend on the old one."""
         raise Unusual

@@ -61,7 +61,8 @@ class Statements(ByKeys):
         code, scope = self._code, Scope() if namespace is None else Scope(namespace, record.fields, nullable=True)
         code.translate()
         builder = Builder.of(self._call, scope, self._transaction.time)
-        code.unless(f"type(v := {value_code(builder, expression)}) is {code.bind(Glued)}")
+        code.add(f"v, facts = {value_code(builder, expression)}")
+        code.unless(f"type(v) is {code.bind(Glued)}")
         if scope.namespace is not None:
             code.unless("v is None and (e is None or e.value is None)")
         if builder.paths:
@@ -103,7 +104,8 @@ class Statements(ByKeys):
                 if change.assignments is None:
                     code.add(f"writes.append(Delete({self._storage}, k))")
                 else:
-                    code.add(f"v, ends = {made}.apply(k, e, {change.assignments.projection.code})")
+                    code.add(f"row = {change.assignments.projection.code}")
+                    self._assign(change.assignments, made)
                     self._put_row()
                 if returning is not None:
                     self._returning(returning, loops, deletes=change.assignments is None)
@@ -122,7 +124,21 @@ class Statements(ByKeys):
         """Write the pair ``k``. A function counts no memory, so it leaves several long values to the executor."""
         code = self._code
         code.unless(f"writes and {code.bind(weight)}(v) > {_ROW_BYTES_MAX}")
-        code.add(f"writes.append(Put({self._storage}, k, v, ends))")
+        code.add(f"writes.append(Put({self._storage}, k, v, ends, facts))")
+
+    def _assign(self, assignments: Assignments, made: str) -> None:
+        """Set ``v``, ``ends`` and ``facts`` from the values in ``row``."""
+        code, effects = self._code, assignments.effects
+        facts = f"{code.bind(effects.text)}(row[-1])" if effects.has_probes else code.bind(effects.text())
+        code.add(f"v, ends = {made}.apply(k, e, row)", f"facts = {facts}")
+
+    def _facts_of_new(self, conflicts: Conflicts) -> str:
+        """Return the code for the facts of the inserted value ``v``."""
+        if conflicts.inserted is None or conflicts.plan is None:
+            return "''"
+        builder = conflicts.plan.setting.feed.first.context.builder
+        constants = [builder.translate(node).code for node in conflicts.inserted.constants]
+        return f"{self._code.bind(conflicts.inserted.text)}(v, [{', '.join(constants)}])"
 
     def _assigning(self, assignments: Assignments | None, builder: Builder) -> str:
         """Let SET begin again, and return its variable."""
@@ -192,6 +208,7 @@ class Statements(ByKeys):
                 self._rival(namespace, conflicts)
             with code.block(f"if e is None or {conflicts.replaces}:"):
                 code.unless("ends is not None and ends <= now")
+                code.add(f"facts = {self._facts_of_new(conflicts)}")
             with code.block("else:"):
                 skip = f"io.add_obstacle({self._storage}, k, {conflicts.lock_mode}); continue"
                 if conflicts.updates is None or plan.conflict is None:
@@ -202,7 +219,7 @@ class Statements(ByKeys):
                     code.add(f"{_variables(plan.conflict.setting.old)} = k, e")
                     code.add(f"if (row := {conflicts.updates.projection.code}) is None: {skip}")
                     code.unless(f"not {_all_found(deciding, record)}")
-                    code.add(f"v, ends = {made}.apply(k, e, row)")
+                    self._assign(conflicts.updates, made)
             self._put_row()
             code.add("count += 1")
             code.add("if e is not None: replaced += 1")

@@ -74,7 +74,8 @@ class Applier:
             await self._make_room(page.size)
             changed = await self._assigned(assignments, keys, olds, page[assignments.projection.added])
             values, ends = zip(*changed, strict=True)
-            self._transaction.writing.put_many(self._namespace, keys, values, ends, is_checked)
+            facts = assignments.facts(page[assignments.projection.added])
+            self._transaction.writing.put_many(self._namespace, keys, values, ends, is_checked, facts=facts)
             await self._written(keys, olds, page)
 
     async def _assigned(
@@ -164,7 +165,8 @@ async def _write_rows(
         if is_plain and not any(before):
             values = [row[1] for row in rows]
             is_checked = default is None and await _pass(transaction, call, namespace, values)
-            transaction.writing.put_many(namespace, some, values, [default] * len(some), is_checked, INSERTED)
+            facts = [] if conflicts.inserted is None else list(map(conflicts.inserted.text, values))
+            transaction.writing.put_many(namespace, some, values, [default] * len(some), is_checked, INSERTED, facts)
             conflicts.seen.update(distinct)
             changes += zip(some, repeat(None))
             continue
@@ -225,7 +227,7 @@ async def _write_row(
         if updated is None:
             transaction.add_obstacle(transaction.storage(namespace), key, conflicts.lock_mode)
             return []
-        transaction.put(namespace, key, *updated)
+        transaction.put(namespace, key, updated.value, updated.expires_at, facts=updated.facts)
         return [(key, entry)]
     elif is_taken:
         transaction.add_obstacle(transaction.storage(namespace), key, lock_modes.OUTCOME)
@@ -233,5 +235,6 @@ async def _write_row(
     seen[key] = None
     if ends is not None and ends <= transaction.time and not rivals:
         return []  # do not insert a pair whose expiry time has passed
-    transaction.put(namespace, key, value, ends, effect=INSERTED if entry is None else UPDATED)
+    facts = "" if conflicts.inserted is None else conflicts.inserted.text(value)
+    transaction.put(namespace, key, value, ends, effect=INSERTED if entry is None else UPDATED, facts=facts)
     return [(key, entry)]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from datetime import datetime, timedelta
+from functools import partial
 from itertools import compress
 from types import NoneType
 from typing import TYPE_CHECKING, Any
@@ -28,7 +29,9 @@ from kvql_server.sql.expressions.library.glue import Glued, unglued
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.runtime import ttl_of
 from kvql_server.sql.expressions.trees import Node
+from kvql_server.sql.history.effects import Effects, Write
 from kvql_server.sql.operators.projection import Projection
+from kvql_server.sql.planning.names import Pairs
 from kvql_server.sql.planning.targets import EXPIRES_AT, TTL, Path, Target, from_one, not_removable, position
 from kvql_server.sql.planning.write_plans import SetPlan
 from kvql_server.sql.planning.writes import Assignment
@@ -68,6 +71,10 @@ class Assignments:
                 # the value of this assignment is a tuple: the new value, and then the rest of the path
                 item = Item(cells(builder, [item, *map(builder.translate, assignment.subscripts)]))
             items.append(item)
+        writes = [_write_of(one) for one in plan.assignments if one.target.column in ("", "value")]
+        self.effects = Effects(writes, partial(path_in, plan.old))
+        if self.effects.has_probes:
+            items.append(Item(self.effects.probe_code(builder)))
         self._editor: Editor | None = None
         if any(one.is_edit for one in self.targets):
             from kvql_server.statements.write import edits
@@ -118,6 +125,11 @@ class Assignments:
                 )
             seen.add(path)
 
+    def facts(self, rows: Sequence[Sequence[Any]]) -> list[str]:
+        """Return the facts for some rows of ``projection``. If there are probes, they are the last value of each."""
+        effects = self.effects
+        return [effects.text(row[-1]) for row in rows] if effects.has_probes else [effects.text()] * len(rows)
+
     def apply_all(self, entries: Sequence[Entry], rows: Sequence[Sequence[Any]]) -> list[tuple[Any, int | None]]:
         """Return what ``apply`` returns for many pairs, five times as fast. Return nothing unless this only replaces or
         adds members of objects, and all is well."""
@@ -126,6 +138,8 @@ class Assignments:
             return []
         if self._admission.has_collections and any(rules.is_head(entry.value) for entry in entries):
             return []
+        if self.effects.has_probes:
+            rows = [row[:-1] for row in rows]
         if self._editor is not None:
             return self._edit_all(entries, rows) if self._editor.is_plain and not fields else []
         if any(one.column or one.rest or int in map(type, one.path) for one in targets):
@@ -175,6 +189,8 @@ class Assignments:
         """Carry out the assignments for one pair. Return its new value, and its new expiry time in microseconds since
         1970. Raise an error if the namespace does not allow the value."""
         value, expires_at = entry.value, entry.expires_at
+        if self.effects.has_probes:
+            values = values[:-1]
         document: Any = None
         changed_inside = set[str | int]()
         target = self.targets[0]
@@ -271,6 +287,18 @@ class Assignments:
                     raise not_removable(field)
                 document[field.name] = assigned(field, kvql(document[field.name]), self._rules)
         return dump_row(self._admission.fields, document)
+
+
+def _write_of(assignment: Assignment) -> Write:
+    return Write([*assignment.target.path, *assignment.subscripts], assignment.value, assignment.subqueries)
+
+
+def path_in(source: Pairs, node: Node) -> tuple[str, ...] | None:
+    """Return the path of a name, if it means the value of a source or a part of that."""
+    reference = node.reference
+    if reference is None or reference.slot is not source.entries or node.field is None:
+        return None
+    return reference.found.path
 
 
 def _may_slip(target: Target) -> bool:

@@ -7,13 +7,15 @@ from typing import Any, Final
 from kvql import errors
 from kvql.result import Notice
 from kvql_server.catalog.records import Index, Namespace
+from kvql_server.engines.base import Put
 from kvql_server.request import lock_modes
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions.access_path import EMPTY
 from kvql_server.sql.planning.write_plans import ConflictPlan
 from kvql_server.statements.keys import exists
 from kvql_server.statements.write.admission import Admission
-from kvql_server.statements.write.assignments import Assignments
+from kvql_server.statements.write.assignments import Assignments, path_in
+from kvql_server.statements.write.upsert_facts import UpsertFacts
 from kvql_server.statements.write.wrong_names import WrongNames
 from kvql_server.transaction import Transaction
 
@@ -45,6 +47,8 @@ class Conflicts:
         self._table = namespace
         self.record = record
         self.updates: Assignments | None = None
+        self.inserted: UpsertFacts | None = None
+        """Describes the new rows, if the statement would have updated existing ones."""
         self.lock_mode = lock_modes.OUTCOME
         """The lock for an existing row that the statement leaves as it is. Only DO UPDATE keeps one."""
         self.by_key, self.indexes = False, list[Index]()
@@ -58,6 +62,7 @@ class Conflicts:
         builder = plan.setting.feed.first.context.builder
         builder.proposed = f"{plan.excluded.entries.code}.value"
         self.updates = Assignments(plan.setting, Admission(transaction, call, namespace, record), now, "ON CONFLICT")
+        self.inserted = UpsertFacts(self.updates.effects, lambda node, path: path_in(plan.excluded, node) == path)
         assigned = {target.path[:1] for target in self.updates.targets}
         sets_key = any(path in assigned for index in record.indexes if index.unique for path in index.paths)
         self.lock_mode = lock_modes.FOR_UPDATE if sets_key else lock_modes.FOR_NO_KEY_UPDATE
@@ -78,15 +83,18 @@ class Conflicts:
         assert table is not None
         return [k for one in self.indexes for k in await table.holders(transaction, one, key, value, call.work.turn)]
 
-    async def update(self, key: str, entry: Any, proposed_key: str, proposed: Any) -> tuple[Any, int | None] | None:
-        """Return the new value and expiry time of a pair that existed before the INSERT. Return None if the WHERE
+    async def update(self, key: str, entry: Any, proposed_key: str, proposed: Any) -> Put | None:
+        """Return the write to a pair that existed before the INSERT. Return None if the WHERE
         clause of ON CONFLICT is not TRUE for it."""
         assert self.updates is not None and self.plan is not None
         old, excluded = self.plan.setting.old, self.plan.excluded
         values = await self.updates.projection.of_row(
             {old.keys: [key], old.entries: [entry], excluded.keys: [proposed_key], excluded.entries: [proposed]}
         )
-        return None if values is None else self.updates.apply(key, entry, values)
+        if values is None:
+            return None
+        value, expires_at = self.updates.apply(key, entry, values)
+        return Put(self._table, key, value, expires_at, self.updates.facts([values])[0])
 
     async def notices(self, updated: int) -> list[Notice]:
         """Return the notices about the new fields of DO UPDATE. Raise 42703 if its expressions changed pairs and

@@ -21,7 +21,8 @@ from kvql_server.request.time_slices import aside
 from kvql_server.sql import expressions
 from kvql_server.sql.costing import total_steps
 from kvql_server.sql.expressions import Item
-from kvql_server.sql.expressions.trees import Slot
+from kvql_server.sql.expressions.trees import Node, Slot
+from kvql_server.sql.history.effects import bare
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.operators.projection import Feed, Projection
 from kvql_server.sql.planning import write_plans
@@ -35,9 +36,10 @@ from kvql_server.statements.write.admission import Admission
 from kvql_server.statements.write.applying import Applier
 from kvql_server.statements.write.assignments import Assignments, for_column, time_of
 from kvql_server.statements.write.conflicts import Conflicts
-from kvql_server.statements.write.insert_rows import Converter
+from kvql_server.statements.write.insert_rows import VALUE, Converter
 from kvql_server.statements.write.planning import plan_write
 from kvql_server.statements.write.sequences import fill
+from kvql_server.statements.write.upsert_facts import UpsertFacts
 from kvql_server.transaction import Transaction
 
 _CLAUSES_MAX: Final = 32
@@ -101,6 +103,7 @@ class _Merge:
         self._now = time_of(transaction, call)
         self._applier = Applier(transaction, call, self._namespace, record)
         self._changed: set[str] = set()
+        self._updates: list[Assignments] = []
         self.count = 0
 
     def stages(self) -> list[Stage]:
@@ -148,6 +151,7 @@ class _Merge:
             admission = Admission(self._transaction, self._call, self._namespace, self._record)
             setting = SetPlan(feed, self._plan.target, clause.assignments)
             assignments = Assignments(setting, admission, self._now, "MERGE")
+            self._updates.append(assignments)
             return _Action(assignments.projection, partial(self._update, assignments))
         return _Action(None, self._delete)  # DO NOTHING gets no rows
 
@@ -196,9 +200,15 @@ class _Merge:
         ]
         projection = Projection(feed, items)
 
+        def is_inserted(node: Node, path: Sequence[str]) -> bool:
+            given = dict(zip(convert.named, values, strict=True)).get(".".join(path) or VALUE)
+            return given is not None and bare(given).identity == node.identity
+
         async def write(rows: Batch) -> None:
             proposed = await convert.rows(transaction, call, rows[projection.added])
             conflicts = Conflicts(transaction, call, namespace, record, self._now)
+            if len(self._updates) == 1:
+                conflicts.inserted = UpsertFacts(self._updates[0].effects, is_inserted)
             await self._applier.insert(proposed, conflicts, insert.default_end(call, record, self._now))
 
         return _Action(projection, write)

@@ -40,6 +40,7 @@ async def fill_in(
     in place of their expressions. Return notices for likely mistakes."""
     notices: list[Notice] = []
     steps = 0
+    statement.facts = facts = [""] * len(statement.keys)
     with Unwritten(call.lane.account) as unwritten:
         for at, (key, value) in enumerate(zip(statement.keys, statement.values, strict=True)):
             if type(value) is not pb.Expression:
@@ -52,7 +53,7 @@ async def fill_in(
             if entry is not None or statement.mode != UPDATE:
                 scope = Scope(namespace, fields, nullable=entry is None)
                 try:
-                    new, builder = await value_of(call, transaction.time, value, scope, key, entry)
+                    new, facts[at], builder = await value_of(call, transaction.time, value, scope, key, entry)
                     if type(new) is Glued:
                         new = unglued(new, None if entry is None else entry.value, ())
                     check_pair(builder, value, key, None if entry is None else entry.value)

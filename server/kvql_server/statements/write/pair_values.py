@@ -4,30 +4,50 @@ from __future__ import annotations
 
 from typing import Any
 
+from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.base import Entry
 from kvql_server.request.context import Call
 from kvql_server.request.time_slices import aside
 from kvql_server.sql.costing import costs
 from kvql_server.sql.expressions import Builder, Scope
+from kvql_server.sql.expressions.trees import Node
+from kvql_server.sql.history.effects import Effects, Write
 from kvql_server.statements.write.admission import stored
 
 
 async def value_of(
     call: Call, now: int, expression: pb.Expression, scope: Scope, key: str = "", entry: Entry | None = None
-) -> tuple[Any, Builder]:
+) -> tuple[Any, str, Builder]:
     """Compute the expression that gives one pair its value, as in ``UPSERT visits (coalesce(value, 0) + 1)``. Return
-    the value, which can be ``Glued``, and the builder, which knows what was read. ``entry`` is the old pair, if any."""
+    the value, which can be ``Glued``, its facts, and the builder, which knows what was read. ``entry`` is the old pair,
+    if any."""
     builder = Builder.of(call, scope, now, is_checked=True, places=False)
 
-    def compute() -> Any:
-        code = value_code(builder, expression)
-        return stored(builder.compiled(code)(key, entry))
+    def compute() -> tuple[Any, str, Builder]:
+        value, facts = builder.compiled(value_code(builder, expression))(key, entry)
+        return stored(value), facts, builder
 
-    return await aside(call.work, costs([expression]), compute), builder
+    return await aside(call.work, costs([expression]), compute)
 
 
 def value_code(builder: Builder, expression: pb.Expression) -> str:
-    if builder.scope.namespace is not None:
-        builder.clause = "SET"
-    return builder.new_value(builder.tree(expression, 0)).code
+    """Return the code of a tuple with the value and its facts."""
+    scope = builder.scope
+    if scope.namespace is None:
+        return f"({builder.new_value(builder.tree(expression, 0)).code}, '')"
+
+    def locate(node: Node) -> tuple[str, ...] | None:
+        try:
+            found = scope.find(node.parts)
+        except Error:  # a word such as ``user``, which the builder has accepted
+            return None
+        return found.path if found.column == "value" and not found.clock else None
+
+    builder.clause = "SET"
+    tree = builder.tree(expression, 0)
+    value = builder.new_value(tree).code
+    effects = Effects([Write((), tree)], locate)
+    if not effects.has_probes:
+        return f"({value}, {builder.bind(effects.text())})"
+    return f"({value}, {builder.bind(effects.text)}({effects.probe_code(builder)}))"

@@ -53,6 +53,8 @@ class Run:
     """The errors of statements whose values cannot be computed, by the index of the statement."""
     kept: frozenset[str] = frozenset()
     """The declared fields that a Redis command has taken from a stored row."""
+    facts: Sequence[str] = ()
+    """The facts of each pair, unless all are simply set. Only a run of one statement has them."""
 
     @property
     def count(self) -> int:
@@ -241,7 +243,7 @@ async def _compute_each(call: Call, run: Run, now: int, counted: Callable[[Any],
                     from kvql_server.sql.expressions import Scope
                     from kvql_server.statements.write.pair_values import value_of
 
-                    new, _ = await value_of(call, now, value, Scope())
+                    new, _, _ = await value_of(call, now, value, Scope())
                     run.values[at] = counted(new)
                 except Error as e:
                     if e.sqlstate == errors.UNKNOWN_COLUMN:

@@ -99,7 +99,8 @@ async def _write_statement(
         keys = run.keys[first:last]
         values = run.values[first:last]
         if run.mode == UPSERT and len(set(keys)) == len(keys):
-            transaction.writing.put_many(namespace, keys, values, [expires_at] * len(keys), effect=UPSERTED)
+            ends = [expires_at] * len(keys)
+            transaction.writing.put_many(namespace, keys, values, ends, effect=UPSERTED, facts=run.facts[first:last])
         elif not transaction.writing.put_new(namespace, keys, values, expires_at):
             break
         await call.work.turn()
@@ -118,4 +119,5 @@ async def _write_statement(
             note_replaced(slips, call, key, entry.value, run.values[at])
         elif run.mode == PUT and await transaction.get(namespace, key) is not None:
             raise exists(key, item)
-        transaction.put(namespace, key, run.values[at], expires_at, effect=_EFFECTS[run.mode])
+        facts = run.facts[at] if run.facts else ""
+        transaction.put(namespace, key, run.values[at], expires_at, effect=_EFFECTS[run.mode], facts=facts)

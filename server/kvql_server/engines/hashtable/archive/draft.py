@@ -77,15 +77,15 @@ class BulkBinder:
         self._now = now
         self._scrubbed = scrubbed
         self._volume = BulkVolume()
-        self._waiting: list[list[Any]] = [[], [], []]
-        """The keys, new entries and old entries that do not fill a block yet."""
+        self._waiting: list[list[Any]] = [[], [], [], []]
+        """The keys, new entries, old entries and facts that do not fill a block yet."""
         self._block_steps = 1
 
     def add(
-        self, keys: Sequence[str], entries: Sequence[Any], olds: Sequence[Any]
+        self, keys: Sequence[str], entries: Sequence[Any], olds: Sequence[Any], facts: Sequence[str]
     ) -> Iterator[tuple[manifest.Volume, bytes]]:
         """Yield the volumes that become full."""
-        for column, more in zip(self._waiting, (keys, entries, olds), strict=True):
+        for column, more in zip(self._waiting, (keys, entries, olds, facts), strict=True):
             column += more
         return self._bind(ends=False)
 
@@ -95,16 +95,16 @@ class BulkBinder:
             yield self._take()
 
     def _bind(self, *, ends: bool) -> Iterator[tuple[manifest.Volume, bytes]]:
-        keys, entries, olds = self._waiting
+        keys, entries, olds, facts = self._waiting
         at = 0
         while len(keys) - at >= (1 if ends else self._block_steps):
             part = slice(at, min(len(keys), at + self._block_steps))
-            is_added, self._block_steps = self._volume.add_block(keys[part], entries[part], olds[part])
+            is_added, self._block_steps = self._volume.add_block(keys[part], entries[part], olds[part], facts[part])
             if is_added:
                 at = part.stop
             if self._volume.size >= VOLUME_BYTES:
                 yield self._take()
-        self._waiting = [keys[at:], entries[at:], olds[at:]]
+        self._waiting = [keys[at:], entries[at:], olds[at:], facts[at:]]
 
     def _take(self) -> tuple[manifest.Volume, bytes]:
         listed, data = self._volume.finish(self._now)

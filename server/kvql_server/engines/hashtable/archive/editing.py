@@ -311,7 +311,9 @@ class BulkHistory:
         self._binders: dict[str, BulkBinder] = {}
         self._system: list[Step] = []
 
-    def add(self, namespace: str, keys: Sequence[str], entries: Sequence[Any], olds: Sequence[Any]) -> None:
+    def add(
+        self, namespace: str, keys: Sequence[str], entries: Sequence[Any], olds: Sequence[Any], facts: Sequence[str]
+    ) -> None:
         """Add changes, whose keys must ascend over all calls for a namespace. A removed pair has None in ``entries``,
         and a new one in ``olds``."""
         if namespace == SYSTEM_NAMESPACE:
@@ -321,7 +323,7 @@ class BulkHistory:
                 self._binders[namespace] = BulkBinder(self._now, self._keeper.scrubbed(namespace, self._now))
             if scrubs := self._keeper.scrubs(namespace, self._now):
                 olds = [_stripped(old, scrubs) for old in olds]
-            self.draft.add(namespace, self._binders[namespace].add(keys, entries, olds))
+            self.draft.add(namespace, self._binders[namespace].add(keys, entries, olds, facts))
 
     def flush(self) -> None:
         """Write all changes that were added."""

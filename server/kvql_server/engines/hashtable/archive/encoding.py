@@ -27,6 +27,7 @@ from kvql_server.engines.hashtable.archive.volume import (
     Page,
 )
 from kvql_server.engines.hashtable.checkpoint_columns import encode_metas, encode_states, numbers_bytes
+from kvql_server.engines.hashtable.checkpoint_history import FactColumn
 from kvql_server.engines.journal_records import Erased, Step
 from kvql_server.engines.sizes import value_bytes
 
@@ -49,6 +50,7 @@ def sizes_of(steps: list[Step]) -> list[int]:
 def encode(steps: list[Step], sizes: list[int], now: int) -> tuple[manifest.Volume, bytes]:
     """Return a volume with steps whose revisions ascend, and its entry for MANIFEST, which lacks the file."""
     keys = [step.key for step in steps]
+    facts = [step.facts for step in steps]
     order = threads.sort(list(compress(range(len(steps)), keys)), keys.__getitem__)  # an erased step has no key
     kinds, revisions = _kinds(steps), array("q", [step.revision for step in steps])
     pieces, firsts, oldest = [], [], array("q")
@@ -60,7 +62,8 @@ def encode(steps: list[Step], sizes: list[int], now: int) -> tuple[manifest.Volu
         threads.pace()
         pick: Any = itemgetter(*chosen) if len(chosen) > 1 else itemgetter(slice(chosen[0], chosen[0] + 1))
         own = bytes(pick(kinds))
-        states, revision = _states([steps[at] for at in compress(chosen, own)])  # an insertion has none
+        replacing = [steps[at] for at in compress(chosen, own)]  # an insertion has no old state
+        states, revision = _states(replacing, pick(facts))
         pieces.append(_encode(Block(pick(keys), own, numbers_bytes(array("q", pick(revisions))), states)))
         firsts.append(keys[chosen[0]])
         oldest.append(revision)
@@ -125,11 +128,12 @@ def _kinds(steps: list[Step]) -> bytes:
     )
 
 
-def _states(steps: list[Step]) -> tuple[msgspec.Raw, int]:
+def _states(steps: list[Step], facts: Sequence[str]) -> tuple[msgspec.Raw, int]:
     """Return the old states of the steps in a block, and their lowest revision."""
     previous = [step.previous for step in steps]
     metas, which = encode_metas([step.meta for step in steps if step.entry is None])
-    states = _encode((encode_states(previous), [(meta.time, meta.user, meta.comment) for meta in metas], which))
+    commits = [(meta.time, meta.user, meta.comment) for meta in metas]
+    states = _encode((encode_states(previous), commits, which, FactColumn.of(facts)))
     return msgspec.Raw(states), min([state.revision for state in previous], default=NO_STATE)
 
 
@@ -158,7 +162,9 @@ class BulkVolume:
         self._kinds = bytearray()
         self._numbers = array("H")
 
-    def add_block(self, keys: Sequence[str], entries: Sequence[Any], olds: Sequence[Any]) -> tuple[bool, int]:
+    def add_block(
+        self, keys: Sequence[str], entries: Sequence[Any], olds: Sequence[Any], facts: Sequence[str]
+    ) -> tuple[bool, int]:
         """Add the changes as a block, unless they are far too large for one. Return whether they were added, and how
         many changes of their size fit into a block."""
         threads.pace()
@@ -169,7 +175,8 @@ class BulkVolume:
             pairs = zip(olds, entries, strict=True)
             kinds = bytes([INSERTED if old is None else DELETED if new is None else UPDATED for old, new in pairs])
         removals = kinds.count(DELETED)
-        states = _encode((encode_states(previous), [(0, "", "")] if removals else [], bytes(2 * removals)))
+        commits = [(0, "", "")] if removals else []
+        states = _encode((encode_states(previous), commits, bytes(2 * removals), FactColumn.of(facts)))
         block = _encode(Block(list(keys), kinds, bytes(8 * len(keys)), msgspec.Raw(states)))
         size = len(block) + _STEP_BYTES * (len(keys) + len(previous))
         fits = size <= 2 * BLOCK_BYTES or len(keys) == 1

@@ -24,7 +24,7 @@ from kvql_server.engines.disk.files import Reader
 from kvql_server.engines.entries import Meta
 from kvql_server.engines.hashtable.archive import MAGIC
 from kvql_server.engines.hashtable.checkpoint_columns import UNREADABLE, decode_state, decode_states, numbers_of
-from kvql_server.engines.hashtable.checkpoint_history import StateColumns
+from kvql_server.engines.hashtable.checkpoint_history import FactColumn, StateColumns
 from kvql_server.engines.hashtable.layers.file import Damaged, span
 from kvql_server.engines.journal_records import LATER, Erased, Step
 from kvql_server.engines.threads import pace
@@ -75,11 +75,12 @@ class Block(msgspec.Struct, array_like=True, frozen=True):
 
 
 class States(msgspec.Struct, array_like=True, frozen=True):
-    """The old states of the steps in a block that have one, and the commits of the removals."""
+    """The old states of the steps in a block that have one, the commits of the removals, and the facts."""
 
     previous: StateColumns
     metas: list[Meta]
     which: bytes
+    facts: FactColumn | None = None
 
 
 class Page(msgspec.Struct, array_like=True, frozen=True):
@@ -227,7 +228,8 @@ class Volume:
             previous = None if kind == INSERTED else state_at(state_numbers[at] - 1)
             meta = metas.get(revision, self._stamp)
             if kind < DELETED:
-                steps.append(Step(revision, meta, block.keys[at], LATER, previous))
+                facts = "" if states.facts is None else states.facts.at(at)
+                steps.append(Step(revision, meta, block.keys[at], LATER, previous, False, facts))
             else:
                 meta = meta or states.metas[which[removal_numbers[at] - 1]]
                 steps.append(Step(revision, meta, block.keys[at], None, previous, kind == EXPIRED))

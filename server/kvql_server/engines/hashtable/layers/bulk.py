@@ -200,9 +200,10 @@ class _Namespace:
                 keys, writes, olds = _chosen(writes, keys, writes, olds)
             entries = self._entries(writes, olds)
             if not all(entries) and not all(olds):  # the removal of a missing pair changes nothing
-                keys, olds, entries = _chosen(list(map(any, zip(olds, entries, strict=True))), keys, olds, entries)
+                changed = list(map(any, zip(olds, entries, strict=True)))
+                keys, olds, entries, writes = _chosen(changed, keys, olds, entries, writes)
             if keys:
-                self._add(keys, olds, entries)
+                self._add(keys, olds, entries, [write.facts if isinstance(write, Put) else "" for write in writes])
         self._section.is_whole = not self._untouched
         layer.writer.end_part(self._section)
         for index in self._indexes:
@@ -272,12 +273,12 @@ class _Namespace:
                 entries.append(ChangedEntry(write.value, revision, meta, 1, meta.time, write.expires_at, None))
         return entries
 
-    def _add(self, keys: list[str], olds: list[Any], entries: list[Any]) -> None:
+    def _add(self, keys: list[str], olds: list[Any], entries: list[Any], facts: list[str]) -> None:
         """Write changes. None stands for a missing pair."""
         layer = self._layer
         self._count_old(*_chosen(olds, keys, olds))
         self._count_new(*_chosen(entries, keys, entries))
-        layer.history.add(self._writes.namespace, keys, entries, olds)
+        layer.history.add(self._writes.namespace, keys, entries, olds, facts)
         for index in touched(self._indexes, olds, entries):
             pace()
             index.add(keys, olds, entries)

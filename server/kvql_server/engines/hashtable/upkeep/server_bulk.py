@@ -166,4 +166,4 @@ def _listed(namespaces: Sequence[SortedWrites]) -> Iterator[base.Write]:
         if type(write) is not base.Put:
             yield base.Delete(write.namespace, write.key)
         if isinstance(write, base.Put):
-            yield base.Put(write.namespace, write.key, write.value, write.expires_at)
+            yield base.Put(write.namespace, write.key, write.value, write.expires_at, write.facts)

@@ -92,7 +92,7 @@ async def _convert_own_rows(schema: Schema, table: str, mapping: Mapping) -> Non
     for key, write in own.items():
         await schema.call.work.turn()
         if isinstance(write, Put):
-            transaction.put(table, key, mapping.convert(write.value), write.expires_at, effect=None)
+            transaction.put(table, key, mapping.convert(write.value), write.expires_at, effect=None, facts=write.facts)
     if (counts := transaction.statement_writes) is None:
         return
     if own:

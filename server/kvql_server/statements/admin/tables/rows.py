@@ -94,12 +94,13 @@ async def rewrite(
     the cost of ``change``. With ``moves``, compute the keys again. ``is_checked`` is that of ``Transaction.put``."""
     transaction, record = schema.transaction, await schema.get(table)
     has_changed = False
-    moved: MutableMapping[str, tuple[str, Json, int | None, int]] = {}
+    moved: MutableMapping[str, tuple[str, Json, int | None, int, str]] = {}
     async for piece, values in _changed_pieces(schema, table, steps, partial(_new_values, schema, record, change)):
         changed = []
         for (key, entry), value in zip(piece, values, strict=True):
             if moves and (new_key := _key_of(record, value)) != key:
-                moved[key] = new_key, value, entry.expires_at, transaction.writing.move_from(table, key)
+                facts = await transaction.writing.facts_of_move(table, key)
+                moved[key] = new_key, value, entry.expires_at, transaction.writing.move_from(table, key), facts
             elif value.text != entry.value.text:
                 changed.append((key, value, entry.expires_at))
         if changed:
@@ -107,12 +108,12 @@ async def rewrite(
             transaction.writing.put_many(table, keys, new, ends, is_checked)
             has_changed = True
         moved = scratch.lightened(transaction.writes, moved)
-    for key, value, expires_at, effect in moved.values():
+    for key, value, expires_at, effect, facts in moved.values():
         await schema.call.work.turn()
         if await transaction.get(table, key) is not None:
             message = f"several rows of table {table} would have the primary key {key}"
             raise errors.error(errors.KEY_EXISTS, message).about(table=table)
-        transaction.writing.move_to(table, key, value, expires_at, effect)
+        transaction.writing.move_to(table, key, value, expires_at, effect, facts)
     return has_changed or bool(moved)
 
 

@@ -1,0 +1,372 @@
+"""Find the facts of a write (``model.facts``) in the trees of its assignments.
+
+Most facts are the same for all rows: ``n = 1 + n`` adds. A few depend on values, such as the names in a patch, or
+whether the bound of ``greatest`` had an effect. For each of these, the write computes a *probe* beside the new values.
+A recorded statement has no values, so its probes have no answers, and its facts are less exact.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from itertools import islice
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+
+import msgspec
+
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Json
+from kvql_server.model.facts import Facts, Kind, Path
+from kvql_server.sql.expressions.generated import cells
+from kvql_server.sql.expressions.items import HAS_ELSE, VIEW_RULES, Item
+from kvql_server.sql.expressions.trees import EFFECT, QUERIES, VOLATILE, WILDCARDS, Node, walk
+
+if TYPE_CHECKING:
+    from kvql_server.sql.expressions.builder import Builder
+
+Locate: TypeAlias = Callable[[Node], Path | None]
+"""Takes a name, and returns its path if it means a part of the old row."""
+Parts: TypeAlias = dict[Path, Kind]
+
+_DEPTH_MAX: Final = 32
+"""An operand that lies deeper counts as computed. This limits the recursion."""
+_PROBES_MAX: Final = 64
+_KEPT_TEXTS: Final = 64
+_BOUNDS: Final = ("greatest", "least")
+_DEFAULTS: Final = ("coalesce", "ifnull")
+_BY_NAME: Final = ("->", "->>")
+_BY_PATH: Final = ("#>", "#>>")
+_SETTERS: Final = ("jsonb_set", "jsonb_set_lax", "#-")
+_APPENDERS: Final = ("array_append", "array_cat")
+_OBJECTS: Final = ("jsonb_build_object", "json_build_object")
+_CONVERSIONS: Final = ("to_jsonb", "to_json")
+_PATCH: Final = "json_patch"
+
+
+class Write(NamedTuple):
+    """One assignment. ``steps`` lead to its place: names, computed subscripts, and anything else for array items."""
+
+    steps: Sequence[object]
+    value: Node | None
+    hidden: Sequence[Node] = ()
+    """The subqueries of the value, if the planner has replaced them by their results."""
+
+
+class _Probe(NamedTuple):
+    node: Node
+    answer: Callable[[Any], Hashable]
+    equal_to: Node | None = None
+    """If it is set, the probe computes whether both expressions are equal."""
+
+
+class Effects:
+    """The facts that some assignments give to each row."""
+
+    def __init__(self, writes: Sequence[Write], locate: Locate) -> None:
+        self.writes = writes
+        self._locate = locate
+        self._probes = list(islice(_probes(writes, _Judge(locate, {})), _PROBES_MAX))
+        self.has_probes = bool(self._probes)
+        self._texts: dict[Hashable, str] = {}
+        self._last: tuple[object, str] = None, ""
+
+    def probe_code(self, builder: Builder) -> str:
+        """Return the code of a tuple, which :meth:`text` takes."""
+        items = []
+        for probe in self._probes:
+            item = builder.translate(probe.node)
+            if probe.equal_to is not None:
+                item = Item(f"(({item.code}) == ({builder.translate(probe.equal_to).code}))")
+            items.append(item)
+        return cells(builder, items)
+
+    def text(self, probed: Sequence[Any] = ()) -> str:
+        """Return the facts of one row."""
+        last, text = self._last
+        if probed == last:
+            return text
+        answers = tuple([probe.answer(value) for probe, value in zip(self._probes, probed, strict=True)])
+        text = self._texts.get(answers, "")
+        if not text:
+            text = self.facts(dict(zip([probe.node for probe in self._probes], answers, strict=True))).text
+            if len(self._texts) < _KEPT_TEXTS:
+                self._texts[answers] = text
+        self._last = probed, text
+        return text
+
+    def facts(self, answers: Mapping[Node, Any]) -> Facts:
+        judge = _Judge(self._locate, answers)
+        parts: Parts = {}
+        for write in self.writes:
+            parts |= judge.assignment(write)
+        return Facts(parts)
+
+    def reads(self, node: Node, path: Path) -> bool:
+        """Return whether an expression may use the old value of a part."""
+        return _Judge(self._locate, {}).reads(node, path)
+
+
+def bare(node: Node) -> Node:
+    """Return the operand inside casts, and inside other operators that keep its value."""
+    while node.children:
+        is_border = node.op == pb.OP_CALL and node.step.flags & VIEW_RULES
+        if not (is_border or node.op in (pb.OP_CAST, pb.OP_PLUS) or _function(node) in _CONVERSIONS):
+            break
+        node = node.children[0]
+    return node
+
+
+def _function(node: Node) -> str:
+    return node.name if node.op == pb.OP_CALL and node.children else ""
+
+
+def _is_object(node: Node) -> bool:
+    return node.op == pb.OP_JSON_OBJECT or _function(node) in _OBJECTS
+
+
+class _Judge:
+    """Judges expressions, with the answers of their probes for one row."""
+
+    def __init__(self, locate: Locate, answers: Mapping[Node, Any]) -> None:
+        self._locate = locate
+        self._answers = answers
+
+    def _answer(self, node: Node, default: Any = None) -> Any:
+        return self._answers.get(bare(node), default)
+
+    # ── what an expression reads ──────────────────────────────────────────────────────────────────────────────
+
+    def _path(self, node: Node) -> Path | None:
+        """Return the part of the old row that an expression stands for, or None."""
+        inner: Path = ()
+        for _ in range(_DEPTH_MAX):
+            node = bare(node)
+            if node.op == pb.OP_COLUMN:
+                outer = self._locate(node)
+                return None if outer is None else outer + inner
+            names = None
+            if node.op == pb.OP_FIELD:
+                names = (node.name,)
+            elif node.op == pb.OP_INDEX or _function(node) in (*_BY_NAME, *_BY_PATH):
+                names = self._answer(node.children[-1])
+            if names is None:
+                break
+            inner = (*names, *inner)
+            node = node.children[0]
+        return None
+
+    def reads(self, node: Node, path: Path) -> bool:
+        waiting = [node]
+        while waiting:
+            node = bare(waiting.pop())
+            found = self._path(node)
+            if found is None:
+                waiting += node.children
+            elif found[: len(path)] == path[: len(found)]:
+                return True
+        return False
+
+    # ── what it does ──────────────────────────────────────────────────────────────────────────────────────────
+
+    def assignment(self, write: Write) -> Parts:
+        path: Path = ()
+        for step in write.steps:
+            names = self._answer(step) if isinstance(step, Node) else _name(step)
+            if names is None:  # it changes an array, which is one part, or a field that is not known
+                return {path: Kind.COMPUTED}
+            path += names
+        if any(self.reads(node, path) for node in write.hidden):
+            return {path: Kind.COMPUTED}
+        if write.value is None:
+            return {path: Kind.SET}
+        parts = self._parts(write.value, path, 0)
+        is_cast = not parts and write.value.op == pb.OP_CAST
+        return {path: Kind.COMPUTED} if is_cast else parts
+
+    def _parts(self, node: Node, path: Path, depth: int) -> Parts:
+        """Return the facts of assigning an expression to a part. They are empty if it keeps the old value."""
+        node = bare(node)
+        if self._path(node) == path:
+            return {}
+        if not self.reads(node, path):
+            return {path: Kind.SET}
+        found = self._of_operator(node, path, depth + 1) if depth < _DEPTH_MAX else None
+        return {path: Kind.COMPUTED} if found is None else found
+
+    def _of_operator(self, node: Node, path: Path, depth: int) -> Parts | None:
+        function = _function(node)
+        if node.op == pb.OP_CASE:
+            return self._of_case(node, path, depth)
+        if _is_object(node):
+            members = self._of_members(node, path, depth, is_deep=False)
+            return None if members is None else {path: Kind.SET} | members
+        if len(node.children) < 2:
+            return None
+        if function in (*_SETTERS, _PATCH) or node.op == pb.OP_CONCAT:
+            edited = self._of_edit(node, path, depth)
+            if edited is not None:
+                return edited
+        own, *others = [child for child in node.children if self.reads(child, path)]
+        if others:
+            return None
+        inner = self._parts(own, path, depth)
+        is_first = own is node.children[0]
+        if node.op == pb.OP_ADD or (node.op == pb.OP_SUBTRACT and is_first):
+            return _continued(inner, {path: Kind.ADDED})
+        if is_first and (node.op == pb.OP_CONCAT or function in _APPENDERS):
+            return _continued(inner, {path: Kind.APPENDED})
+        if function in _BOUNDS and inner and self._answer(node):
+            return inner
+        if function in _DEFAULTS and not inner:
+            if not is_first:
+                return {path: Kind.SET_IF_CHANGED}
+            # only an operand may treat NULL as zero; on its own, this fills a gap
+            return {} if depth > 1 and self._answer(node.children[1], True) else None
+        return None
+
+    def _of_case(self, node: Node, path: Path, depth: int) -> Parts | None:
+        results = set(node.results)
+        if any(self.reads(child, path) for at, child in enumerate(node.children) if at not in results):
+            return None
+        branches = [self._parts(node.children[at], path, depth) for at in sorted(results)]
+        if not node.step.flags & HAS_ELSE:
+            # a row without a branch gets NULL, which its value shows
+            branches.append({})
+        changes = [one for one in branches if one]
+        if not changes or any(one != changes[0] for one in changes):
+            return None
+        return {part: Kind.SET_IF_CHANGED if kind is Kind.SET else kind for part, kind in changes[0].items()}
+
+    def _of_edit(self, node: Node, path: Path, depth: int) -> Parts | None:
+        """Judge an operator that changes some fields of the object in its first operand."""
+        base, operand, *rest = node.children
+        function = _function(node)
+        answer = self._answer(operand)
+        changed: Parts | None = None
+        if function in _SETTERS:
+            if answer is not None:
+                changed = self._parts(rest[0], path + answer, depth) if rest else {path + answer: Kind.SET}
+        elif _is_object(bare(operand)):
+            changed = self._of_members(bare(operand), path, depth, is_deep=function == _PATCH)
+        elif self.reads(operand, path):
+            return None
+        elif answer is not None:
+            changed = {path + names: Kind.SET for names in answer}
+        elif function == _PATCH:
+            changed = {path: Kind.SET_IF_CHANGED}
+        return None if changed is None else self._parts(base, path, depth) | changed
+
+    def _of_members(self, node: Node, path: Path, depth: int, *, is_deep: bool) -> Parts | None:
+        parts: Parts = {}
+        for name, value in zip(node.children[::2], node.children[1::2], strict=False):
+            names = self._answer(name)
+            if names is None or depth > _DEPTH_MAX:
+                return None
+            inner = path + names
+            if is_deep and _is_object(bare(value)):
+                parts |= self._of_members(bare(value), inner, depth + 1, is_deep=True) or {inner: Kind.COMPUTED}
+            else:
+                parts |= self._parts(value, inner, depth)
+        return parts
+
+
+def _continued(inner: Parts, outer: Parts) -> Parts | None:
+    """Return the facts of an operator if its operand is the old value, or has changed that in the same way."""
+    return outer if not inner or inner == outer else None
+
+
+# ── probes ────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def _probes(writes: Sequence[Write], judge: _Judge) -> Iterator[_Probe]:
+    for write in writes:
+        wanted = [_Probe(bare(step), _name) for step in write.steps if isinstance(step, Node)]
+        if write.value is not None and write.value.children and judge.reads(write.value, ()):
+            nodes = walk([write.value], lambda node: node.op not in QUERIES and node.op not in WILDCARDS)
+            wanted += [probe for node in nodes if len(node.children) > 1 for probe in _of_operands(node)]
+            yield from _of_bounds(write, judge)
+        # these cannot fail, also not in a branch that the row does not take
+        yield from [probe for probe in wanted if _is_simple(probe.node)]
+
+
+def _is_simple(node: Node) -> bool:
+    is_subquery = node.reference is not None and node.reference.slot.is_checked
+    return node.op in (pb.OP_CONSTANT, pb.OP_COLUMN) and not is_subquery
+
+
+def _of_operands(node: Node) -> list[_Probe]:
+    function = _function(node)
+    second = bare(node.children[1])
+    if _is_object(node):
+        return [_Probe(bare(name), _name) for name in node.children[::2]]
+    if node.op == pb.OP_INDEX or function in _BY_NAME:
+        return [_Probe(second, _name)]
+    if function in (*_BY_PATH, *_SETTERS):
+        return [_Probe(second, _names)]
+    if function == _PATCH:
+        return [_Probe(second, _patched)]
+    if node.op == pb.OP_CONCAT:
+        return [_Probe(second, _fields)]
+    return [_Probe(second, _is_nothing)] if function in _DEFAULTS else []
+
+
+def _of_bounds(write: Write, judge: _Judge) -> Iterator[_Probe]:
+    """Compare each bounded sum with its result. This computes it again, so leave out what a row may not compute."""
+
+    def is_always_computed(node: Node) -> bool:
+        is_plain = node.op in (pb.OP_ADD, pb.OP_SUBTRACT, pb.OP_CONCAT) or _is_object(node) or bare(node) is not node
+        return is_plain or _function(node) in (*_BOUNDS, *_SETTERS, _PATCH)
+
+    assert write.value is not None
+    path = tuple([step for step in write.steps if type(step) is str])
+    for node in islice(walk([write.value], is_always_computed), _DEPTH_MAX):
+        if _function(node) in _BOUNDS and not node.contains & (VOLATILE | EFFECT):
+            own = [child for child in node.children if judge.reads(child, path)]
+            if len(own) == 1 and own[0].children:
+                yield _Probe(node, bool, own[0])
+
+
+def _name(value: object) -> Path | None:
+    return (value,) if type(value) is str else None
+
+
+def _names(value: object) -> Path | None:
+    """Read a path such as ``'{a,b}'``. Return None if it may lead into an array."""
+    names: Any = None
+    if type(value) is Json:
+        names = value.load()
+    elif type(value) is str and "\\" not in value:
+        names = [name.strip().strip('"') for name in value.strip()[1:-1].split(",")]
+    if type(names) is not list or any(type(name) is not str or name.lstrip("-").isdigit() for name in names):
+        return None
+    return tuple(names)
+
+
+def _object_in(value: object) -> dict[str, Any] | None:
+    text = value.text if type(value) is Json else value
+    if type(text) is not str or not text.startswith("{"):
+        return None
+    try:
+        return msgspec.json.decode(text, type=dict)
+    except (msgspec.DecodeError, RecursionError):
+        return None
+
+
+def _fields(value: object) -> tuple[Path, ...] | None:
+    members = _object_in(value)
+    return tuple([(name,) for name in members]) if members else None
+
+
+def _patched(value: object) -> tuple[Path, ...] | None:
+    """Return the paths that a patch sets. One that is not an object replaces the whole value."""
+    found = []
+    waiting: list[tuple[Path, Any]] = [((), _object_in(value))]
+    for path, member in waiting:  # the list grows
+        if type(member) is dict:
+            waiting += [((*path, name), inner) for name, inner in member.items()]
+        else:
+            found.append(path)
+    return tuple(found)
+
+
+def _is_nothing(value: object) -> bool:
+    return (value.text if type(value) is Json else value) in (0, "0", "", "[]", "{}")
