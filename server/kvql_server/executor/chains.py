@@ -63,6 +63,10 @@ class Chain:
         """The writes of the running command."""
         self._commits: list[base.Transaction] = []
 
+    @property
+    def record(self) -> Namespace:
+        return self._record
+
     async def get(self, key: str) -> Entry | None:
         entry: Entry | None = self._entries.get(key)
         if key in self._entries or (self._reach is not None and self._reach.hides(key)):

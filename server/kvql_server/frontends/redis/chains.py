@@ -6,10 +6,11 @@ import time
 from collections.abc import Coroutine, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
+from kvql import errors
 from kvql.errors import Error
 from kvql_server.engines.base import Entry
 from kvql_server.executor import chains
-from kvql_server.frontends.redis.pairs import DEFAULT, Pairs
+from kvql_server.frontends.redis.pairs import DEFAULT, C, Pairs
 from kvql_server.frontends.redis.replies import Refusal
 from kvql_server.model import rules
 from kvql_server.request.context import Call
@@ -59,9 +60,13 @@ class _ChainPairs(Pairs):
     def __init__(self, transaction: Transaction, call: Call, session: Session, chain: chains.Chain) -> None:
         super().__init__(transaction, call, session)
         self._chain = chain
+        self._record = chain.record
 
     def get(self, key: str) -> Coroutine[Any, Any, Entry | None]:
         return self._chain.get(key)
+
+    async def open_if(self, kind: type[C], key: bytes, *, writes: bool = False) -> C | None:
+        raise errors.error(errors.NOT_SUPPORTED, "a command that meets a collection ends its chain")
 
     async def get_many(self, keys: Sequence[str]) -> list[Entry | None]:
         return [await self._chain.get(key) for key in keys]

@@ -21,7 +21,7 @@ from kvql_server.frontends.redis.glob import TOGETHER, matcher
 from kvql_server.frontends.redis.messages import check_name, key_for
 from kvql_server.frontends.redis.pairs import Pairs
 from kvql_server.frontends.redis.replies import Push, Refusal, Several, encode
-from kvql_server.frontends.redis.values import is_hash, key_of
+from kvql_server.frontends.redis.values import key_of, type_of
 from kvql_server.model.key_ranges import denied
 from kvql_server.statements.watching.watcher import Watching
 
@@ -32,6 +32,15 @@ if TYPE_CHECKING:
 _NOTIFYING: Final = re.compile(rb"__key(?:space|event)@(\w+)__:.*", re.DOTALL)
 _NOTIFYING_PATTERN: Final = re.compile(rb"__key(?:[^@]*@(\w+)__)?.*", re.DOTALL)
 _EVENTS: Final = {"DELETE": "del", "LEAVE": "del", "EXPIRE": "expired"}
+_WRITES: Final = {
+    b"string": "set",
+    b"hash": "hset",
+    b"list": "rpush",
+    b"set": "sadd",
+    b"zset": "zadd",
+    b"stream": "xadd",
+}
+"""The event for any change that leaves a value of a type."""
 CHANNELS_MAX: Final = 100_000
 """The maximum number of subscriptions of one client. Celery has one for each task whose result it waits for."""
 PATTERNS_MAX: Final = 1_000
@@ -187,7 +196,7 @@ class Channels:
 
 def _messages(one: _Notified, event: str, key: str, value: Any) -> list[Push]:
     """Return the notifications of one change for a subscription."""
-    name = _EVENTS.get(event) or ("hset" if is_hash(value) else "set")
+    name = _EVENTS.get(event) or _WRITES[type_of(value)]
     channels = (f"__keyspace@{one.database}__:{key}", name), (f"__keyevent@{one.database}__:{name}", key)
     first = ("pmessage", one.name) if one.is_pattern else ("message",)
     return [Push((*first, channel, payload)) for channel, payload in channels if one.matches(channel)]

@@ -10,6 +10,7 @@ from kvql.values import VALUE_BYTES_MAX
 from kvql_server.frontends.redis.glob import matcher
 from kvql_server.frontends.redis.replies import OK, Refusal, Status
 from kvql_server.frontends.redis.strings import SYNTAX
+from kvql_server.frontends.redis.unsupported import UnknownSubcommand
 from kvql_server.frontends.redis.values import integer_of
 from kvql_server.frontends.shared.backend import wrong_login
 from kvql_server.model import rules
@@ -157,7 +158,7 @@ async def config(connection: Connection, subcommand: bytes, *arguments: bytes) -
             return {name: value for name, value in known.items() if any(matches(name) for matches in wanted)}
         case b"SET" if len(arguments) == 2 and arguments[0].lower() == b"notify-keyspace-events" and arguments[1]:
             return OK
-    raise Refusal("ERR the settings of kvql-server are in its configuration file")
+    raise UnknownSubcommand("ERR the settings of kvql-server are in its configuration file")
 
 
 def _limits(settings: Settings) -> dict[str, str]:
@@ -184,7 +185,7 @@ async def command(connection: Connection, *arguments: bytes) -> Any:
         case [b"DOCS", *_]:
             return {}
         case _:
-            raise Refusal("ERR unknown subcommand of COMMAND")
+            raise UnknownSubcommand("ERR unknown subcommand of COMMAND")
     return [_described(name, commands.get(name)) for name in names]
 
 

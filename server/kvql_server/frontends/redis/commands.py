@@ -7,19 +7,28 @@ from functools import partial
 from typing import Any, Final, Literal, NamedTuple
 
 from kvql_server.frontends.redis import (
+    algebra,
     channels,
     client,
     hashes,
     info,
     keys,
     language,
+    lists,
     messages,
     multi,
+    ranges,
     scan,
+    sets,
+    sorted_sets,
+    streams,
     strings,
     times,
 )
+from kvql_server.frontends.redis.algebra import Operands
+from kvql_server.frontends.redis.ranges import ByBytes, ByRank, ByScore
 from kvql_server.frontends.redis.scripts import evaluation
+from kvql_server.statements.keys import AT_ONCE_MAX
 
 
 class Command(NamedTuple):
@@ -36,6 +45,12 @@ class Command(NamedTuple):
     by_key: bool = True
     """Whether a command that reads or writes needs only the pairs that it names, in the current namespace. Only such
     commands are carried out together with others."""
+    short_max: int = AT_ONCE_MAX
+    """The number of arguments above which the command is long anyway."""
+    blocks: bool = False
+    """Whether the command can return ``Blocked``."""
+    chains: bool = True
+    """Whether the command can be part of a chain, which has no collections."""
     name: str = ""
 
     def accepts(self, count: int) -> bool:
@@ -102,6 +117,7 @@ _UNNAMED: Final = {
     b"HEXISTS": Command(hashes.hexists, 3, "read", long=True),
     b"HSTRLEN": Command(hashes.hstrlen, 3, "read", long=True),
     b"HSCAN": Command(hashes.hscan, -3, "read", long=True),
+    b"HRANDFIELD": Command(hashes.hrandfield, -2, "read", long=True),
     b"HSET": Command(hashes.hset, -4, "write", long=True),
     b"HMSET": Command(hashes.hmset, -4, "write", long=True),
     b"HSETNX": Command(hashes.hsetnx, 4, "write", long=True),
@@ -142,7 +158,103 @@ _UNNAMED: Final = {
     b"CONFIG": Command(client.config, -2, "client"),
     b"COMMAND": Command(client.command, -1, "client"),
 }
-COMMANDS: Final = {name: command._replace(name=name.decode()) for name, command in _UNNAMED.items()}
+_OF_COLLECTIONS: Final = {
+    # lists
+    b"LLEN": Command(lists.llen, 2, "read"),
+    b"LINDEX": Command(lists.lindex, 3, "read", long=True),
+    b"LRANGE": Command(lists.lrange, 4, "read", long=True),
+    b"LPOS": Command(lists.lpos, -3, "read", long=True),
+    b"LPUSH": Command(partial(lists.push, left=True), -3, "write"),
+    b"RPUSH": Command(partial(lists.push, left=False), -3, "write"),
+    b"LPUSHX": Command(partial(lists.push, left=True, creates=False), -3, "write"),
+    b"RPUSHX": Command(partial(lists.push, left=False, creates=False), -3, "write"),
+    b"LSET": Command(lists.lset, 4, "write", long=True),
+    b"LINSERT": Command(lists.linsert, 5, "write", long=True),
+    b"LREM": Command(lists.lrem, 4, "write", long=True),
+    b"LTRIM": Command(lists.ltrim, 4, "write", long=True),
+    b"LPOP": Command(partial(lists.pop, left=True), -2, "write", short_max=1),
+    b"RPOP": Command(partial(lists.pop, left=False), -2, "write", short_max=1),
+    b"LMPOP": Command(lists.lmpop, -4, "write", long=True, by_key=False),
+    b"LMOVE": Command(lists.lmove, 5, "write"),
+    b"RPOPLPUSH": Command(lists.lmove, 3, "write"),
+    b"BLPOP": Command(partial(lists.blocking_pop, left=True), -3, "write", blocks=True),
+    b"BRPOP": Command(partial(lists.blocking_pop, left=False), -3, "write", blocks=True),
+    b"BLMPOP": Command(lists.blmpop, -5, "write", long=True, by_key=False, blocks=True),
+    b"BLMOVE": Command(lists.blmove, 6, "write", blocks=True),
+    b"BRPOPLPUSH": Command(lists.brpoplpush, 4, "write", blocks=True),
+    # sets
+    b"SCARD": Command(sets.scard, 2, "read"),
+    b"SISMEMBER": Command(sets.sismember, 3, "read"),
+    b"SMISMEMBER": Command(sets.smismember, -3, "read"),
+    b"SMEMBERS": Command(sets.smembers, 2, "read", long=True),
+    b"SSCAN": Command(sets.sscan, -3, "read", long=True),
+    b"SRANDMEMBER": Command(sets.srandmember, -2, "read", long=True),
+    b"SADD": Command(sets.sadd, -3, "write"),
+    b"SREM": Command(sets.srem, -3, "write"),
+    b"SPOP": Command(sets.spop, -2, "write", short_max=1),
+    b"SMOVE": Command(sets.smove, 4, "write"),
+    b"SUNION": Command(partial(algebra.of_sets, Operands.union), -2, "read", long=True),
+    b"SINTER": Command(partial(algebra.of_sets, Operands.intersection), -2, "read", long=True),
+    b"SDIFF": Command(partial(algebra.of_sets, Operands.difference), -2, "read", long=True),
+    b"SUNIONSTORE": Command(partial(algebra.store_set, Operands.union), -3, "write", long=True),
+    b"SINTERSTORE": Command(partial(algebra.store_set, Operands.intersection), -3, "write", long=True),
+    b"SDIFFSTORE": Command(partial(algebra.store_set, Operands.difference), -3, "write", long=True),
+    b"SINTERCARD": Command(algebra.sintercard, -3, "read", long=True, by_key=False),
+    # sorted sets
+    b"ZCARD": Command(sorted_sets.zcard, 2, "read"),
+    b"ZSCORE": Command(sorted_sets.zscore, 3, "read"),
+    b"ZMSCORE": Command(sorted_sets.zmscore, -3, "read"),
+    b"ZRANK": Command(sorted_sets.zrank, -3, "read", long=True),
+    b"ZREVRANK": Command(partial(sorted_sets.zrank, reverse=True), -3, "read", long=True),
+    b"ZSCAN": Command(sorted_sets.zscan, -3, "read", long=True),
+    b"ZRANDMEMBER": Command(sorted_sets.zrandmember, -2, "read", long=True),
+    b"ZADD": Command(sorted_sets.zadd, -4, "write"),
+    b"ZINCRBY": Command(sorted_sets.zincrby, 4, "write"),
+    b"ZREM": Command(sorted_sets.zrem, -3, "write"),
+    b"ZPOPMIN": Command(partial(sorted_sets.pop, highest=False), -2, "write", short_max=1),
+    b"ZPOPMAX": Command(partial(sorted_sets.pop, highest=True), -2, "write", short_max=1),
+    b"ZMPOP": Command(sorted_sets.zmpop, -4, "write", long=True, by_key=False),
+    b"BZPOPMIN": Command(partial(sorted_sets.blocking_pop, highest=False), -3, "write", blocks=True),
+    b"BZPOPMAX": Command(partial(sorted_sets.blocking_pop, highest=True), -3, "write", blocks=True),
+    b"BZMPOP": Command(sorted_sets.bzmpop, -5, "write", long=True, by_key=False, blocks=True),
+    b"ZRANGE": Command(partial(ranges.zrange, None), -4, "read", long=True),
+    b"ZREVRANGE": Command(partial(ranges.zrange, ByRank, reverse=True), -4, "read", long=True),
+    b"ZRANGEBYSCORE": Command(partial(ranges.zrange, ByScore), -4, "read", long=True),
+    b"ZREVRANGEBYSCORE": Command(partial(ranges.zrange, ByScore, reverse=True), -4, "read", long=True),
+    b"ZRANGEBYLEX": Command(partial(ranges.zrange, ByBytes), -4, "read", long=True),
+    b"ZREVRANGEBYLEX": Command(partial(ranges.zrange, ByBytes, reverse=True), -4, "read", long=True),
+    b"ZRANGESTORE": Command(ranges.zrangestore, -5, "write", long=True),
+    b"ZCOUNT": Command(partial(ranges.count, ByScore), 4, "read", long=True),
+    b"ZLEXCOUNT": Command(partial(ranges.count, ByBytes), 4, "read", long=True),
+    b"ZREMRANGEBYRANK": Command(partial(ranges.remove, ByRank), 4, "write", long=True),
+    b"ZREMRANGEBYSCORE": Command(partial(ranges.remove, ByScore), 4, "write", long=True),
+    b"ZREMRANGEBYLEX": Command(partial(ranges.remove, ByBytes), 4, "write", long=True),
+    b"ZUNION": Command(partial(algebra.of_sorted, "zunion", Operands.union), -3, "read", long=True, by_key=False),
+    b"ZINTER": Command(
+        partial(algebra.of_sorted, "zinter", Operands.intersection), -3, "read", long=True, by_key=False
+    ),
+    b"ZDIFF": Command(partial(algebra.of_sorted, "zdiff", Operands.difference), -3, "read", long=True, by_key=False),
+    b"ZUNIONSTORE": Command(partial(algebra.store_sorted, "zunionstore", Operands.union), -4, "write", long=True),
+    b"ZINTERSTORE": Command(
+        partial(algebra.store_sorted, "zinterstore", Operands.intersection), -4, "write", long=True
+    ),
+    b"ZDIFFSTORE": Command(partial(algebra.store_sorted, "zdiffstore", Operands.difference), -4, "write", long=True),
+    b"ZINTERCARD": Command(algebra.zintercard, -3, "read", long=True, by_key=False),
+    # streams
+    b"XLEN": Command(streams.xlen, 2, "read"),
+    b"XRANGE": Command(streams.xrange, -4, "read", long=True),
+    b"XREVRANGE": Command(partial(streams.xrange, reverse=True), -4, "read", long=True),
+    b"XREAD": Command(streams.xread, -4, "read", long=True, by_key=False, blocks=True),
+    b"XINFO": Command(streams.xinfo, -2, "read", long=True, by_key=False),
+    b"XADD": Command(streams.xadd, -5, "write", long=True),
+    b"XTRIM": Command(streams.xtrim, -4, "write", long=True),
+    b"XDEL": Command(streams.xdel, -3, "write"),
+    b"XSETID": Command(streams.xsetid, -3, "write"),
+}
+COMMANDS: Final = {
+    name: command._replace(name=name.decode(), chains=name in _UNNAMED)
+    for name, command in (_UNNAMED | _OF_COLLECTIONS).items()
+}
 WITHOUT_LOGIN: Final = frozenset({b"AUTH", b"HELLO", b"QUIT", b"RESET"})
 """The commands that a client can send before it has logged in."""
 SUBSCRIBED: Final = frozenset(

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql.errors import Error
@@ -68,6 +69,10 @@ class Connection(Stream):
         self.session: Session | None = None
         self.ends = False
         """Whether to close the connection after the reply to the current request."""
+        self.is_blocked = False
+        """Whether a command such as BLPOP waits."""
+        self._sender: asyncio.Task[None] | None = None
+        """Sends messages while a command waits."""
         self.channels = Channels(self)
         self.pause = server.backend.scheduler.pause
         """A function that lets others run. Commands with many arguments must call it often."""
@@ -88,6 +93,10 @@ class Connection(Stream):
             self._task.cancel()
         self._log_out()
         self.server.leave(self)
+
+    @property
+    def is_closing(self) -> bool:
+        return self._transport.is_closing()
 
     def resume_writing(self) -> None:
         super().resume_writing()
@@ -242,7 +251,9 @@ class Connection(Stream):
         else:
             assert session is not None
             replies = await session.answer(requests, at, command)
-        for reply in replies:
+        for number, reply in enumerate(replies, at):
+            if isinstance(reply, Exception) and session is not None:
+                self.server.refusals.note(requests[number], reply, session.user)
             if type(reply) in NESTED:
                 await encode_in_pieces(reply, self._out, self.version == 3, self.pause)
             else:
@@ -299,7 +310,33 @@ class Connection(Stream):
         """Queue something that the client has not asked for, and return the task that sends it."""
         (self._unsent if self._held is None else self._held).append(message)
         self._unsent_bytes += len(message)
-        return self.wake()
+        if not self.is_blocked:
+            return self.wake()
+        if self._sender is None:
+            self._sender = asyncio.create_task(self._send_meanwhile())
+        return self._sender
+
+    @asynccontextmanager
+    async def blocked(self) -> AsyncIterator[None]:
+        """Send the earlier replies of a pipeline, and all messages, while a command waits."""
+        self.is_blocked = True
+        if self._unsent:
+            self._sender = asyncio.create_task(self._send_meanwhile())
+        try:
+            yield
+        finally:
+            self.is_blocked = False
+            if self._sender is not None:  # two tasks that send would mix their pieces
+                await self._sender
+
+    async def _send_meanwhile(self) -> None:
+        try:
+            while self._unsent and self.is_blocked and not self.is_closing:
+                await self._send()
+        except Error as e:  # the engine has failed
+            self.close(e)
+        finally:
+            self._sender = None
 
     # ── replies ───────────────────────────────────────────────────────────────────────────────────────────────
 

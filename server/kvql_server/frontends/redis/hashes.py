@@ -3,13 +3,14 @@
 The rule for values also applies to fields: the text of an integer becomes a number, other text a JSON string. Fields
 that only KVQL clients write, such as arrays, are read as JSON text. JSON has no bytes, so a value that is not UTF-8
 is kept as ``{"$base64": "…"}``.
+
+A hash becomes a collection if it outgrows ``max_hash_bytes``, or gets a name that is not UTF-8. It then stays one.
 """
 
 from __future__ import annotations
 
-from base64 import b64decode, b64encode
+import random
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from functools import lru_cache
 from itertools import chain
 from typing import Any, Final, TypeVar
@@ -17,18 +18,21 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from kvql import errors
-from kvql.values import Json, Type
+from kvql.values import Json, Type, encoded_size
 from kvql.values.json_text import STORED_NULL
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field
+from kvql_server.collections.hashes import Hash
 from kvql_server.engines.base import Entry
-from kvql_server.frontends.redis.glob import LENGTH_MAX, TOGETHER, matcher
+from kvql_server.frontends.redis.arguments import wrong_count
 from kvql_server.frontends.redis.pairs import Pairs
-from kvql_server.frontends.redis.replies import OK, Refusal
-from kvql_server.frontends.redis.strings import INFINITY, SYNTAX, decimal_sum, sum_of
-from kvql_server.frontends.redis.values import WRONG_TYPE, integer_of, is_hash, key_of, position_of, value_of
+from kvql_server.frontends.redis.picking import Scan, at_random, random_count_of
+from kvql_server.frontends.redis.replies import OK, Couples, Refusal
+from kvql_server.frontends.redis.strings import INFINITY, decimal_sum, sum_of
+from kvql_server.frontends.redis.values import WRONG_TYPE, integer_of, is_object, key_of, position_of, value_of
 from kvql_server.model.facts import Kind, of_fields
-from kvql_server.model.redis_texts import bytes_of_field
+from kvql_server.model.redis_texts import bytes_of_field, field_of
+from kvql_server.model.rules import is_head
 from kvql_server.statements.keys import AT_ONCE_MAX
 
 T = TypeVar("T")
@@ -37,25 +41,14 @@ _LONG: Final = 16_384
 _NAMES_BYTES: Final = 1_000
 _VAGUE: Final = {Kind.SET: Kind.SET_IF_CHANGED, Kind.ADDED: Kind.COMPUTED}
 """If the names of the written fields are longer, the facts only describe the whole hash, with these kinds."""
-_BYTES: Final = "$base64"
+_READ_AT_ONCE: Final = 32
+"""The number of fields that are read before their memory is counted."""
 _SIMPLE: Final = frozenset({str, int})
 _encode: Final = msgspec.json.Encoder().encode
 Fields = dict[str, Any]
 
 
 # ── fields ────────────────────────────────────────────────────────────────────────────────────────────────────────────
-
-
-def _field_of(data: bytes) -> Any:
-    value = value_of(data)
-    return {_BYTES: b64encode(data).decode()} if type(value) is bytes else value
-
-
-def _bytes_of(field: Any) -> bytes:
-    if type(field) is dict and len(field) == 1 and type(field.get(_BYTES)) is str:
-        with suppress(ValueError):
-            return b64decode(field[_BYTES], validate=True)
-    return bytes_of_field(field)
 
 
 def _dump(fields: Fields) -> Json:
@@ -66,18 +59,25 @@ def _dump(fields: Fields) -> Json:
 
 
 def _name_of(data: bytes) -> str:
+    return data.decode(errors="surrogateescape")
+
+
+def _are_texts(names: Sequence[bytes]) -> bool:
     try:
-        return data.decode()
+        b" ".join(names).decode()
     except UnicodeDecodeError:
-        raise errors.error(errors.INVALID, "the name of a field in a hash must be UTF-8 text") from None
+        return False
+    return True
 
 
-def _new_fields(arguments: tuple[bytes, ...], command: str) -> Fields:
-    if len(arguments) % 2:
-        raise Refusal(f"ERR wrong number of arguments for '{command}' command")
+def _shown(fields: Mapping[str, Any]) -> dict[bytes, bytes]:
+    return {name.encode(errors="surrogateescape"): bytes_of_field(value) for name, value in fields.items()}
+
+
+def _new_fields(arguments: tuple[bytes, ...]) -> Fields:
     given = {}
     for at in range(0, len(arguments), 2):
-        given[_name_of(arguments[at])] = _field_of(arguments[at + 1])
+        given[_name_of(arguments[at])] = field_of(arguments[at + 1])
     return given
 
 
@@ -88,16 +88,23 @@ def _json_of(entry: Entry | None) -> Json | None:
     if entry is None:
         return None
     value = entry.value
-    if type(value) is not Json or not is_hash(value):
+    if type(value) is not Json or not is_object(value):
         raise Refusal(WRONG_TYPE)
     return value
 
 
-async def _read(pairs: Pairs, key: bytes, function: Callable[[Mapping[str, Any]], T], count: int = 1) -> T:
-    """Return the result of ``function`` for the fields of a hash. There are no fields if the key does not exist.
-    ``count`` is the number of arguments that the function uses."""
+async def _find(pairs: Pairs, key: bytes) -> Hash | Json | None:
+    """Return a hash for reading: as a collection or a document. Return None if the key does not exist."""
     name = key_of(key)
-    value = _json_of(pairs.count_lookup(name, await pairs.get(name)))
+    entry = await pairs.get(name)
+    if entry is not None and is_head(entry.value):
+        return await pairs.open(Hash, key)
+    return _json_of(pairs.count_lookup(name, entry))
+
+
+async def _read(pairs: Pairs, value: Json | None, function: Callable[[Mapping[str, Any]], T], count: int = 1) -> T:
+    """Return the result of ``function`` for the fields of a document. ``count`` is the number of arguments that the
+    function uses."""
 
     def read() -> T:
         fields = {} if value is None else value.load()
@@ -116,18 +123,56 @@ async def _change(
     are the fields that it writes, and ``kind`` says how."""
     name = key_of(key)
     entry = await pairs.get(name)
+    if entry is not None and is_head(entry.value):
+        return await _change_members(await pairs.open(Hash, key, writes=True), function, named)
     value = _json_of(entry)
+    bytes_max = pairs.hash_bytes_max
+    if not _are_texts(named):
+        if bytes_max is None:
+            raise errors.error(errors.INVALID, "with columns or indexes, the name of a field must be UTF-8 text")
+        return await _change_members(await _converted(pairs, key, entry), function, named)
     if _is_long(value, 2 * len(named)):
         result, new = await pairs.call.work.aside(lambda: _changed(value, function))
     else:
         result, new = _changed(value, function)
     if new is not None:
+        if bytes_max is not None and 4 * len(new.text) > bytes_max and encoded_size(new) > bytes_max:
+            return await _change_members(await _converted(pairs, key, entry), function, named)
         if value is None or new.text != value.text:
             is_short = len(named) <= AT_ONCE_MAX and sum(map(len, named)) <= _NAMES_BYTES
             facts = _facts(kind, named) if is_short else _VAGUE[kind].value
             await pairs.replace(name, entry, *_as_row(pairs.fields, value, new), facts=facts)
     elif value is not None and value.text != "{}":  # a KVQL client has stored it empty, so no field was deleted
         await pairs.delete((name,))
+    return result
+
+
+async def _converted(pairs: Pairs, key: bytes, entry: Entry | None) -> Hash:
+    """Make a collection of a document."""
+    await pairs.delete((key_of(key),))
+    members = await pairs.open(Hash, key, writes=True)
+    if entry is not None:
+        await members.set(await _read(pairs, _json_of(entry), _shown))
+        await members.expire_at(entry.expires_at)
+    return members
+
+
+async def _change_members(members: Hash, function: Callable[[Fields], T], named: Sequence[bytes]) -> T:
+    """Do the same as ``_change`` for a collection. The function sees only the fields that it names."""
+    work = members.call.work
+    before: dict[bytes, bytes] = {}
+    async for names in work.pieces(list(dict.fromkeys(named))):
+        found = {name: data for name, data in zip(names, await members.get(names), strict=True) if data is not None}
+        work.take(sum(map(len, found.values())))
+        before |= found
+
+    def change() -> tuple[T, dict[bytes, bytes]]:
+        fields = {_name_of(name): field_of(data) for name, data in before.items()}
+        return function(fields), _shown(fields)
+
+    result, after = await work.aside(change) if len(named) > AT_ONCE_MAX else change()
+    await members.set({name: data for name, data in after.items() if data != before.get(name)})
+    await members.remove([name for name in before if name not in after])
     return result
 
 
@@ -154,7 +199,7 @@ def _as_row(columns: Sequence[Field], old: Json | None, new: Json) -> tuple[Json
         if old is not None and before.get(name) == row.get(name):
             kept.add(name)
         elif stored is Type.BYTES and type(row.get(name)) is dict:
-            row[name] = "\\x" + _bytes_of(row[name]).hex()
+            row[name] = "\\x" + bytes_of_field(row[name]).hex()
         elif stored not in (Type.JSON, Type.NULL) and type(row.get(name)) is int:
             row[name] = str(row[name])
     return _dump(row), frozenset(kept)
@@ -175,22 +220,33 @@ async def hget(pairs: Pairs, key: bytes, field: bytes) -> bytes | None:
 async def hmget(pairs: Pairs, key: bytes, *wanted: bytes) -> list[bytes | None]:
     def shown(fields: Mapping[str, Any]) -> list[bytes | None]:
         names = [_name_of(name) for name in wanted]
-        values = {name: _bytes_of(fields[name]) for name in fields.keys() & names}  # encode each only once
+        values = {name: bytes_of_field(fields[name]) for name in fields.keys() & names}  # encode each only once
         return [values.get(name) for name in names]
 
-    found = await _read(pairs, key, shown, len(wanted))
-    pairs.count_reply(found)
+    stored = await _find(pairs, key)
+    if not isinstance(stored, Hash):
+        found = await _read(pairs, stored, shown, len(wanted))
+        pairs.count_reply(found)
+        return found
+    found = []
+    async for piece in pairs.call.work.pieces(list(wanted), _READ_AT_ONCE):
+        some = await stored.get(piece)
+        pairs.count_reply(some)
+        found += some
     return found
 
 
 async def hgetall(pairs: Pairs, key: bytes) -> dict[bytes, bytes]:
-    found = await _read(pairs, key, _shown)
-    pairs.count_reply(chain(found, found.values()))
+    stored = await _find(pairs, key)
+    if not isinstance(stored, Hash):
+        found = await _read(pairs, stored, _shown)
+        pairs.count_reply(chain(found, found.values()))
+        return found
+    found = {}
+    async for page in stored.items():
+        pairs.count_reply(chain.from_iterable(page))
+        found.update(page)
     return found
-
-
-def _shown(fields: Mapping[str, Any]) -> dict[bytes, bytes]:
-    return {name.encode(): _bytes_of(value) for name, value in fields.items()}
 
 
 async def hkeys(pairs: Pairs, key: bytes) -> list[bytes]:
@@ -202,7 +258,8 @@ async def hvals(pairs: Pairs, key: bytes) -> list[bytes]:
 
 
 async def hlen(pairs: Pairs, key: bytes) -> int:
-    return await _read(pairs, key, len)
+    stored = await _find(pairs, key)
+    return stored.size if isinstance(stored, Hash) else await _read(pairs, stored, len)
 
 
 async def hexists(pairs: Pairs, key: bytes, field: bytes) -> int:
@@ -214,30 +271,42 @@ async def hstrlen(pairs: Pairs, key: bytes, field: bytes) -> int:
 
 
 async def hscan(pairs: Pairs, key: bytes, cursor: bytes, *options: bytes) -> list[Any]:
-    """Carry out HSCAN. It returns all fields at once, as Redis does for small hashes."""
-    position_of(cursor)
-    given = {name.upper(): value for name, value in zip(options[::2], options[1::2], strict=False)}
-    bare = len(options) % 2 == 1 and options[-1].upper() == b"NOVALUES"
-    if (len(options) % 2 and not bare) or given.keys() - {b"MATCH", b"COUNT"}:
-        raise Refusal(SYNTAX)
-    matches, found = matcher(key_of(given.get(b"MATCH", b"*"))), dict[bytes, bytes]()
-    for number, (name, field) in enumerate((await hgetall(pairs, key)).items()):
-        if not number % TOGETHER:
-            await pairs.call.work.turn()
-        if len(name) > LENGTH_MAX and b"MATCH" in given:
-            raise Refusal(f"ERR MATCH works only if all fields have at most {LENGTH_MAX:,} bytes")
-        if matches(name.decode()):
-            found[name] = field
-    return [b"0", list(found) if bare else [part for pair in found.items() for part in pair]]
+    """Carry out HSCAN. It returns all fields of a document at once, as Redis does for small hashes."""
+    position = position_of(cursor)
+    stored = await _find(pairs, key)
+    scan = Scan(() if stored is None else options, is_hash=True)
+    if not isinstance(stored, Hash):
+        return await scan.reply(pairs, 0, list((await _read(pairs, stored, _shown)).items()))
+    position, found = await scan.step(stored.scan, position, stored.size)
+    return await scan.reply(pairs, position, found)
+
+
+async def hrandfield(pairs: Pairs, key: bytes, *options: bytes) -> Any:
+    count = random_count_of(options, b"WITHVALUES") if options else 1
+    stored = await _find(pairs, key)
+
+    async def sample(size: int) -> list[tuple[bytes, bytes]]:
+        if isinstance(stored, Hash):
+            return await stored.sample(size)
+        fields = list((await _read(pairs, stored, _shown)).items())
+        return random.sample(fields, min(size, len(fields)))
+
+    found = await at_random(pairs, sample, count, b"".join)
+    if not options:
+        return found[0][0] if found else None
+    return Couples(found) if options[1:] else [name for name, _ in found]
 
 
 # ── writing ───────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
 async def hset(pairs: Pairs, key: bytes, *arguments: bytes, command: str = "hset") -> int:
+    if len(arguments) % 2:
+        raise wrong_count(command)
+
     def add(fields: Fields) -> int:
         before = len(fields)
-        fields.update(_new_fields(arguments, command))
+        fields.update(_new_fields(arguments))
         return len(fields) - before
 
     return await _change(pairs, key, add, arguments[::2])
@@ -249,7 +318,7 @@ async def hmset(pairs: Pairs, key: bytes, *arguments: bytes) -> Any:
 
 
 async def hsetnx(pairs: Pairs, key: bytes, field: bytes, value: bytes) -> int:
-    name, new = _name_of(field), _field_of(value)
+    name, new = _name_of(field), field_of(value)
 
     def add(fields: Fields) -> int:
         before = len(fields)
@@ -263,6 +332,8 @@ async def hdel(pairs: Pairs, key: bytes, *wanted: bytes) -> int:
     def remove(fields: Fields) -> int:
         return len([fields.pop(name) for name in fields.keys() & {_name_of(name) for name in wanted}])
 
+    if not _are_texts(wanted) and not isinstance(await _find(pairs, key), Hash):
+        wanted = tuple([name for name in wanted if _are_texts((name,))])  # a document has no others
     return await _change(pairs, key, remove, wanted)
 
 
@@ -270,7 +341,7 @@ async def hincrby(pairs: Pairs, key: bytes, field: bytes, number: bytes) -> int:
     name, more = _name_of(field), integer_of(number)
 
     def add(fields: Fields) -> int:
-        old = integer_of(_bytes_of(fields.get(name, 0)), "ERR hash value is not an integer")
+        old = integer_of(bytes_of_field(fields.get(name, 0)), "ERR hash value is not an integer")
         fields[name] = total = sum_of(old, more)
         return total
 
@@ -283,7 +354,7 @@ async def hincrbyfloat(pairs: Pairs, key: bytes, field: bytes, number: bytes) ->
         raise Refusal("ERR value is NaN or Infinity")
 
     def add(fields: Fields) -> bytes:
-        total = decimal_sum(_bytes_of(fields.get(name, 0)), number, "ERR hash value is not a float")
+        total = decimal_sum(bytes_of_field(fields.get(name, 0)), number, "ERR hash value is not a float")
         fields[name] = value_of(total)
         return total
 

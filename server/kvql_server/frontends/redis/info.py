@@ -76,7 +76,8 @@ async def _server(pairs: Pairs, _: bool) -> Fields:
 async def _clients(pairs: Pairs, _: bool) -> Fields:
     found = await _connections(pairs)
     return {
-        "connected_clients": len(found), "maxclients": pairs.call.settings.sessions_max, "blocked_clients": 0,
+        "connected_clients": len(found), "maxclients": pairs.call.settings.sessions_max,
+        "blocked_clients": len([one for one in found if one.is_blocked]),
         "pubsub_clients": len([one for one in found if len(one.channels)]),
     }  # fmt: skip
 
@@ -201,7 +202,10 @@ async def memory(pairs: Pairs, subcommand: bytes, *arguments: bytes) -> int | No
         raise Refusal(SYNTAX)
     key = key_of(arguments[0])
     entry = await pairs.get(key)
-    return None if entry is None else pair_bytes(key, entry.value)
+    if entry is None:
+        return None
+    collection = await pairs.collection_of(key, entry)
+    return pair_bytes(key, entry.value) + (0 if collection is None else collection.head.bytes)
 
 
 async def client(connection: Connection, subcommand: bytes, *arguments: bytes) -> Any:
@@ -232,7 +236,9 @@ async def client(connection: Connection, subcommand: bytes, *arguments: bytes) -
                 lines.append(_described(one))
             return "".join(lines)
     name = subcommand[:64].decode(errors="replace")
-    raise Refusal(f"ERR unknown subcommand '{name}'. SHOW SESSIONS and CANCEL of KVQL list and stop clients.")
+    raise unsupported.UnknownSubcommand(
+        f"ERR unknown subcommand '{name}'. SHOW SESSIONS and CANCEL of KVQL list and stop clients."
+    )
 
 
 def _chosen(connections: list[Connection], arguments: tuple[bytes, ...]) -> list[Connection]:
@@ -254,10 +260,11 @@ def _described(connection: Connection) -> str:
     if session is None:
         return ""
     database, steps = database_of(session.namespace), session.multi.steps
+    flags = {"P": len(channels) > 0, "x": steps is not None, "b": connection.is_blocked}
     fields = {
         "id": connection.number, "addr": connection.peer.partition(":")[2], "name": connection.name,
         "age": int(time.time() - session.since_s), "idle": int(time.monotonic() - connection.active_s),
-        "flags": ("P" if len(channels) else "") + ("" if steps is None else "x") or "N",
+        "flags": "".join([flag for flag, is_set in flags.items() if is_set]) or "N",
         "db": database if database.isdecimal() else -1, "sub": channels.count(is_pattern=False),
         "psub": channels.count(is_pattern=True), "multi": -1 if steps is None else len(steps),
         "qbuf": connection.received_bytes, "qbuf-free": 0, "argv-mem": 0, "multi-mem": session.multi.held.bytes,

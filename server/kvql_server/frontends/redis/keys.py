@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
+from kvql_server.collections import kinds
 from kvql_server.frontends.redis.client import namespace_of
 from kvql_server.frontends.redis.pairs import Pairs
 from kvql_server.frontends.redis.replies import OK, Refusal, Status
 from kvql_server.frontends.redis.strings import SYNTAX
-from kvql_server.frontends.redis.values import integer_of, is_hash, key_of
+from kvql_server.frontends.redis.values import integer_of, key_of, type_of
 
 
 async def delete(pairs: Pairs, *keys: bytes) -> int:
@@ -23,10 +24,6 @@ async def exists(pairs: Pairs, *keys: bytes) -> int:
 async def type_(pairs: Pairs, key: bytes) -> Any:
     entry = await pairs.get(key_of(key))
     return Status(b"none" if entry is None else type_of(entry.value))
-
-
-def type_of(value: Any) -> bytes:
-    return b"hash" if is_hash(value) else b"string"
 
 
 async def rename(pairs: Pairs, key: bytes, new: bytes) -> Any:
@@ -80,10 +77,14 @@ async def _copy(pairs: Pairs, key: str, namespace: str, new: str, *, over: bool)
         raise Refusal("ERR source and destination objects are the same")
     entry = await pairs.get(key)
     kept = pairs.columns
+    collection = None if entry is None else await pairs.collection_of(key, entry)
     with pairs.using(namespace):
         if entry is None or (not over and await pairs.get(new) is not None):
             return 0
-        await pairs.put({new: entry.value}, entry.expires_at, kept)
+        if collection is None:
+            await pairs.put({new: entry.value}, entry.expires_at, kept)
+        else:
+            await kinds.copy(collection, namespace, new)
     return 1
 
 

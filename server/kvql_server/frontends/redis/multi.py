@@ -154,6 +154,7 @@ async def exec_(connection: Connection) -> Any:
                     if type(replies[-1]) is bytes:
                         call.work.take(len(replies[-1]))
             except (Error, Refusal) as e:
+                connection.server.refusals.note((command.name.encode(), *arguments[:1]), e, session.user)
                 if isinstance(e, Error):
                     session.note(call.request, e)
                 raise Refusal(

@@ -5,16 +5,20 @@ from __future__ import annotations
 import re
 from collections.abc import AsyncIterator, Awaitable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from kvql import errors
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import READ, WRITE
 from kvql_server.catalog.records import NAMESPACE, Field, Namespace
+from kvql_server.collections import kinds
+from kvql_server.collections.base import Collection, WrongKind, find
+from kvql_server.collections.hashes import document_bytes_max
+from kvql_server.collections.heads import Head
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Page
 from kvql_server.frontends.redis.replies import Refusal
-from kvql_server.frontends.redis.values import key_of
+from kvql_server.frontends.redis.values import WRONG_TYPE, key_of
 from kvql_server.model import rules
 from kvql_server.model.facts import KEPT
 from kvql_server.model.key_ranges import Reach, denied
@@ -32,6 +36,7 @@ if TYPE_CHECKING:
     from kvql_server.frontends.redis.connection import Connection
     from kvql_server.frontends.redis.session import Session
 
+C = TypeVar("C", bound=Collection)
 DEFAULT: Final = 0
 """The time of expiry for pairs that expire when the namespace says: never, or after its ``default_ttl``."""
 
@@ -203,6 +208,49 @@ class Pairs:
             self._is_readable, self._record = found is not None, found
         return self._is_readable
 
+    # ── collections ───────────────────────────────────────────────────────────────────────────────────────────
+
+    async def open_if(self, kind: type[C], key: bytes, *, writes: bool = False) -> C | None:
+        """Return a collection, which is empty if the key is missing. Return None if the key has another type."""
+        name = key_of(key)
+        record, entry = await find(self.transaction, self.call, self.namespace, name, writes=writes)
+        self._record = record
+        self._is_readable = None if writes else record is not None  # a write may create the namespace
+        if not writes:
+            self.count_lookup(name, entry)
+        try:
+            return kind(self.transaction, self.call, self.namespace, name, record, entry)
+        except WrongKind:
+            return None
+
+    async def open(self, kind: type[C], key: bytes, *, writes: bool = False) -> C:
+        """Do the same as ``open_if``, but refuse a key with another type."""
+        found = await self.open_if(kind, key, writes=writes)
+        if found is None:
+            raise Refusal(WRONG_TYPE)
+        return found
+
+    def open_awaited(self, kind: type[C], key: bytes, *, writes: bool) -> Awaitable[C | None]:
+        """Open a key of a blocking command. A client that waits already goes on waiting if it gets another type."""
+        if self.connection.is_blocked:
+            return self.open_if(kind, key, writes=writes)
+        return self.open(kind, key, writes=writes)
+
+    async def first_filled(self, kind: type[C], keys: Sequence[bytes]) -> tuple[bytes, C] | None:
+        """Return the first of the keys from which a member can be taken, with its collection."""
+        for key in keys:
+            found = await self.open_awaited(kind, key, writes=True)
+            if found is not None and found.size:
+                return key, found
+            await self.call.work.turn()
+        return None
+
+    async def collection_of(self, key: str, entry: Entry, *, writes: bool = False) -> Collection | None:
+        """Return the collection whose head is a pair that was read, or None if it has a plain value."""
+        if not rules.is_head(entry.value):
+            return None
+        return await self.open(kinds.CLASSES[Head.of(entry.value).kind], key.encode(), writes=writes)
+
     # ── writing ───────────────────────────────────────────────────────────────────────────────────────────────
 
     async def put(
@@ -235,6 +283,11 @@ class Pairs:
         return () if self._record is None else self._record.fields
 
     @property
+    def hash_bytes_max(self) -> int | None:
+        """The size above which a hash becomes a collection; None if it cannot. It is known after a read."""
+        return document_bytes_max(self._record)
+
+    @property
     def columns(self) -> frozenset[str]:
         """The names of the ``fields``."""
         return frozenset(field.name for field in self.fields)
@@ -250,8 +303,22 @@ class Pairs:
         """Write a new value. If the pair exists, it keeps its time of expiry."""
         await self.put({key: value}, DEFAULT if old is None else old.expires_at, kept, facts)
 
+    async def set_expiry(self, key: str, entry: Entry, expires_at: int | None) -> None:
+        """Set or remove the time of expiry of a pair that was read."""
+        collection = await self.collection_of(key, entry, writes=True)
+        if collection is None:
+            await self.put({key: entry.value}, expires_at, self.columns, KEPT)
+            return
+        if expires_at is not None:
+            rules.check_ttl(max(1, (expires_at - self.now) // 1000))
+        await collection.expire_at(expires_at)
+
     async def rename(self, key: str, entry: Entry, new_key: str) -> None:
         """Give a pair that was read another key. This replaces a pair with that key."""
+        if (collection := await self.collection_of(key, entry, writes=True)) is not None:
+            await kinds.copy(collection, self.namespace, new_key)
+            await self.delete((key,))
+            return
         facts = await self.transaction.writing.facts_of_move(self.namespace, padded(self._record, (key,))[0])
         await self.delete((key,))
         await self.put({new_key: entry.value}, entry.expires_at, self.columns, facts)

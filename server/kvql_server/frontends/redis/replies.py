@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from itertools import chain
+from typing import Any, Final, NamedTuple
 
 from kvql import errors
 from kvql.errors import Error
@@ -25,7 +26,7 @@ class Status(bytes):
 
 
 class NoArray:
-    """The reply that EXEC gives if a watched key has changed."""
+    """A missing list, such as the reply of EXEC if a watched key has changed."""
 
 
 class Push(tuple[Any, ...]):
@@ -36,10 +37,38 @@ class Several(list[Any]):
     """Several replies to one request."""
 
 
+class Unordered(list[bytes]):
+    """The members of a set."""
+
+
+class Couples(list[Any]):
+    """Members with their scores or values. Version 2 of the protocol puts them into one flat list."""
+
+
+class Named(list[Any]):
+    """Names with their values. Version 3 of the protocol makes a map of them."""
+
+
+class Score(float):
+    """The score of a member of a sorted set."""
+
+
 OK: Final = Status(b"OK")
 NO_ARRAY: Final = NoArray()
-NESTED: Final = frozenset({list, dict, Several})
+NESTED: Final = frozenset({list, dict, Several, Unordered, Couples, Named})
 """The types of replies that can have many items."""
+_MARKS: Final[dict[type, bytes]] = {Push: b">", Unordered: b"~"}
+
+
+class Blocked(NamedTuple):
+    """The reply of a blocking command that has found nothing. The session waits for the keys, and repeats it."""
+
+    keys: Sequence[bytes]
+    timeout_s: float | None
+    otherwise: NoArray | None = NO_ARRAY
+    """The reply in a transaction or script, where no command waits."""
+    arguments: Sequence[bytes] = ()
+    """The arguments with which to repeat the command, if they differ."""
 
 
 class Refusal(Exception):
@@ -58,6 +87,10 @@ def error_text(error: Error | Refusal) -> str:
     return _CONTROL.sub(" ", text)  # the text can quote a key, which must not end the line
 
 
+def score_text(score: float) -> bytes:
+    return b"%.17g" % score  # as in Redis 7.0
+
+
 def encode(value: Any, out: list[bytes], resp3: bool) -> None:
     """Append the encoded reply to ``out``."""
     kind = type(value)
@@ -73,46 +106,43 @@ def encode(value: Any, out: list[bytes], resp3: bool) -> None:
         encode(value.encode(), out, resp3)
     elif isinstance(value, Error | Refusal):
         out.append(b"-%b\r\n" % error_text(value).encode())
-    elif kind is dict:
-        out.append(b"%%%d\r\n" % len(value) if resp3 else b"*%d\r\n" % (2 * len(value)))
-        for pair in value.items():
-            _encode_all(pair, out, resp3)
     elif kind is bool:
         out.append((b"#t\r\n" if value else b"#f\r\n") if resp3 else b":%d\r\n" % value)
-    elif kind is float:
-        text = b"%b" % repr(value).encode()
+    elif kind is float or kind is Score:
+        text = score_text(value) if kind is Score else repr(value).encode()
         out.append(b",%b\r\n" % text if resp3 else b"$%d\r\n%b\r\n" % (len(text), text))
     elif kind is Encoded:
         out.append(value)
-    elif kind is Several:
-        _encode_all(value, out, resp3)
+    elif kind is Blocked:
+        encode(value.otherwise, out, resp3)
     elif kind is NoArray:
         out.append(b"_\r\n" if resp3 else b"*-1\r\n")
     else:
-        out.append((b">%d\r\n" if resp3 and kind is Push else b"*%d\r\n") % len(value))
-        _encode_all(value, out, resp3)
+        for item in _begin_items(value, out, resp3):
+            encode(item, out, resp3)
+
+
+def _begin_items(value: Any, out: list[bytes], resp3: bool) -> Iterable[Any]:
+    """Append the first line of a reply with several items, and return the items that must follow it."""
+    kind = type(value)
+    items: Iterable[Any] = value.items() if kind is dict else value
+    if kind is dict or kind is (Named if resp3 else Couples):
+        out.append(b"%%%d\r\n" % len(value) if resp3 else b"*%d\r\n" % (2 * len(value)))
+        return chain.from_iterable(items)
+    if kind is not Several:
+        out.append(b"%b%d\r\n" % (_MARKS.get(kind, b"*") if resp3 else b"*", len(value)))
+    return items
 
 
 async def encode_in_pieces(value: Any, out: list[bytes], resp3: bool, pause: Callable[[], Awaitable[None]]) -> None:
     """Append the encoded reply to ``out``. Calls ``pause`` while a long list or dict is encoded."""
-    kind = type(value)
-    if kind is dict and len(value) > _ITEMS:
-        out.append(b"%%%d\r\n" % len(value) if resp3 else b"*%d\r\n" % (2 * len(value)))
-        value = [part for pair in value.items() for part in pair]
-    elif kind is list:
-        out.append(b"*%d\r\n" % len(value))
-    elif kind is not Several:
+    if type(value) not in NESTED:
         encode(value, out, resp3)
         return
-    for at, item in enumerate(value, 1):
+    for at, item in enumerate(_begin_items(value, out, resp3), 1):
         if type(item) in NESTED:
             await encode_in_pieces(item, out, resp3, pause)
         else:
             encode(item, out, resp3)
         if not at % _ITEMS:
             await pause()
-
-
-def _encode_all(values: Sequence[Any], out: list[bytes], resp3: bool) -> None:
-    for value in values:
-        encode(value, out, resp3)

@@ -12,12 +12,12 @@ from typing import Any, Final
 
 from kvql.recent import Recent
 from kvql_server.frontends.redis.glob import TOGETHER, matcher, prefix_of
-from kvql_server.frontends.redis.keys import type_of
 from kvql_server.frontends.redis.pairs import Pairs
 from kvql_server.frontends.redis.replies import Refusal
 from kvql_server.frontends.redis.strings import SYNTAX
-from kvql_server.frontends.redis.values import integer_of, key_of, position_of
+from kvql_server.frontends.redis.values import integer_of, key_of, position_of, type_of
 from kvql_server.model.key_ranges import prefix_end
+from kvql_server.model.redis_texts import bytes_of_key
 
 _COUNT_MAX: Final = 10_000
 """The maximum number of keys that one SCAN looks at."""
@@ -62,7 +62,7 @@ async def keys(pairs: Pairs, pattern: bytes) -> list[bytes]:
         found: list[bytes] = []
         for at in range(0, len(page.keys), TOGETHER):
             await pairs.call.work.turn()
-            found += [key.encode() for key in page.keys[at : at + TOGETHER] if matches(key)]
+            found += [bytes_of_key(key) for key in page.keys[at : at + TOGETHER] if matches(key)]
         pairs.count_reply(found)
         out += found
     return out
@@ -90,7 +90,7 @@ async def scan(pairs: Pairs, cursor: bytes, *options: bytes) -> list[Any]:
             if not left % TOGETHER:
                 await pairs.call.work.turn()
             if matches(key) and (not kind or type_of(entry.value) == kind):
-                found.append(key.encode())
+                found.append(bytes_of_key(key))
             left, last = left - 1, key
     pairs.count_reply(found)
     return [b"0", found]

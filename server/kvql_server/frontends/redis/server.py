@@ -18,6 +18,7 @@ from kvql_server.frontends.redis.messages import Hub
 from kvql_server.frontends.redis.scan import USERS_MAX, Cursors
 from kvql_server.frontends.redis.scripts.pool import Pool
 from kvql_server.frontends.redis.scripts.process import INSTALL
+from kvql_server.frontends.redis.unsupported import RefusalLog
 from kvql_server.frontends.shared.backend import Backend
 from kvql_server.frontends.shared.listener import Listener
 
@@ -37,6 +38,7 @@ class RedisServer(Listener[Connection]):
         super().__init__(backend.settings, sockets, context, connections_max)
         self.backend = backend
         self.cursors: Recent[str, Cursors] = Recent(USERS_MAX)
+        self.refusals = RefusalLog()
         self.hub = Hub(backend)
         self.scripts = Pool(backend.settings)
         self.usage = defaultdict[str, Usage](Usage)

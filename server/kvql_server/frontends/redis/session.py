@@ -11,7 +11,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import aclosing, closing
-from itertools import islice
+from itertools import islice, takewhile
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from kvql.codec import encode_values
@@ -29,7 +29,7 @@ from kvql_server.frontends.redis.eager import begin
 from kvql_server.frontends.redis.language import shown
 from kvql_server.frontends.redis.multi import Multi
 from kvql_server.frontends.redis.pairs import Pairs
-from kvql_server.frontends.redis.replies import OK, Refusal
+from kvql_server.frontends.redis.replies import NO_ARRAY, OK, Blocked, Refusal
 from kvql_server.frontends.redis.scan import Cursors
 from kvql_server.frontends.redis.scripts.evaluation import RUN_SCRIPTS
 from kvql_server.frontends.redis.scripts.pool import Lease
@@ -97,7 +97,7 @@ def plain_set(request: Request) -> PlainSet | None:
 
 def _are_long(steps: Sequence[Step]) -> bool:
     """Return whether one of the commands may take longer than a millisecond."""
-    return any(command.long or len(arguments) > AT_ONCE_MAX for command, arguments in steps)
+    return any(command.long or len(arguments) > command.short_max for command, arguments in steps)
 
 
 def _by_key(requests: Sequence[Request], at: int) -> Iterator[Step]:
@@ -107,9 +107,13 @@ def _by_key(requests: Sequence[Request], at: int) -> Iterator[Step]:
         command, count = COMMANDS.get(request[0].upper()), len(request)
         if command is None or command.kind == "client" or not command.by_key or not command.accepts(count):
             return
-        if count > AT_ONCE_MAX:
+        if count > AT_ONCE_MAX or command.blocks:
             return
         yield command, request[1:]
+
+
+def _chained(requests: Sequence[Request], at: int) -> Iterator[Step]:
+    return takewhile(lambda step: step[0].chains, _by_key(requests, at))
 
 
 async def _replies(pairs: Pairs, steps: Sequence[Step]) -> list[Any]:
@@ -211,6 +215,8 @@ class Session(LaneSession):
         """Carry out the request with the index ``at``, and those behind it that can be carried out together with it.
         Returns their replies."""
         steps: list[Step] = [(command, requests[at][1:])]
+        if command.blocks:
+            return [await self._carry_out_blocking(steps[0])]
         if not command.by_key:
             return await self._carry_out(steps)
         if command.kind == "read":
@@ -238,12 +244,12 @@ class Session(LaneSession):
             return []
         if self.lane.transaction is not None or self.account.pace is not None:
             return []
-        if at + 1 == len(requests) or len(list(islice(_by_key(requests, at), 2))) < 2:
+        if at + 1 == len(requests) or len(list(islice(_chained(requests, at), 2))) < 2:
             return []
         replies: list[Any] = []
 
         async def function(transaction: Transaction, call: Call) -> Result:
-            await chains.carry_out(transaction, call, self, _by_key(requests, at), replies)
+            await chains.carry_out(transaction, call, self, _chained(requests, at), replies)
             return Result(completed=len(replies))
 
         try:
@@ -296,6 +302,35 @@ class Session(LaneSession):
         except (Error, Refusal) as e:
             return [e] * len(steps)
         return replies
+
+    async def _carry_out_blocking(self, step: Step) -> Any:
+        """Carry out a command such as BLPOP, and repeat it until it finds something, or its time is over."""
+        [first] = await self._carry_out((step,))
+        if type(first) is not Blocked or self.lane.transaction is not None:
+            return first
+        command, arguments = step
+
+        async def attempt() -> Any:
+            if self.connection.is_closing:
+                return NO_ARRAY
+            [reply] = await self._carry_out([(command, first.arguments or arguments)])
+            return None if type(reply) is Blocked else reply
+
+        work = Work(float("inf"))
+        call = self.executor.call(pb.Request(), self.lane, self.principal, work)
+        keys = list(map(key_of, first.keys))
+        takes = command.kind == "write"
+        self._watches.add(work)
+        try:
+            async with self.connection.blocked():
+                reply = await call.watches.waiters.wait(
+                    call, self.namespace, keys, attempt, first.timeout_s, takes=takes
+                )
+        except Error as e:
+            return e
+        finally:
+            self.watched(work)
+        return NO_ARRAY if reply is None else reply
 
     async def _set_all(self, run: Sequence[PlainSet]) -> list[Any]:
         """Carry out SETs without conditions. Each is a commit of its own."""

@@ -12,8 +12,9 @@ from kvql_server.engines.base import Entry
 from kvql_server.frontends.redis.pairs import DEFAULT, Pairs
 from kvql_server.frontends.redis.replies import OK, Refusal
 from kvql_server.frontends.redis.times import UNITS, expires_at
-from kvql_server.frontends.redis.values import WRONG_TYPE, bytes_of, integer_of, is_hash, key_of, value_of
+from kvql_server.frontends.redis.values import WRONG_TYPE, bytes_of, integer_of, is_object, key_of, value_of
 from kvql_server.model.facts import ADDED, COMPUTED, KEPT
+from kvql_server.model.rules import is_head
 from kvql_server.statements.keys import AT_ONCE_MAX
 
 SYNTAX: Final = "ERR syntax error"
@@ -25,10 +26,10 @@ _FLOAT: Final = re.compile(rb"[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]+)
 
 
 def _string(entry: Entry | None) -> bytes | None:
-    """Return the bytes of a string, or None if the key does not exist. Raise Refusal for a hash."""
+    """Return the bytes of a string, or None if the key does not exist. Raise Refusal for other types."""
     if entry is None:
         return None
-    if is_hash(entry.value):
+    if is_object(entry.value):
         raise Refusal(WRONG_TYPE)
     return bytes_of(entry.value)
 
@@ -40,7 +41,12 @@ async def get(pairs: Pairs, key: bytes) -> bytes | None:
     """Carry out GET. Unlike all other commands for strings, it accepts a hash, so that clients can read documents."""
     name = key_of(key)
     entry = pairs.count_lookup(name, await pairs.get(name))
-    return None if entry is None else bytes_of(entry.value)
+    if entry is None:
+        return None
+    value = entry.value
+    if is_head(value):
+        raise Refusal(WRONG_TYPE)
+    return bytes_of(value)
 
 
 async def mget(pairs: Pairs, *keys: bytes) -> list[bytes | None]:
@@ -48,7 +54,7 @@ async def mget(pairs: Pairs, *keys: bytes) -> list[bytes | None]:
     for at in range(0, len(names), AT_ONCE_MAX):
         some = names[at : at + AT_ONCE_MAX]
         entries = map(pairs.count_lookup, some, await pairs.get_many(some))
-        values = [None if entry is None or is_hash(entry.value) else bytes_of(entry.value) for entry in entries]
+        values = [None if entry is None or is_object(entry.value) else bytes_of(entry.value) for entry in entries]
         pairs.call.work.take(sum([len(value) for value in values if value is not None]))
         out += values
     return out

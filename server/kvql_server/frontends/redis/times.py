@@ -8,7 +8,6 @@ from kvql.values import INTEGER_MAX, INTEGER_MIN
 from kvql_server.frontends.redis.pairs import Pairs
 from kvql_server.frontends.redis.replies import Refusal
 from kvql_server.frontends.redis.values import integer_of, key_of
-from kvql_server.model.facts import KEPT
 
 _SECOND, _MILLISECOND = 1_000_000, 1_000
 UNITS: Final = {
@@ -55,7 +54,7 @@ async def expire(command: str, unit: bytes, pairs: Pairs, key: bytes, number: by
         return 0
     if at <= pairs.now:
         return await pairs.delete((name,))
-    await pairs.put({name: entry.value}, at, pairs.columns, KEPT)
+    await pairs.set_expiry(name, entry, at)
     return 1
 
 
@@ -64,7 +63,7 @@ async def persist(pairs: Pairs, key: bytes) -> int:
     entry = await pairs.get(name)
     if entry is None or entry.expires_at is None:
         return 0
-    await pairs.put({name: entry.value}, None, pairs.columns, KEPT)
+    await pairs.set_expiry(name, entry, None)
     return 1
 
 

@@ -7,9 +7,12 @@ from typing import Any, Final
 from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
+from kvql_server.collections.heads import Head
 from kvql_server.frontends.redis.replies import Refusal
 from kvql_server.model.redis_texts import bytes_of as bytes_of
+from kvql_server.model.redis_texts import text_of_key
 from kvql_server.model.redis_texts import value_of as value_of
+from kvql_server.model.rules import is_head
 
 NOT_INTEGER: Final = "ERR value is not an integer or out of range"
 WRONG_TYPE: Final = "WRONGTYPE Operation against a key holding the wrong kind of value"
@@ -17,7 +20,7 @@ WRONG_TYPE: Final = "WRONGTYPE Operation against a key holding the wrong kind of
 
 def key_of(data: bytes) -> str:
     try:
-        return data.decode()
+        return text_of_key(data)
     except UnicodeDecodeError:
         raise errors.error(errors.INVALID, "a key must be UTF-8 text", item=1, part=pb.PART_KEY) from None
 
@@ -37,6 +40,12 @@ def position_of(cursor: bytes) -> int:
     return int(cursor)
 
 
-def is_hash(value: Any) -> bool:
-    """Return whether Redis clients can read the value as a hash: it is a JSON object."""
+def is_object(value: Any) -> bool:
+    """Return whether a value is a JSON object: a hash, or the head of a collection. All others are strings."""
     return type(value) is Json and value.text.startswith("{")
+
+
+def type_of(value: Any) -> bytes:
+    if is_head(value):
+        return Head.of(value).kind.encode()
+    return b"hash" if is_object(value) else b"string"

@@ -6,7 +6,6 @@ prints ``CUT THE CONNECTIONS``, the proxy breaks them all.
 
 from __future__ import annotations
 
-import json
 import os
 import shutil
 import subprocess
@@ -27,7 +26,6 @@ COMMANDS: Final = {".sh": "bash", ".py": sys.executable, ".mjs": "node"}
 PROGRAMS: Final = [path.name for path in sorted(FOLDER.iterdir()) if path.suffix in COMMANDS]
 CUT: Final = "CUT THE CONNECTIONS"
 
-LPUSH: Final = """LPUSH is not supported; in KVQL, this is similar: KVQL "INSERT INTO jobs VALUES ('job1', 'x')\""""
 DIFFERENCES: Final[dict[str, dict[str, str]]] = {
     "redis_py.py": {
         # a hash is a JSON object, which GET returns as text
@@ -37,13 +35,9 @@ DIFFERENCES: Final[dict[str, dict[str, str]]] = {
         " integer or out of range'",
         "after a failed transaction": "None None",
         "unknown command": "\"ResponseError unknown command 'FROBNICATE'\"",
-        "lists": repr(f"ResponseError {LPUSH}"),
     },
-    "redis_cli.sh": {"FROBNICATE the data": "ERR unknown command 'FROBNICATE'|", "LPUSH jobs 1": f"ERR {LPUSH}|"},
-    "ioredis.mjs": {
-        "unknown command": "\"ReplyError ERR unknown command 'FROBNICATE'\"",
-        "lists": json.dumps(f"ReplyError ERR {LPUSH}"),
-    },
+    "redis_cli.sh": {"FROBNICATE the data": "ERR unknown command 'FROBNICATE'|"},
+    "ioredis.mjs": {"unknown command": "\"ReplyError ERR unknown command 'FROBNICATE'\""},
 }
 """The answers of KVQL that differ on purpose from those of redis-server, by program and name."""
 

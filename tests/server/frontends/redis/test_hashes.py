@@ -82,7 +82,6 @@ async def test_kvql_sees_the_fields(door: Door) -> None:
 
 async def test_the_value_of_a_field_can_be_any_bytes(door: Door) -> None:
     wire, similar = await door.log_in(), b'{"$base64": "/wA="}'
-    assert "the name of a field in a hash must be UTF-8 text" in await wire("HSET", "h", b"\xff", 1)
     assert await wire("HSET", "h", "a", b"\xff\0", "b", similar) == 2
     assert await wire("HGETALL h") == [b"a", b"\xff\0", b"b", similar]
     assert await wire("HINCRBY h a 1") == "ERR hash value is not an integer"

@@ -16,7 +16,7 @@ HERE = ("02000", "23505", "25P01")
 @pytest.fixture
 async def seeded(door: Door) -> Door:
     wire = await door.log_in("root")
-    for name in ("jobs", "tags", "scores", "events", "messages", "a", "b", "c"):
+    for name in ("events", "messages"):
         await wire("KVQL", f"CREATE NAMESPACE {name}")
     await wire("KVQL", 'UPSERT h {"field": 1, "n": 1}')
     return door
@@ -38,6 +38,6 @@ async def test_each_statement_works(seeded: Door) -> None:
 
 async def test_an_error_names_the_statement(door: Door) -> None:
     wire = await door.log_in()
-    assert await wire("zadd s 1 a") == 'ERR ZADD is not supported; in KVQL, this is similar: KVQL "UPSERT member 5"'
+    assert await wire("pfcount s") == 'ERR PFCOUNT is not supported; in KVQL, this is similar: KVQL "COUNT"'
     assert await wire("NOSUCH x") == "ERR unknown command 'NOSUCH'"
     assert not STATEMENTS.keys() & COMMANDS.keys()

@@ -187,8 +187,9 @@ def _command_of(pairs: Pairs, words: list[bytes], *, writes: bool) -> Command:
     name = words[0].upper()
     command = pairs.connection.server.commands.get(name)
     if command is None:
-        known = name in unsupported.STATEMENTS
-        raise unsupported.refusal(name) if known else Refusal("ERR Unknown Redis command called from script")
+        if name in unsupported.STATEMENTS:
+            raise unsupported.refusal(name)
+        raise unsupported.Unsupported("ERR Unknown Redis command called from script")
     if not command.accepts(len(words)):
         raise Refusal("ERR Wrong number of args calling Redis command from script")
     function = command.function
@@ -211,8 +212,8 @@ async def _called(pairs: Pairs, words: list[bytes], *, writes: bool) -> Any:
         if command.kind == "client":
             return await command.function(pairs.connection, *words[1:])
         return await pairs.attempt(command, words[1:])
-    except Error as e:
-        pairs.session.note(pairs.call.request, e)
-        return e
-    except Refusal as e:
+    except (Error, Refusal) as e:
+        if isinstance(e, Error):
+            pairs.session.note(pairs.call.request, e)
+        pairs.connection.server.refusals.note(words, e, pairs.session.user)
         return e

@@ -33,6 +33,8 @@ local function receive()
     return { err = text }
   elseif kind == "_" then
     return nil
+  elseif kind == "," then
+    return { double = tonumber(text) }
   end
   local count = tonumber(text)
   if count < 0 then
@@ -43,6 +45,12 @@ local function receive()
     return value
   end
   local items = {}
+  if kind == "~" then
+    for _ = 1, count do
+      items[receive()] = true
+    end
+    return { set = items }
+  end
   for at = 1, count do
     local key = kind == "%" and receive() or at
     items[key] = receive()
