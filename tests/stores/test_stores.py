@@ -81,3 +81,17 @@ def test_users_log_in(made: Path, tmp_path: Path) -> None:
         server.stop()
     with kvql.connect(str(server.data), autocommit=True) as connection:
         assert content(connection) == json.loads((made / "expected.json").read_text(encoding="utf-8"))
+
+
+@pytest.mark.long
+def test_commits_without_facts_are_undone_and_erased(tmp_path: Path) -> None:
+    folder = shutil.copytree(HERE / "without-facts" / "store", tmp_path / "store")
+    with kvql.connect(folder, autocommit=True) as connection:
+        [(accident, *_)] = connection.execute("SHOW HISTORY WHERE comment = 'accident'")
+        connection.execute(f"RESTORE REVISION {accident} ON CONFLICT MERGE")
+        assert connection.execute("SELECT bal FROM accounts").fetchall() == [(105,), (100,), (100,)]
+        assert not connection.execute("PURGE FROM people WHERE name IN ('A', 'B')").notices
+        content = b"".join(path.read_bytes() for path in folder.iterdir())
+        assert [key for key in (b"ann-old", b"bob-old", b"cy-old") if key in content] == [b"cy-old"]
+        [doubt] = connection.execute("PURGE FROM people WHERE name = 'C'").notices
+        assert "may be earlier versions" in doubt.message

@@ -20,7 +20,7 @@ the rest of the result as a ``pb.Response``, if there is any. It has only zero b
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import closing
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -351,6 +351,18 @@ async def erase(transaction: Transaction, name: str) -> None:
         assert isinstance(entry.value, bytes)
         *counts, reply = msgspec.msgpack.decode(entry.value, type=_State)
         transaction.put(SYSTEM_NAMESPACE, name, msgspec.msgpack.encode((*counts, bytes(len(reply)))), entry.expires_at)
+
+
+async def erase_of_tables(transaction: Transaction, is_gone: Callable[[str, Entry], bool]) -> None:
+    """Erase the replies of the requests that have changed a table, if ``is_gone`` holds for its name and the result."""
+    found = []
+    async for page in transaction.look(SYSTEM_NAMESPACE, OUTCOME, prefix_end(OUTCOME)):
+        for name, entry in page:
+            shown = shown_data(entry)
+            if shown is not None and any(is_gone(table, entry) for table in shown[1]):
+                found.append(name)
+    for name in found:
+        await erase(transaction, name)
 
 
 def _is_erased(reply: bytes) -> bool:

@@ -173,8 +173,9 @@ class Writing:
             self.head_watches[storage].note((key,))
         self._writes.add(Delete(storage, key), 0)
 
-    async def facts_of_move(self, namespace: str, key: str) -> str:
-        """Return the facts that a row gets under another key. Call this before it is deleted."""
+    async def facts_of_move(self, namespace: str, key: str, *, is_stored: bool = False) -> str:
+        """Return the facts that a row gets under another key. Call this before it is deleted. Pass ``is_stored`` if
+        it is known that the key existed before the transaction."""
         from kvql_server.model import facts
 
         storage = self._names.storage(namespace)
@@ -186,7 +187,7 @@ class Writing:
         if isinstance(own, PutNew) or storage in self._writes.cleared:
             return ""
         # if this transaction has inserted the row, the history must not get its first key
-        has_existed = await self._snapshots.current.get(storage, key) is not None
+        has_existed = is_stored or await self._snapshots.current.get(storage, key) is not None
         return facts.with_earlier_key(own.facts, key) if has_existed else ""
 
     def move_from(self, namespace: str, key: str) -> int:

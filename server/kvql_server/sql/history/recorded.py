@@ -50,8 +50,8 @@ class Recorded(NamedTuple):
     """Whether it is an UPDATE, also as a clause of MERGE."""
     moves: bool = False
     """Whether it may change keys in another way than by the ``assigned`` columns."""
-    selects: bool = False
-    """Whether it inserts the rows of a query."""
+    sources: frozenset[str] = frozenset()
+    """The tables from whose rows it may compute new ones."""
     restores: bool = False
     overwrites: bool = False
     """Whether it is an undo with DO UPDATE."""
@@ -224,7 +224,7 @@ def _of_node(node: ast.Node) -> Iterator[Recorded]:
                 if clause.action == "UPDATE":
                     yield _of_changes(node, clause.assignments, conditions)._replace(updates=True)
                 elif clause.action == "INSERT":
-                    yield _ADDING_ROWS._replace(table=_table(node), selects=True)
+                    yield _ADDING_ROWS._replace(table=_table(node), sources=_sources(node))
                 elif clause.action == "DELETE":
                     yield _REMOVING._replace(table=_table(node), reads=_names_in(conditions))
 
@@ -233,12 +233,17 @@ def _table(write: ast.RowWrite) -> str:
     return "" if write.namespace is None else write.namespace.text
 
 
+def _sources(write: ast.RowWrite) -> frozenset[str]:
+    read = [one.namespace.text for one in write.find_all(ast.Source) if one.namespace is not None]
+    return frozenset([*read, *map(_table, write.find_all(ast.Delete))])
+
+
 def _of_insert(insert: ast.Insert) -> Recorded:
     found = Recorded() if insert.resolution == "REPLACE" else _ADDING_ROWS
     if insert.on_conflict is not None and insert.on_conflict.assignments:
         found = _of_changes(insert, insert.on_conflict.assignments, [insert.on_conflict.where])
         found = found._replace(inserts=True, on_new=found.on_old)
-    return found._replace(table=_table(insert), selects=insert.select is not None)
+    return found._replace(table=_table(insert), sources=_sources(insert))
 
 
 def _is_whole(condition: ast.Expression | None) -> bool:

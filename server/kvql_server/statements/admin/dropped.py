@@ -20,6 +20,7 @@ import msgspec
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.full_names import is_temporary
 from kvql.result import Notice, Result, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NAMESPACE_LENGTH_MAX, Json, display
@@ -38,12 +39,14 @@ from kvql_server.catalog.records import (
     Sequence,
     decode_entry,
     encode,
+    first_name,
 )
 from kvql_server.engines import base, management
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.model import rules, statement_lines
 from kvql_server.model.key_ranges import prefix_end
+from kvql_server.request import idempotency
 from kvql_server.request.context import Call
 from kvql_server.sql.history import retention
 from kvql_server.transaction import Transaction
@@ -275,9 +278,25 @@ async def remove_due(engine: ManagedEngine, catalog: Catalog) -> bool:
             heappush(catalog.ends, end)
 
 
+async def _erase_outcomes(transaction: Transaction, purged: dict[str, base.Entry]) -> None:
+    """Erase the stored results that may have rows of purged tables, as that of ``INSERT … RETURNING`` does.
+    ``purged`` has the entry of each dropped table, under its first name and its last."""
+    pages = transaction.look(SYSTEM_NAMESPACE, NAMESPACE, prefix_end(NAMESPACE))
+    present = {key.removeprefix(NAMESPACE) async for page in pages for key in page.keys}
+    newest = max(purged.values(), key=lambda entry: entry.created_at)
+
+    def is_gone(table: str, outcome: base.Entry) -> bool:
+        # a name that no table has any more may have been a further one of a purged table
+        dropped = purged.get(table, None if table in present else newest)
+        return dropped is not None and outcome.updated_at <= dropped.created_at and outcome.revision != dropped.revision
+
+    await idempotency.erase_of_tables(transaction, is_gone)
+
+
 async def _remove(transaction: Transaction, engine: ManagedEngine, catalog: Catalog, keys: list[str]) -> bool:
     """Remove dropped namespaces and their pairs permanently. Return False if this commit conflicts with another one."""
     storages: dict[str, Namespace] = {}
+    purged: dict[str, base.Entry] = {}
     for key in keys:
         entry = await transaction.get(SYSTEM_NAMESPACE, key)
         if entry is None:
@@ -285,6 +304,8 @@ async def _remove(transaction: Transaction, engine: ManagedEngine, catalog: Cata
         record = decode_entry(entry, Dropped)
         storage = record.namespace.storage
         storages[storage] = record.namespace
+        if not record.until and not is_temporary(storage):
+            purged |= dict.fromkeys([key.split("/")[1], first_name(storage)], entry)
         for one in record.namespace.storages(storage):
             engine.forget(one)
             transaction.clear(one)
@@ -296,6 +317,8 @@ async def _remove(transaction: Transaction, engine: ManagedEngine, catalog: Cata
             transaction.delete(SYSTEM_NAMESPACE, sequence.counter)
         for layout in record.namespace.layouts:
             transaction.delete(SYSTEM_NAMESPACE, layout.marker)
+    if purged:
+        await _erase_outcomes(transaction, purged)
     # After a restart, the server may read the removed pairs from the log again. These records tell it to ignore them.
     # They come last, because the first one takes all these namespaces out of the history (``engines.definitions``).
     for storage, namespace in storages.items():

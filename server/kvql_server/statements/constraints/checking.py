@@ -242,8 +242,10 @@ class _Checker:
         assert table.key is not None
         for old, new in moves.items():  # remove all first, because rows may exchange their keys
             await self._turn()
-            facts = await transaction.writing.facts_of_move(table.name, old)
-            moved[old] = new, transaction.writing.move_from(table.name, old), facts, written[old]
+            change = written[old]
+            is_stored = change[0] is not None and not transaction.is_block
+            facts = await transaction.writing.facts_of_move(table.name, old, is_stored=is_stored)
+            moved[old] = new, transaction.writing.move_from(table.name, old), facts, change
             written[old] = None, None
             moved = scratch.lightened(transaction.writes, moved)
             written = scratch.lightened(transaction.writes, written)

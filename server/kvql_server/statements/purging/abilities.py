@@ -1,20 +1,13 @@
-"""Read from the statements of a commit what it can have done to the keys of one table."""
+"""Sum up what the statements of a commit can have done to the keys of one table."""
 
 from __future__ import annotations
 
-import re
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
-from kvql.names import quoted
 from kvql_server.catalog.records import first_name
 from kvql_server.engines.base import Summary
-from kvql_server.model import statement_lines
+from kvql_server.sql.history.recorded import statements_of, writes_to
 from kvql_server.statements.purging.lives import Past
-
-_ONLY_MOVING: Final = ("UPDATE ", "RENAME", "ALTER ", "CREATE INDEX ", "CREATE UNIQUE INDEX ", "COMMENT ")
-"""These statements create and remove a key only to move its row."""
-_NOT_INSERTING: Final = (*_ONLY_MOVING, "DELETE ", "TRUNCATE ")
-_NOT_DELETING: Final = (*_ONLY_MOVING, "INSERT INTO ", "PUT ", "UPSERT ", "COPY ", "CREATE ")
 
 
 class Abilities(NamedTuple):
@@ -25,31 +18,32 @@ class Abilities(NamedTuple):
     move: bool = True
     restore: bool = True
     only_restore: bool = False
+    hide_move: bool = True
+    """Whether they can change a key together with all other columns. Only facts show such a move."""
+    copy: bool = False
+    """Whether they can compute new rows from those of the same table."""
 
 
 def abilities_of(past: Past, commit: Summary) -> Abilities:
-    lines = statement_lines.parsed(commit.meta.statements)
-    texts = [line.text for line in lines]
-    if not texts or statement_lines.CUT in texts:
+    writes = statements_of(commit.meta.statements)
+    if not writes:
         return Abilities()
     names = {past.name, first_name(past.storage)}
-    # without a statement of its own, the table was reached by a foreign key, or had a third name
-    own = [line.text for line in lines if not line.names or not names.isdisjoint(line.names)]
-    if all(names.isdisjoint(line.names) for line in lines):
-        own = texts
-    deleting = texts if past.record.foreign_keys else own
-    restores = any(text.startswith("RESTORE ") for text in texts)
+    own = writes_to(commit.meta.statements, names)
+    record = past.record
+    key = {name.lower() for name in record.primary_key.columns} if record.primary_key else set()
+    restores = any(one.restores for one in writes)
+    moves = any(one.moves or not key.isdisjoint(map(str.lower, one.assigned)) for one in own)
+    # a key also follows its parent, and the columns from which it is generated
+    followers = [name for one in record.foreign_keys for name in one.columns]
+    followers += [field.name for field in record.fields if field.generated]
+    follows = not key.isdisjoint(map(str.lower, followers)) and any(one.assigned for one in writes)
     return Abilities(
-        insert=restores or not all(text.startswith(_NOT_INSERTING) for text in own),
-        delete=restores or not all(text.startswith(_NOT_DELETING) for text in deleting),
-        move=restores or any(_may_move(past, text) for text in own),
+        insert=restores or any(one.inserts for one in own),
+        delete=restores or any(one.deletes for one in (writes if record.foreign_keys else own)),
+        move=restores or moves,
         restore=restores,
-        only_restore=all(text.startswith("RESTORE ") for text in texts),
+        only_restore=all(one.restores and not one.is_cut for one in writes),
+        hide_move=moves or follows or any(one.is_cut for one in own),
+        copy=any(not names.isdisjoint(one.sources) for one in own),
     )
-
-
-def _may_move(past: Past, text: str) -> bool:
-    primary = past.record.primary_key
-    columns = "|".join([re.escape(quoted(name)) for name in primary.columns] if primary else ["key"])
-    assignment = rf" SET (?:(?! WHERE ).)*?(?<![\w\"])(?:{columns}) = "
-    return text.startswith(("RENAME", "ALTER ")) or re.search(assignment, text, re.IGNORECASE) is not None

@@ -14,8 +14,10 @@ from kvql_server.engines.base import Page, Summary
 from kvql_server.engines.journal_records import Step
 from kvql_server.engines.management import Erasing
 from kvql_server.engines.sizes import pair_bytes
+from kvql_server.model.facts import earlier_key
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions.access_path import Path, point
+from kvql_server.sql.history import row_facts
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.converted import as_stored
 
@@ -83,6 +85,8 @@ class Past:
         self.work = call.work
         self._engine = engine
         self._lives: dict[str, list[Life]] = {}
+        self.overwritten: set[tuple[str, int]] = set()
+        """The loaded keys that another pair has moved onto, as with Redis's RENAME, and the revisions of this."""
 
     async def former(self, path: Path) -> AsyncIterator[Page]:
         """Yield the steps that have replaced or removed the pairs of a path, by key and then by revision."""
@@ -108,6 +112,8 @@ class Past:
             for key, step in page:
                 self.work.take(pair_bytes(key, step.previous.value))
                 steps[key].append(step)
+                if earlier_key(step.facts):
+                    self.overwritten.add((key, step.revision))
         async for some in self.work.pieces(sorted(steps)):
             for key, present in zip(some, await self.snapshot.get_many(self.storage, some), strict=True):
                 states = [State(step.previous, step.revision) for step in steps[key]]
@@ -117,6 +123,17 @@ class Past:
         pages = self.snapshot.commits(self.storage, revision - 1, revision)
         commits = [commit async for page in pages for commit in page]
         return commits[0] if commits else None
+
+    async def moves(self, revision: int) -> AsyncIterator[row_facts.Move]:
+        """Yield the changes of keys that a commit has recorded."""
+        commit = await self.commit(revision)
+        if commit is not None and commit.updated + min(commit.inserted, commit.deleted):
+            async for move in row_facts.moves(self.snapshot, self.storage, revision - 1, revision, self.work):
+                yield move
+
+    def life_until(self, key: str, revision: int) -> Life | None:
+        """Return the life that a commit has ended."""
+        return next((life for life in self._lives[key] if life.end == revision), None)
 
     def lives(self, key: str) -> list[Life]:
         """Return the lives of a key, oldest first."""

@@ -1,8 +1,8 @@
-"""Find out under which key a row was before a commit changed its primary key, or under which one it went on.
+"""Find the other key of a row whose move is not recorded: one by a release before 0.6.0, or by DELETE and INSERT.
 
-The history shows such a change as a *departure* from one key and an *arrival* at another, as it shows any deletion and
-insertion. So two rows are partners only if each fits the other best, and they are one row only if the statements of the
-commit or a unique value say so. An erasure cannot be undone, so rows that are only similar stay, and are reported.
+The history shows only a *departure* from one key and an *arrival* at another. So two rows are partners only if each
+fits the other best, and they are one row only if the statements of the commit or a unique value say so. An erasure
+cannot be undone, so rows that are only similar stay, and are reported.
 """
 
 from __future__ import annotations
@@ -11,11 +11,13 @@ from collections.abc import AsyncIterator, Collection, Hashable
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from kvql_server.catalog.records import FOREIGN_KEY, PRIMARY_KEY, UNIQUE
+from kvql_server.sql.history.row_facts import has_facts
 from kvql_server.statements.purging.abilities import Abilities, abilities_of
 from kvql_server.statements.purging.lives import Cells, Past
 
 _COMMON: Final = 32
 """A cell that more of the searched rows have does not help to find their partners."""
+_LINK_BYTES: Final = 300
 _NULL: Final = b"null"
 
 Found: TypeAlias = list[tuple[str, Any]]
@@ -29,6 +31,8 @@ class Partners(NamedTuple):
     similar: Found
     is_by_order: bool = False
     """Whether only the order of the keys has told some of the same rows from others."""
+    is_unsure: bool = False
+    """Whether a row without a partner may still have one, with other values."""
 
 
 class _Row(NamedTuple):
@@ -62,9 +66,13 @@ async def partners(past: Past, revision: int, keys: Collection[str], *, have_arr
     if commit is None or not commit.updated + (commit.deleted if have_arrived else commit.inserted):
         return Partners([], [])
     can = abilities_of(past, commit)
-    there = _Matcher(past, can)
+    is_recorded = await has_facts(past.snapshot, past.storage, revision, past.work)
+    if is_recorded and not (can.insert and can.delete):
+        return Partners([], [])
+    linked = await _linked(past, revision)
+    there = _Matcher(past, can, linked)
     await there.run(revision, keys, is_after=have_arrived)
-    back = _Matcher(past, can)
+    back = _Matcher(past, can, linked)
     await back.run(revision, {match.other.key for match in there.best.values()}, is_after=not have_arrived)
     same: Found = []
     similar: Found = []
@@ -81,7 +89,17 @@ async def partners(past: Past, revision: int, keys: Collection[str], *, have_arr
                 is_by_order |= is_guess
             elif must_have_moved or ((is_mutual or is_guess) and there.is_similar(match)):
                 similar.append((match.other.key, match.other.entry))
-    return Partners(same, similar, is_by_order)
+    may_hide = can.copy or (can.hide_move and not is_recorded)
+    return Partners(same, similar, is_by_order, may_hide and there.offered > len(same) and len(same) < len(keys))
+
+
+async def _linked(past: Past, revision: int) -> set[tuple[str, bool]]:
+    """Return the keys whose partners are recorded, each with whether it is the arrival."""
+    found: set[tuple[str, bool]] = set()
+    async for move in past.moves(revision):
+        past.work.take(_LINK_BYTES + len(move.old_key) + len(move.new_key))
+        found.update([(move.old_key, False), (move.new_key, True)])
+    return found
 
 
 async def _side(past: Past, revision: int, keys: Collection[str] | None, *, is_after: bool) -> AsyncIterator[_Row]:
@@ -101,7 +119,8 @@ async def _side(past: Past, revision: int, keys: Collection[str] | None, *, is_a
 class _Matcher:
     """Finds the most similar partner for each row that is searched."""
 
-    def __init__(self, past: Past, can: Abilities) -> None:
+    def __init__(self, past: Past, can: Abilities, recorded: Collection[tuple[str, bool]]) -> None:
+        self._recorded = recorded
         self.best: dict[str, _Match] = {}
         self.offered = 0
         self._past = past
@@ -123,7 +142,8 @@ class _Matcher:
             for trait in self._traits(row):
                 self._searched.setdefault(trait, []).append(row)
         async for row in _side(self._past, revision, None, is_after=not is_after):
-            self._offer(row)
+            if (row.key, not is_after) not in self._recorded:
+                self._offer(row)
 
     def _own(self, row: _Row) -> Cells:
         return {name: cell for name, cell in row.cells.items() if name not in self._linked}

@@ -26,6 +26,10 @@ class Plan:
         self._similar: dict[Life, None] = {}
         self.matched_by_order: set[int] = set()
         """The commits that have changed the keys of rows which only their order tells apart."""
+        self.unsure: set[int] = set()
+        """The commits that may have given an erased row its key, without a sign of the earlier one."""
+        self._successors: dict[Life, Life | None] = {}
+        """For some lives that have ended, the one to which a recorded change of the key has led."""
         self._abilities: dict[int, Abilities] = {}
 
     @property
@@ -51,7 +55,8 @@ class Plan:
         while found:
             self.lives |= dict.fromkeys(found)
             new += found
-            earlier = [*await self._restored(found), *await self._moved(found)]
+            await self._find_successors(found)
+            earlier = [*await self._restored(found), *await self._moved(found), *await self._moved_back(found)]
             continued.update(earlier)
             found = [life for life in dict.fromkeys(earlier) if life not in self.lives]
         last = [life for life in last if life not in continued]
@@ -103,14 +108,56 @@ class Plan:
         """Return the lives that have ended when these began, and that belong to the same rows."""
         same: moves.Found = []
         similar: moves.Found = []
-        for revision, keys in _by_revision((life.created, life.key) for life in lives if life.created):
-            found = await moves.partners(self.past, revision, keys, have_arrived=True)
+        past = self.past
+        created = {(life.created, life.key) for life in lives if life.created}
+        states = [(life.key, state.entry.revision) for life in lives for state in life.states]
+        overwritten = [(revision, key) for key, revision in past.overwritten.intersection(states)]
+        recorded = []
+        for revision, keys in _by_revision([*created, *overwritten]):
+            recorded += [move async for move in past.moves(revision) if move.new_key in keys]
+        await past.load([move.old_key for move in recorded])
+        sources = [life for move in recorded if (life := past.life_until(move.old_key, move.revision))]
+        for revision, keys in _by_revision(created - {(move.revision, move.new_key) for move in recorded}):
+            found = await moves.partners(past, revision, keys, have_arrived=True)
+            if found.is_unsure:
+                self.unsure.add(revision)
             same += found.same
             similar += found.similar
             if found.is_by_order:
                 self.matched_by_order.add(revision)
         self._similar |= dict.fromkeys(await self._lives_of(similar))
-        return await self._lives_of(same)
+        return sources + await self._lives_of(same)
+
+    async def _moved_back(self, lives: list[Life]) -> list[Life]:
+        """Return the lives that these rows had under later keys, until RESTORE brought an erased life back."""
+        returns = {revision for revision, can in self._abilities.items() if can.restore}
+        later: dict[Life, None] = {}
+        while lives and returns:
+            await self._find_successors(lives)
+            following = []
+            for life in lives:
+                await self.past.work.turn()
+                following += [self._successors[life], *self._copies(life)]
+            lives = [life for life in following if life is not None and life not in later and life not in self.lives]
+            later |= dict.fromkeys(lives)
+        return [life for life in later if life.end in returns]
+
+    def _copies(self, life: Life) -> list[Life]:
+        """Return the later lives of the same key that begin as this one has ended."""
+        past = self.past
+        later = [one for one in past.lives(life.key) if one.first >= life.end and one not in self.lives]
+        return [one for one in later if self._equal_share(past.cells(one.states[0].entry), past.cells(life.last)) == 1]
+
+    async def _find_successors(self, lives: list[Life]) -> None:
+        past = self.past
+        asked = {(life.end, life.key): life for life in lives if life not in self._successors}
+        self._successors |= dict.fromkeys(asked.values())
+        found = []
+        for revision, keys in _by_revision(end for end in asked if end[0] != NOW):
+            found += [move async for move in past.moves(revision) if move.old_key in keys]
+        await past.load([move.new_key for move in found])
+        for move in found:
+            self._successors[asked[move.revision, move.old_key]] = past.life_with(move.new_key, move.revision)
 
     async def _lives_of(self, found: moves.Found) -> list[Life]:
         await self.past.load([key for key, _ in found])
@@ -119,12 +166,15 @@ class Plan:
     async def _note_arrivals(self, deleted: list[Life]) -> None:
         """Find the rows that have only moved. They stay, so an undo of the move must not take them for insertions."""
         past = self.past
-        for revision, keys in _by_revision((life.end, life.key) for life in deleted):
-            arrivals = [key for key, _ in (await moves.partners(past, revision, keys, have_arrived=False)).same]
-            await past.load(arrivals)
-            for key in arrivals:
-                if all(life.end != revision or life in self.lives for life in past.lives(key)):
-                    self._arrivals.setdefault(key, set()).add(revision)
+        successors = [(life.end, self._successors[life]) for life in deleted]
+        arrivals = [(end, later.key) for end, later in successors if later is not None and later.created == end]
+        for revision, keys in _by_revision((life.end, life.key) for life in deleted if not self._successors[life]):
+            found = await moves.partners(past, revision, keys, have_arrived=False)
+            arrivals += [(revision, key) for key, _ in found.same]
+        await past.load([key for _, key in arrivals])
+        for revision, key in arrivals:
+            if all(life.end != revision or life in self.lives for life in past.lives(key)):
+                self._arrivals.setdefault(key, set()).add(revision)
 
     # ── rows that stay ────────────────────────────────────────────────────────────────────────────────────────
 
@@ -149,6 +199,8 @@ class Plan:
 
         for life in self.lives:
             of(life.key).states.append((life.first, life.last.revision))
+            if (later := self._successors[life]) is not None and later not in self.lives:
+                of(later.key).unlinked.append(life.end)
         for key, revisions in self._arrivals.items():
             of(key).transitions.extend(sorted(revisions))
         for life, state in self._beginnings.items():

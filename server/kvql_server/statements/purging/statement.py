@@ -34,6 +34,7 @@ from kvql_server.transaction import Transaction
 from kvql_server.transaction.statement_writes import DELETED
 
 _NAMED_MAX: Final = 5
+_LOOK: Final = "look with AS OF REVISION; to erase one, run PURGE with a condition on its values"
 
 
 async def purge(transaction: Transaction, call: Call) -> Result:
@@ -246,7 +247,11 @@ def _doubts(plan: Plan) -> Iterator[Notice]:
         places = listed([f"key {short(life.key)} before revision {life.end}" for life in lives[:_NAMED_MAX]])
         rows = counted(len(lives), "deleted row")
         message = f"the history of {name} keeps {rows} that may be earlier versions, or other rows: {places}"
-        yield WarningNotice(message, "look with AS OF REVISION; to erase one, run PURGE with a condition on its values")
+        yield WarningNotice(message, _LOOK)
+    if revisions := sorted(plan.unsure - {life.end for life in lives})[:_NAMED_MAX]:
+        commits = listed([*map(str, revisions)])
+        message = f"the history of {name} keeps rows that may be earlier versions: those deleted in revision {commits}"
+        yield WarningNotice(message, _LOOK)
     if revisions := sorted(plan.matched_by_order)[:_NAMED_MAX]:
         message = f"the keys of equal rows of {name} have changed together in revision {listed([*map(str, revisions)])}"
         hint = "PURGE assumes that they have kept their order; look for the old keys with HISTORY OF"

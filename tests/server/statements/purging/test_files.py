@@ -275,3 +275,41 @@ def test_another_program_forgets_the_rows_and_finishes_the_work(folder, program)
     assert not folder.holders("secret")
     folder("UPDATE t SET name = 'c'; VACUUM")
     assert not holders(folder.folder, "secret")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "dropping", ["DROP TABLE b PURGE", "ALTER TABLE b RENAME TO c; DROP TABLE c; DROP NAMESPACE c PURGE"]
+)
+def test_a_purged_table_leaves_no_rows_in_stored_results(folder, dropping):
+    def insert(table):
+        statement = f"INSERT INTO {table} VALUES ('marker-{table}') RETURNING *"
+        return folder.con.execute(statement, idempotency_key=table).fetchall()
+
+    folder("CREATE TABLE a (name text); ALTER TABLE a RENAME TO b; CREATE TABLE other (name text)")
+    insert("b")
+    insert("other")
+    folder.save()
+    folder(dropping)
+    folder.reopen()
+    assert folder.holders("marker-b") == []
+    assert insert("other") == folder("SELECT * FROM other") == [("marker-other",)]
+    with pytest.raises(kvql.Error, match="PURGE has erased its stored result"):
+        insert("b")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_saved", [False, True])
+def test_a_small_history_outlasts_a_full_disk(folder, is_saved, monkeypatch):
+    SmallDisk(folder.folder, 16 << 20, monkeypatch.setattr)
+    folder("CREATE TABLE t AS SELECT n FROM generate_series(1, 100) AS n; CREATE TABLE flood (data text)")
+    mistake = folder.revision_of("UPDATE t SET n = 0")
+    if is_saved:
+        folder.save()
+    for size in (500_000, 20_000):
+        with pytest.raises(kvql.Error) as refused:
+            for _ in range(1000):
+                folder.con.execute("INSERT INTO flood VALUES (?)", ["x" * size])
+        assert refused.value.sqlstate == "53100"
+    folder.reopen()
+    assert folder(f"DROP TABLE flood; RESTORE REVISION {mistake}; SELECT sum(n) FROM t") == [(5050,)]

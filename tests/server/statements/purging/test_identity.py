@@ -3,14 +3,27 @@
 from __future__ import annotations
 
 import pytest
+from kvql_server.engines.hashtable import history
 
-from tests.server.statements.purging.stores import Store
+from tests.server.statements.purging.stores import Store, verify
 
 TABLE = "CREATE TABLE t (id text PRIMARY KEY, name text, plan text); CREATE TABLE audit (n int)"
 
 
+@pytest.fixture(params=["recorded", "older"])
+def is_older(request, monkeypatch):
+    """Let commits lack facts, as those of release 0.5.0 do."""
+    if request.param == "older":
+        monkeypatch.setattr(history, "facts", no_facts)
+    return request.param == "older"
+
+
+async def no_facts(*_):
+    yield []
+
+
 @pytest.fixture
-def store():
+def store(is_older):
     made = Store()
     yield made
     made.close()
@@ -59,10 +72,10 @@ def test_keys_that_change_their_order(store):
     assert versions(store) == [("aNN", None), ("ann", None)]
 
 
-def test_a_match_by_order_is_reported(store):
+def test_a_match_by_order_is_reported(store, is_older):
     store(f"{TABLE}; INSERT INTO t (id) VALUES ('a'), ('b'); UPDATE t SET id = translate(id, 'ab', 'xy')")
     store("DRY RUN PURGE FROM t WHERE id = 'y'")
-    assert warnings(store) == ["the keys of equal rows of t have changed together in revision 4"]
+    assert warnings(store) == ["the keys of equal rows of t have changed together in revision 4"] * is_older
 
 
 @pytest.mark.parametrize(
@@ -121,3 +134,68 @@ def test_a_dropped_table_with_references_is_named(store):
     store(f"{TABLE}; CREATE TABLE orders (buyer text REFERENCES t); INSERT INTO t (id) VALUES ('ann')")
     store("INSERT INTO orders VALUES ('ann'); DROP TABLE orders, audit; PURGE FROM t WHERE id = 'ann'")
     assert [notice.partition(" may ")[0] for notice in store.notices] == ["a dropped table with the name orders"]
+
+
+CHANGE = "SET id = 'new', name = 'Other', plan = 'x'"
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        f"WITH k AS (SELECT 'ann' AS id) UPDATE t {CHANGE} WHERE id IN (SELECT id FROM k)",
+        f"WITH w AS (UPDATE t {CHANGE} RETURNING id) SELECT count(*) FROM w",
+        f"MERGE INTO t USING (VALUES ('ann')) AS s (k) ON id = k WHEN MATCHED THEN UPDATE {CHANGE}",
+        f"INSERT INTO t (id) VALUES ('ann') ON CONFLICT (id) DO UPDATE {CHANGE}",
+    ],
+)
+def test_each_spelling_of_a_move_is_followed(store, change):
+    store(f"{TABLE}; INSERT INTO t VALUES ('ann', 'Ann', 'free'); {change}; PURGE FROM t WHERE id = 'new'")
+    assert not warnings(store)
+    assert versions(store) == []
+
+
+def test_a_move_among_insertions_and_deletions_is_followed_or_reported(store, is_older):
+    store(f"{TABLE}; INSERT INTO t VALUES ('ann', 'Ann', 'free'), ('bob', 'Bob', 'free')")
+    store(f"""BEGIN; UPDATE t {CHANGE} WHERE id = 'ann'; DELETE FROM t WHERE id = 'bob';
+        INSERT INTO t VALUES ('cy', 'Cy', 'free'); COMMIT; PURGE FROM t WHERE id = 'new'""")
+    assert ["revision 4" in one for one in warnings(store)] == [True] * is_older
+    assert versions(store) == [("ann", "Ann")] * is_older + [("bob", "Bob"), ("cy", "Cy")]
+
+
+def test_a_row_that_was_computed_from_a_deleted_one_is_reported(store):
+    store(f"{TABLE}; INSERT INTO t VALUES ('ann', 'Ann', 'free')")
+    store("WITH d AS (DELETE FROM t RETURNING *) INSERT INTO t SELECT 'new', upper(name), 'x' FROM d")
+    store("PURGE FROM t WHERE id = 'new'")
+    assert ["deleted in revision 4" in one for one in warnings(store)] == [True]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "back",
+    [
+        "RESTORE REVISION 4 TO 5",
+        "RESTORE FROM t AS OF REVISION 3",
+        "RESTORE REVISION 4 TO 5; UPDATE t SET plan = 'marker'; RESTORE REVISION 6 TO 7",
+    ],
+)
+def test_keys_that_were_changed_back_are_erased(folder, back):
+    folder(f"{TABLE}; INSERT INTO t VALUES ('marker-1', 'Ann', 'free')")
+    folder(f"UPDATE t SET id = 'marker-2', name = 'B'; UPDATE t SET id = 'marker-3', plan = 'x'; {back}")
+    [(key, revision)] = folder("SELECT id, key.revision FROM t")
+    folder(f"PURGE FROM t WHERE id = '{key}' AND key.revision = {revision}")
+    assert not warnings(folder)
+    assert folder.holders("marker") == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_saved", [False, True])
+@pytest.mark.parametrize("key", ["new", "bob"])
+def test_a_row_that_stays_loses_its_erased_earlier_key(folder, key, is_saved):
+    folder(f"{TABLE}; INSERT INTO t (id, name) VALUES ('marker', 'Ann'), ('bob', 'Bob')")
+    folder(f"BEGIN; DELETE FROM t WHERE id = 'bob'; UPDATE t SET id = '{key}'; COMMIT")
+    if is_saved:
+        folder.save()
+    folder("PURGE FROM t WHERE id = 'marker'")
+    assert folder.holders("marker") == []
+    assert versions(folder) == [("bob", "Bob"), (key, "Ann")]
+    verify(folder.folder)

@@ -8,7 +8,7 @@ from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from itertools import accumulate, islice
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -18,11 +18,9 @@ from kvql_server.engines.disk.files import Files, write_all
 from kvql_server.engines.disk.log import FULL
 from kvql_server.engines.hashtable.archive import MAGIC
 from kvql_server.engines.hashtable.archive.encoding import BulkVolume, encode, sizes_of
+from kvql_server.engines.hashtable.archive.space import FLOOR_BYTES, Space
 from kvql_server.engines.hashtable.layers.file import Damaged
 from kvql_server.engines.journal_records import Step
-
-if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.archive.space import Space
 
 VOLUME_BYTES = 3 << 20
 SMALL_BYTES = 16 << 10
@@ -152,27 +150,32 @@ class Draft:
 
     def _write(self, volumes: list[tuple[str, manifest.Volume, bytes]]) -> None:
         name = f"history-{os.urandom(8).hex()}.kvh"
+        is_floor = False
         while volumes := [one for one in volumes if not self._is_lost(*one[:2])]:
             content = b"".join([MAGIC, *(data for _, _, data in volumes)])
             try:
-                self._write_file(name, content)
+                self._write_file(name, content, self._space.allowed_for_floor() if is_floor else self._space.allowed())
                 break
             except OSError as e:
                 if e.errno not in FULL or not self._may_lose:
                     raise
-            if not self._space.give_way(len(content)):
-                for namespace, listed, _ in volumes:
-                    self._space.report(namespace)
-                    self._lose(namespace, listed)
+            if self._space.give_way(len(content)):
+                continue
+            if not is_floor and len(content) <= FLOOR_BYTES:
+                is_floor = True
+                continue
+            for namespace, listed, _ in volumes:
+                self._space.report(namespace)
+                self._lose(namespace, listed)
         offset = len(MAGIC)
         with self._space.lock:
             for namespace, listed, data in volumes:
                 self.volumes.setdefault(namespace, []).append(replace(listed, file=name, offset=offset))
                 offset += len(data)
 
-    def _write_file(self, name: str, content: bytes) -> None:
+    def _write_file(self, name: str, content: bytes, allowed: int) -> None:
         path = os.path.join(self._folder, name)
-        if len(content) > self._space.allowed():
+        if len(content) > allowed:
             raise OSError(errno.ENOSPC, "the history would leave too little disk space", path)
         self.names.append(name)
         try:

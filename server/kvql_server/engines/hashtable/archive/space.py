@@ -2,6 +2,8 @@
 
 A file is given up by cutting it after its header. This needs neither free space nor a lock, so any writer can do it at
 any time. Readers take such a file for history that has ended, and upkeep removes it from MANIFEST.
+
+A small *floor* of each history stays. It would free little, and an undo is needed most after runaway writes.
 """
 
 from __future__ import annotations
@@ -24,6 +26,9 @@ if TYPE_CHECKING:
     from kvql_server.engines.hashtable.archive.draft import Draft
 
 _OPENING_BYTES: Final = 2 << 20
+FLOOR_BYTES = 1 << 20
+FLOORS_BYTES = 8 << 20
+"""The most that stays of one history, and of all together."""
 
 
 class Space:
@@ -32,6 +37,8 @@ class Space:
     def __init__(self, archive: Archive, allowed: Callable[[], int]) -> None:
         """``allowed`` returns the number of bytes that a new file may have."""
         self.allowed = allowed
+        self.allowed_for_floor = allowed
+        """The same for a small file for which no other history gives way. It may borrow spare space."""
         self.drafts: list[Draft] = []
         self.lock = threading.RLock()
         """Hold it to change the volumes of a draft."""
@@ -55,14 +62,17 @@ class Space:
                 if not self.give_way(size):
                     raise
 
-    def give_way(self, size: int) -> bool:
+    def give_way(self, size: int, *, keeps_floors: bool = True) -> bool:
         """Free about ``size`` bytes, and return whether any were freed. Give nothing up if a file of this size would
-        not fit even without all history."""
+        not fit even without all history above the floors."""
         with self.lock:
-            if self.allowed() + sum(one.length for some in self._volumes().values() for one in some) < size:
+            volumes = self._volumes()
+            kept = _floors(volumes) if keeps_floors else set()
+            above = sum(one.length for some in volumes.values() for one in some if one.file not in kept)
+            if self.allowed() + above < size:
                 return False
             freed = 0
-            while freed < size and (chosen := _next_to_go(self._volumes())) is not None:
+            while freed < size and (chosen := _next_to_go(self._volumes(), kept)) is not None:
                 namespace, file = chosen
                 self.report(namespace)
                 freed += self._give_up(file)
@@ -98,12 +108,28 @@ def give_way_to_opening(files: Reader, folder: str) -> bool:
     """Free some space in a store that cannot be opened without it. Return whether this was possible."""
     archive = Archive(files, folder)
     archive.follow(manifest.read(files, folder))
-    return Space(archive, lambda: _OPENING_BYTES).give_way(_OPENING_BYTES)
+    space = Space(archive, lambda: _OPENING_BYTES)
+    return space.give_way(_OPENING_BYTES) or space.give_way(_OPENING_BYTES, keeps_floors=False)
 
 
-def _next_to_go(volumes: dict[str, Sequence[manifest.Volume]]) -> tuple[str, str] | None:
+def _floors(volumes: dict[str, Sequence[manifest.Volume]]) -> set[str]:
+    """Return the files with the newest volumes of each namespace. Small histories leave their share to the others."""
+    files = set()
+    left = FLOORS_BYTES
+    for done, some in enumerate(sorted(volumes.values(), key=lambda some: sum(one.length for one in some))):
+        share = min(FLOOR_BYTES, left // (len(volumes) - done))
+        for one in reversed(some):
+            if one.length > share:
+                break
+            files.add(one.file)
+            share -= one.length
+            left -= one.length
+    return files
+
+
+def _next_to_go(volumes: dict[str, Sequence[manifest.Volume]], kept: set[str]) -> tuple[str, str] | None:
     """Return the namespace with most history and its oldest file. Files that namespaces share come last."""
     users = Counter(file for some in volumes.values() for file in {one.file for one in some})
     largest = sorted(volumes, key=lambda name: -sum(one.length for one in volumes[name]))
-    files = [(name, one.file) for name in largest for one in volumes[name]]
+    files = [(name, one.file) for name in largest for one in volumes[name] if one.file not in kept]
     return min(files, key=lambda chosen: users[chosen[1]] > 1, default=None)

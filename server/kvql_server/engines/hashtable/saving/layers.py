@@ -10,6 +10,7 @@ import os
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
@@ -73,6 +74,7 @@ class LayerSaver:
         self._earlier = {scan.segment.number: scan.end for scan in wal.recovered.scans}
         """The lengths of earlier log files, as far as they are known."""
         self._merger: Merger | None = None
+        self.keeper.space.allowed_for_floor = partial(self.room.for_saves, 0)
         wal.on_full = self.keeper.space.attempt
 
     # ── the state ─────────────────────────────────────────────────────────────────────────────────────────────
