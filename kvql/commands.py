@@ -78,6 +78,8 @@ COMMANDS: Final[dict[str, Command]] = {
         explain="set or drop the time to live of",
         right="WRITE",
     ),
+    "push": Command({"Push": "{pairs} pushed"}, writes=True, explain="append to", right="WRITE"),
+    "pop": Command({"Pop": ""}, writes=True, explain="take the first item of", right="WRITE"),
     "list": Command(
         {"Count": "", "ShowKeys": "", "ShowData": ""}, query=True, long=True, large=True, explain="read", right="READ"
     ),
@@ -214,7 +216,7 @@ COMMANDS: Final[dict[str, Command]] = {
 
 _GROUPED: Final = Handled(
     Request=f"{ENVELOPE} {SETTINGS} queries inputs resolves locks_rows "
-    "write insert update_rows delete_rows delete expire rename",
+    "write insert update_rows delete_rows delete expire rename push",
     WriteCommand="mode keys values statement_sizes each ttl_ms tell_revisions",
     InsertCommand="namespace columns values width ttl_ms on_conflict returning select alias default_values overriding "
     "resolution separate_rows",
@@ -223,6 +225,7 @@ _GROUPED: Final = Handled(
     DeleteCommand="keys",
     ExpireCommand="key ttl_ms",
     RenameCommand="key new_key",
+    PushCommand="key values",
 )
 _GROUPED_KEYS: Final = 100
 _NO_COMMAND: Final = Command({})

@@ -114,5 +114,23 @@ class Persist(Node):
     comment: Operand | None = None
 
 
+@node
+class Push(Node):
+    """The statement ``PUSH mail a, b``, which appends items to a list."""
+
+    key: Operand
+    values: tuple[Expression, ...]
+    comment: Operand | None = None
+
+
+@node
+class Pop(Node):
+    """The statement ``POP mail WAIT 5s``, which takes the first item of a list."""
+
+    key: Operand
+    wait: Operand | None = None
+    comment: Operand | None = None
+
+
 ShortQuery: TypeAlias = Get | Has | Count | ShowKeys | ShowData | ShowNamespaces | ShowTables
-ShortWrite: TypeAlias = Put | Upsert | UpdateKey | DeleteKeys | RenameKey | Expire | Persist
+ShortWrite: TypeAlias = Put | Upsert | UpdateKey | DeleteKeys | RenameKey | Expire | Persist | Push | Pop

@@ -54,7 +54,7 @@ class Join(Node):
 
 
 def _is_plain(table: Node) -> TypeGuard[Source]:
-    return isinstance(table, Source) and not table.history and not table.joins
+    return isinstance(table, Source) and not (table.history or table.members or table.joins)
 
 
 def _step(join: Join) -> JoinStep:
@@ -74,6 +74,8 @@ class Source(Node):
     history: bool = False
     alias: Name | None = None
     joins: tuple[Join, ...] = ()
+    members: bool = False
+    """Whether MEMBERS OF stands before the namespace."""
 
     def in_full(self) -> Joined:
         """Return the general form of a source with plain joins."""
@@ -358,6 +360,8 @@ class Insert(Node):
     """SYSTEM or USER."""
     resolution: str = ""
     """IGNORE or REPLACE, after INSERT OR."""
+    members: bool = False
+    """Whether MEMBERS OF stands before the namespace."""
 
 
 @node
@@ -377,6 +381,8 @@ class Update(Node):
     alias: Name | None = None
     source: FromItem | None = None
     with_: With | None = None
+    members: bool = False
+    """Whether MEMBERS OF stands before the namespace."""
 
 
 @node
@@ -395,6 +401,8 @@ class Delete(Node):
     alias: Name | None = None
     source: FromItem | None = None
     with_: With | None = None
+    members: bool = False
+    """Whether MEMBERS OF stands before the namespace."""
 
 
 @node

@@ -56,6 +56,8 @@ class Watch(Node):
     where: Expression | None = None
     with_initial: bool = False
     from_revision: Operand | None = None
+    members: bool = False
+    """Whether MEMBERS OF stands before the namespace."""
 
 
 @node

@@ -168,8 +168,10 @@ def as_watch(statement: ast.Statement, source: str | None) -> ast.Watch:
     if isinstance(statement, ast.Watch):
         return statement
     if isinstance(statement, ast.Select) and _is_plain(statement):
-        named = statement.source.namespace if isinstance(statement.source, ast.Source) else None
-        return ast.Watch(named, statement.where, span=statement.span)
+        table = statement.source
+        if not isinstance(table, ast.Source):
+            return ast.Watch(None, statement.where, span=statement.span)
+        return ast.Watch(table.namespace, statement.where, members=table.members, span=statement.span)
     raise errors.error(
         errors.NOT_SUPPORTED,
         "only WATCH, and SELECT * with FROM and WHERE alone, can be watched",
@@ -183,6 +185,7 @@ def _is_plain(select: ast.Select) -> bool:
     """Return whether a SELECT has only the parts ``SELECT * [FROM ns] [WHERE e]``, so that it can be watched."""
     if select.items != (ast.Item(ast.Star()),):
         return False
-    source = ast.Source(select.source.namespace) if isinstance(select.source, ast.Source) else None
+    table = select.source
+    source = ast.Source(table.namespace, members=table.members) if isinstance(table, ast.Source) else None
     has_subquery = found(select.where, ast.Select)
     return select == ast.Select(select.items, source=source, where=select.where) and not has_subquery

@@ -93,7 +93,7 @@ def _has_written(statement: ast.Statement, row_count: int) -> bool:
     with_: ast.With | None = getattr(statement, "with_", None)
     if with_ is not None and not all(isinstance(query.select, ast.Select) for query in with_.queries):
         return True
-    if isinstance(statement, ast.RowWrite):
+    if isinstance(statement, ast.RowWrite | ast.Pop):
         return row_count != 0
     return not isinstance(statement, _NO_WRITES)
 

@@ -18,6 +18,8 @@ NEWEST: Final = 3
 """The same for a request with anything that ``kvql.proto`` marks as language 3."""
 WITH_PATHS: Final = 5
 """The same for a request with ``[*]``, FOR or REMOVE."""
+WITH_MEMBERS: Final = 5
+"""The same for PUSH, POP and MEMBERS OF."""
 
 
 class Waiting(NamedTuple):
@@ -41,6 +43,8 @@ class Nested:
         self.is_newest = False
         self.has_paths = False
         """Whether the statement has ``[*]``, FOR or REMOVE."""
+        self.has_members = False
+        """Whether the statement has MEMBERS OF."""
         self.resolves = False
         """Whether the statement names an enum or the temporary schema."""
         self.locks_rows = False

@@ -87,6 +87,8 @@ def _operand(node: ast.Statement, index: int, part: int) -> object:
     """Return the node of one key or value of a statement. ``index`` counts the keys or the values from 0."""
     if isinstance(node, ast.Insert):
         return _inserted(node, index, part)
+    if isinstance(node, ast.Push) and part == pb.PART_VALUE:
+        return _nth(node.values, index + 1)
     pairs = getattr(node, "pairs", None) or (getattr(node, "pair", None),)
     if pairs[0] is not None:
         return getattr(pairs[index], "key" if part == pb.PART_KEY else "value") if index < len(pairs) else None
@@ -199,6 +201,8 @@ def _parts(statement: ast.Statement, dialect: Dialect) -> Iterator[ast.Expressio
             yield statement.where
         case ast.Put(pairs=pairs) | ast.Upsert(pairs=pairs):
             yield from (pair.value for pair in pairs if not _is_plain(pair.value))
+        case ast.Push(values=values):
+            yield from (value for value in values if not _is_plain(value))
         case ast.UpdateKey(pair=pair):
             yield pair.value
 

@@ -6,7 +6,7 @@ from typing import Final
 
 from kvql import ast, errors
 from kvql.compiler.expressions import PLACE, compile_expression
-from kvql.compiler.nested import LANGUAGE, NEWEST, WITH_PATHS
+from kvql.compiler.nested import LANGUAGE, NEWEST, WITH_MEMBERS, WITH_PATHS
 from kvql.compiler.operands import AGGREGATES, name_of, projections
 from kvql.compiler.parameters import Parameters, encodable, number_of, text_of, value_of
 from kvql.compiler.rewrites import grouping_sets, without_named_windows
@@ -122,7 +122,9 @@ def add_queries(request: pb.Request, bound: Parameters) -> None:
         request.MergeFrom(pb.Request(writing_select=request.select))
     if nested.has_paths:
         request.language = max(request.language, WITH_PATHS)
-    if nested.is_newest or nested.writes or nested.has_paths:
+    if nested.has_members:
+        request.language = max(request.language, WITH_MEMBERS)
+    if nested.is_newest or nested.writes or nested.has_paths or nested.has_members:
         request.language = max(request.language, NEWEST)
         request.inputs.extend([one.message for one in nested.inputs])
     elif request.HasField("assertion") and not nested.is_new and len(nested.queries) == own:
@@ -190,14 +192,14 @@ def history(statement: ast.ShowHistory, bound: Parameters) -> pb.Request:
 
 
 def watch(statement: ast.Watch, bound: Parameters) -> pb.Request:
-    out = pb.WatchCommand(initial=statement.with_initial)
+    out = pb.WatchCommand(initial=statement.with_initial, members=statement.members)
     if statement.namespace is not None:
         out.namespace = name_of(statement.namespace)
     if statement.where is not None:
         compile_expression(statement.where, bound, out.where)
     if statement.from_revision is not None:
         out.from_revision = number_of(statement.from_revision, bound, "a revision")
-    return pb.Request(watch=out)
+    return pb.Request(watch=out, language=WITH_MEMBERS if statement.members else 0)
 
 
 # ── conditions that read ──────────────────────────────────────────────────────────────────────────────────────────

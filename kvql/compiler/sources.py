@@ -36,9 +36,7 @@ def parts_of(source: From | None) -> Iterator[Part]:
         case None:
             pass
         case ast.Source():
-            yield Part(
-                pb.Source.HISTORY if source.history else pb.Source.NAMESPACE, source.namespace, alias=source.alias
-            )
+            yield Part(_kind_of(source), source.namespace, alias=source.alias)
             for join in source.joins:
                 yield Part(pb.Source.NAMESPACE, join.namespace, alias=join.alias)
                 yield Part(pb.Source.LEFT if join.left else pb.Source.INNER, expressions=(join.condition,))
@@ -83,6 +81,14 @@ def parts_of(source: From | None) -> Iterator[Part]:
             assert_never(source)
 
 
+def _kind_of(source: ast.Source) -> pb.Source.Kind.ValueType:
+    if source.members and source.history:
+        raise errors.error(errors.NOT_SUPPORTED, "HISTORY OF cannot be combined with MEMBERS OF", span=source.span)
+    if source.members:
+        return pb.Source.MEMBERS
+    return pb.Source.HISTORY if source.history else pb.Source.NAMESPACE
+
+
 def _as_number(argument: ast.Expression) -> ast.Expression:
     """Give a type to a parameter, for which PostgreSQL's clients ask."""
     is_parameter = isinstance(argument, ast.Param)
@@ -100,7 +106,9 @@ def as_of_in(source: From | None) -> ast.AsOf | None:
 
 
 def is_plain(source: ast.Source, bound: Parameters) -> bool:
-    """Return whether a FROM clause has no name of WITH. Then it fits the fields that released servers know."""
+    """Return whether a FROM clause fits the fields that all servers know: it has no name of WITH, and no members."""
+    if source.members:
+        return False
     if not bound.has_nested:
         return True
     names = (source.namespace, *[one.namespace for one in source.joins])
@@ -136,6 +144,7 @@ def compile_sources(source: From, bound: Parameters, into: Any) -> None:
         for one in part.definitions:
             note_type(one.type.name, bound)
             out.definitions.add(name=one.name.text, type=one.type.name, type_arguments=one.type.arguments)
+        nested.has_members |= part.kind == pb.Source.MEMBERS
         nested.is_newest |= bool(part.definitions) or part.kind in (
             pb.Source.INPUT,
             pb.Source.SUMMARY,

@@ -161,6 +161,10 @@ def _compile(statement: ast.Statement, bound: Parameters) -> pb.Request:
             return reads.watch(statement, bound)
         case ast.Insert() | ast.Update() | ast.Delete() | ast.Merge():
             return writes.row_write(statement, bound)
+        case ast.Push():
+            return writes.push(statement, bound)
+        case ast.Pop():
+            return writes.pop(statement, bound)
         case ast.PurgeRows():
             return writes.purge_rows(statement, bound)
         case ast.Restore():

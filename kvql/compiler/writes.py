@@ -1,15 +1,20 @@
-"""Compile the statements that write and look like SQL: INSERT, UPDATE … SET, DELETE FROM, MERGE; and RESTORE."""
+"""Compile the statements that write and look like SQL: INSERT, UPDATE … SET, DELETE FROM, MERGE.
+
+RESTORE, PUSH and POP are here, too.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from datetime import timedelta
 from itertools import compress
 from typing import Any
 
 from kvql import ast, errors
 from kvql.compiler.expressions import compile_expression, encode_constants
+from kvql.compiler.nested import WITH_MEMBERS
 from kvql.compiler.operands import commented, name_of, pair_value, projections
-from kvql.compiler.parameters import Parameters, encodable, key_of, number_of, ttl_ms_of
+from kvql.compiler.parameters import Parameters, encodable, key_of, number_of, ttl_ms_of, value_of
 from kvql.compiler.reads import as_of, select
 from kvql.compiler.sources import as_of_in, compile_sources
 from kvql.dialects import Dialect
@@ -36,6 +41,26 @@ def row_write(statement: ast.RowWrite, bound: Parameters) -> pb.Request:
     return commented(request, statement.comment, bound)
 
 
+def push(statement: ast.Push, bound: Parameters) -> pb.Request:
+    request = pb.Request(language=WITH_MEMBERS)
+    request.push.key = key_of(statement.key, bound)
+    encode_constants([pair_value(value, bound) for value in statement.values], request.push.values)
+    return commented(request, statement.comment, bound)
+
+
+def pop(statement: ast.Pop, bound: Parameters) -> pb.Request:
+    request = pb.Request(language=WITH_MEMBERS)
+    request.pop.key = key_of(statement.key, bound)
+    if statement.wait is not None:
+        wait = value_of(statement.wait, bound)
+        if not isinstance(wait, timedelta) or wait < timedelta(0):
+            message = "WAIT needs a duration that is not negative"
+            hint = "write WAIT 5s, or pass a timedelta"
+            raise errors.error(errors.INVALID, message, hint=hint, span=statement.wait.span)
+        request.pop.wait_ms = -(-wait // timedelta(milliseconds=1))
+    return commented(request, statement.comment, bound)
+
+
 def purge_rows(statement: ast.PurgeRows, bound: Parameters) -> pb.Request:
     request = pb.Request(language=4)
     request.purge_rows.namespace = name_of(statement.namespace)
@@ -47,6 +72,8 @@ def _insert(statement: ast.Insert, bound: Parameters, command: pb.InsertCommand)
     """Compile INSERT. Raise error 42601 if the rows differ in length, or do not match the list of columns."""
     if statement.namespace is not None:
         command.namespace = name_of(statement.namespace)
+    if statement.members:
+        command.members = bound.nested.has_members = True
     command.columns.extend([encodable(joined(column.parts), column.span) for column in statement.columns])
     if statement.rows:
         _rows(statement, bound, command)
@@ -128,6 +155,8 @@ def _rest(
 ) -> None:
     """Compile the clauses that UPDATE and DELETE share."""
     into.namespace = name_of(statement.namespace)
+    if statement.members:
+        into.members = bound.nested.has_members = True
     if statement.where is not None:
         compile_expression(statement.where, bound, into.where)
     if statement.batch_size is not None:

@@ -59,11 +59,13 @@ _INSTEAD: Final[dict[type, str]] = {
     ast.Put: "write INSERT VALUES ('k', (SELECT …))",
     ast.Upsert: "write INSERT VALUES ('k', (SELECT …)) ON CONFLICT DO UPDATE SET value = EXCLUDED.value",
     ast.UpdateKey: "write UPDATE ns SET value = (SELECT …) WHERE key = 'k'",
+    ast.Push: "write INSERT INTO MEMBERS OF ns (key, value) SELECT 'k', …",
     ast.Export: "write EXPORT (SELECT key, value FROM ns WHERE …) TO 'file'",
     ast.CreateIndex: "write a condition on the pair's own fields",
 }
 _PLACES: Final[dict[type, str]] = {
     ast.UpdateKey: "UPDATE k v",
+    ast.Push: "PUSH",
     ast.AsOf: "AS OF",
     ast.ShowHistory: "SHOW HISTORY",
     ast.RestoreRevision: "RESTORE REVISION",

@@ -7,7 +7,7 @@ from typing import assert_never
 from kvql import ast
 from kvql.full_names import PUBLIC, BesideWith
 from kvql.printer.expressions import Level, expression, expressions, order_by, type_text, window
-from kvql.printer.words import name, namespace, operand
+from kvql.printer.words import members_of, name, namespace, operand
 from kvql.values import Type, quote, type_of
 
 
@@ -98,7 +98,8 @@ def source(node: ast.FromItem) -> str:
     """Return the text after FROM."""
     match node:
         case ast.Source():
-            text = f"{'HISTORY OF ' if node.history else ''}{_namespace(node.namespace)}{alias(node.alias)}"
+            table = members_of(node.namespace) if node.members else _namespace(node.namespace)
+            text = f"{'HISTORY OF ' if node.history else ''}{table}{alias(node.alias)}"
             for join in node.joins:
                 kind = "LEFT JOIN" if join.left else "JOIN"
                 text += f" {kind} {_namespace(join.namespace)}{alias(join.alias)} ON {expression(join.condition)}"

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Final, assert_never
+from typing import assert_never
 
 from kvql import ast, errors
 from kvql.ast import Expression, Name, Operand
 from kvql.printer import definitions, queries
 from kvql.printer.expressions import expression, json
-from kvql.printer.words import name, namespace, operand, path, short_value, word
+from kvql.printer.words import CLAUSE_WORDS, members_of, name, namespace, operand, path, short_value, word
 from kvql.values import quote
 
 
@@ -100,6 +100,10 @@ def _short_form(node: ast.ShortQuery | ast.ShortWrite) -> str:
             return f"EXPIRE {word(key)} {operand(ttl)}{_comment(comment)}"
         case ast.Persist(key=key, comment=comment):
             return f"PERSIST {word(key)}{_comment(comment)}"
+        case ast.Push(key=key, values=values, comment=comment):
+            return f"PUSH {word(key)} {', '.join(map(_value, values))}{_comment(comment)}"
+        case ast.Pop(key=key, wait=wait, comment=comment):
+            return f"POP {word(key)}{_clause('WAIT', wait)}{_comment(comment)}"
         case _:
             assert_never(node)
 
@@ -113,6 +117,10 @@ def _listing(node: ast.Count | ast.ShowKeys | ast.ShowData) -> str:
 
 
 # ── SQL forms ─────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def _relation(target: Name, node: ast.Insert | ast.Update | ast.Delete | ast.Watch) -> str:
+    return members_of(target) if node.members else namespace(target)
 
 
 def _inserted(node: ast.Insert | ast.MergeClause, rows: str) -> str:
@@ -137,7 +145,10 @@ def _merge(node: ast.Merge) -> str:
 def _insert(node: ast.Insert) -> str:
     verb = f"INSERT OR {node.resolution}" if node.resolution else "INSERT"
     rows = queries.select(node.select) if node.select else queries.values(node.rows) if node.rows else ""
-    parts = [verb + _clause("INTO", node.namespace) + queries.alias(node.alias), _inserted(node, rows)]
+    into = " MEMBERS" if node.members else ""
+    if node.namespace is not None:
+        into = f" INTO {_relation(node.namespace, node)}"
+    parts = [verb + into + queries.alias(node.alias), _inserted(node, rows)]
     if node.ttl is not None:
         parts.append(f"TTL {operand(node.ttl)}")
     if node.on_conflict is not None:
@@ -162,22 +173,12 @@ def _assignments(nodes: tuple[ast.Assignment | ast.Removal, ...]) -> str:
         target = _target(one.target)
         if isinstance(one, ast.Assignment):
             assigned.append(f"{target} = {expression(one.value)}{_loop(one.loop)}")
-        elif target.upper() in _AFTER_LABEL:
+        elif target.upper() in CLAUSE_WORDS:
             removed.append(f'"{target}"{_loop(one.loop)}')
         else:
             removed.append(target + _loop(one.loop))
     clauses = (("SET", assigned), ("REMOVE", removed))
     return " ".join([f"{keyword} {', '.join(parts)}" for keyword, parts in clauses if parts])
-
-
-_AFTER_LABEL: Final = frozenset(
-    {
-        "AS", "COMMENT", "CROSS", "EXCEPT", "FETCH", "FOR", "FROM", "FULL", "GROUP", "HAVING", "INNER",
-        "INTERSECT", "INTO", "JOIN", "LEFT", "LIMIT", "NATURAL", "OFFSET", "ON", "ORDER", "QUALIFY", "RETURNING",
-        "RIGHT", "SET", "TO", "TTL", "UNION", "USING", "WHERE", "WINDOW", "WITH",
-    }
-)  # fmt: skip
-"""Before these words, ``remove`` can be a name: see ``_REMOVE`` in the grammar."""
 
 
 def _loop(node: ast.ForEach | None) -> str:
@@ -216,10 +217,10 @@ def _undo(node: ast.RestoreRevision) -> str:
 def _write(node: ast.Update | ast.Delete | ast.Truncate | ast.Restore | ast.RestoreRevision) -> str:
     match node:
         case ast.Update(namespace=target, assignments=assignments):
-            head = f"UPDATE {namespace(target)}{queries.alias(node.alias)} {_assignments(assignments)}"
+            head = f"UPDATE {_relation(target, node)}{queries.alias(node.alias)} {_assignments(assignments)}"
             return queries.with_(node.with_) + head + _scope(node, "FROM")
         case ast.Delete(namespace=target):
-            head = f"DELETE FROM {namespace(target)}{queries.alias(node.alias)}"
+            head = f"DELETE FROM {_relation(target, node)}{queries.alias(node.alias)}"
             return queries.with_(node.with_) + head + _scope(node, "USING")
         case ast.Truncate(namespace=target):
             options = " RESTART IDENTITY" * node.restart_identity + " CASCADE" * node.cascade
@@ -275,7 +276,7 @@ def _session(node: ast.Session | ast.Import) -> str:
                 + _clause("LIMIT", node.limit)
             )
         case ast.Watch(namespace=target, where=where, from_revision=revision):
-            text = "WATCH" + ("" if target is None else f" {namespace(target)}") + _clause("WHERE", where)
+            text = "WATCH" + ("" if target is None else f" {_relation(target, node)}") + _clause("WHERE", where)
             return text + (" WITH INITIAL" if node.with_initial else "") + _clause("FROM REVISION", revision)
         case ast.Export(path=path, namespace=ast.Name() as table, is_copy=True):
             return f"COPY {namespace(table)} TO {operand(path)}{_copy_options(node)}"

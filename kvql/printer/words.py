@@ -26,6 +26,14 @@ _RESERVED_COLUMNS: Final = frozenset(
         "WHEN",
     }
 )  # fmt: skip
+CLAUSE_WORDS: Final = frozenset(
+    {
+        "AS", "COMMENT", "CROSS", "EXCEPT", "FETCH", "FOR", "FROM", "FULL", "GROUP", "HAVING", "INNER",
+        "INTERSECT", "INTO", "JOIN", "LEFT", "LIMIT", "NATURAL", "OFFSET", "ON", "ORDER", "QUALIFY", "RETURNING",
+        "RIGHT", "SET", "TO", "TTL", "UNION", "USING", "WHERE", "WINDOW", "WITH",
+    }
+)  # fmt: skip
+"""Before these words, ``remove`` and ``of`` can be names: see ``_REMOVE`` and ``_MEMBERS`` in the grammar."""
 
 
 class Quoted(str):
@@ -90,6 +98,12 @@ def namespace(node: Name, *keywords: str) -> str:
     ):
         return text
     return in_quotes(text)
+
+
+def members_of(node: Name) -> str:
+    """Return ``MEMBERS OF ns``. Before a word that can begin a clause, ``members of`` is a table with an alias."""
+    is_word = node.text[:1].isalnum() or isinstance(node.text, Verbatim)
+    return f"MEMBERS OF {namespace(node, *CLAUSE_WORDS, 'REMOVE', 'TABLESAMPLE') if is_word else in_quotes(node.text)}"
 
 
 def name(text: str, *keywords: str) -> str:

@@ -105,7 +105,7 @@ class _Replacer:
         return self._fields(node, scope._replace(has_row=scope.has_row or sees_row))
 
     def _table(self, node: ast.Source, scope: _Scope, as_of: ast.AsOf | None) -> ast.FromItem:
-        if not node.history and scope.hides(node.namespace):
+        if not (node.history or node.members) and scope.hides(node.namespace):
             return node
         if as_of is None:
             return self._call(node)
@@ -136,7 +136,7 @@ def _shortened(node: ast.Joined, before: ast.Source) -> ast.Source | ast.Joined:
     """Return the short form of joins that were plain, as the parser would make it, unless a source does not fit it."""
     sources = [node.first, *[step.source for step in node.steps]]
     plain = [one for one in sources if isinstance(one, ast.Source) and not (one.history or one.joins or one.as_of)]
-    if len(plain) < len(sources):
+    if len(plain) < len(sources) or any(one.members for one in plain):
         return node
     joins = [
         join.replace(namespace=source.namespace, alias=source.alias, condition=step.condition)
@@ -151,7 +151,7 @@ def _has_table(node: ast.FromItem, scope: _Scope) -> bool:
         return any(_has_table(one, scope) for one in (node.first, *[step.source for step in node.steps]))
     if isinstance(node, ast.Sampled):
         return _has_table(node.table, scope)
-    return isinstance(node, ast.Source) and not scope.hides(node.namespace)
+    return isinstance(node, ast.Source) and (node.members or not scope.hides(node.namespace))
 
 
 def _reads_namespace_in_use(query: ast.Select) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, get_args
 
 from kvql import ast
 from kvql.full_names import full_name, own_name, schema_of, written_name
@@ -11,7 +11,7 @@ from kvql.node import Node
 from kvql.syntax.tables import replace_tables
 
 _READ_IN_USE: Final = (ast.Get, ast.Has)
-_WRITE_IN_USE: Final = (ast.Put, ast.Upsert, ast.UpdateKey, ast.DeleteKeys, ast.RenameKey, ast.Expire, ast.Persist)
+_WRITE_IN_USE: Final = get_args(ast.ShortWrite)
 _READ_NAMED: Final = (ast.Count, ast.ShowKeys, ast.ShowData, ast.Describe, ast.ShowCreate, ast.Watch)
 _WRITE_NAMED: Final = (
     ast.Insert, ast.Update, ast.Delete, ast.Merge, ast.Restore, ast.Import, ast.Truncate, ast.CreateNamespace,

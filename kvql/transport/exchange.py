@@ -205,9 +205,11 @@ def _is_quick(request: pb.Request, kind: str) -> bool:
             few = len(request.insert.values.types) <= QUICK_PAIRS_MAX * max(request.insert.width, 1)
             return few and not request.insert.HasField("select")
         case "update_rows":
-            return is_one_key(request.update_rows.where)
+            return is_one_key(request.update_rows.where) and not request.update_rows.members
         case "delete_rows":
-            return is_one_key(request.delete_rows.where)
+            return is_one_key(request.delete_rows.where) and not request.delete_rows.members
+        case "pop":
+            return not request.pop.wait_ms
     return not COMMANDS[kind].long
 
 

@@ -92,7 +92,7 @@ ABSENT: Final[dict[str, Any]] = {
     "opt_no_data": False,
     "opt_verbose": False,
     **dict.fromkeys(("opt_if_absent", "opt_if_known", "opt_if_new"), False),
-    "opt_into": (None, None),
+    "opt_into": (None, None, False),
     "opt_filling": (None, False),
     "opt_arguments": ((), False, ()),
     "opt_heading": (None, ()),

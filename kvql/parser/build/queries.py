@@ -251,8 +251,8 @@ def source(tables: FromItem, as_of: ast.AsOf | None, *, span: Span) -> FromItem:
     if type(tables) is Joined:
         first = tables.first
         joins = tuple([join for step in tables.steps if (join := _simple_join(step))])
-        if type(first) is Source and not first.history and len(joins) == len(tables.steps):
-            return _source(first.namespace, as_of, False, first.alias, joins, span)
+        if type(first) is Source and not (first.history or first.members) and len(joins) == len(tables.steps):
+            return _source(first.namespace, as_of, False, first.alias, joins, False, span)
     if as_of is None:
         return tables
     if any(one.select.span is None for one in found(tables, ast.Derived)):
@@ -275,7 +275,9 @@ def source(tables: FromItem, as_of: ast.AsOf | None, *, span: Span) -> FromItem:
 
 def _simple_join(step: JoinStep) -> ast.Join | None:
     table = step.source
-    if step.kind not in ("INNER", "LEFT") or step.condition is None or type(table) is not Source or table.history:
+    if step.kind not in ("INNER", "LEFT") or step.condition is None or type(table) is not Source:
+        return None
+    if table.history or table.members:
         return None
     return ast.Join(table.namespace, step.condition, table.alias, step.kind == "LEFT", span=step.span)
 
@@ -288,8 +290,8 @@ def joined(first: FromItem, steps: list[JoinStep], *, span: Span) -> Joined:
     return Joined(first, tuple(steps), span=span)
 
 
-def table(namespace: Name, alias: Name | None, *, history: bool = False, span: Span) -> Source:
-    return _source(namespace, None, history, alias, (), span)
+def table(namespace: Name, alias: Name | None, *, history: bool = False, members: bool = False, span: Span) -> Source:
+    return _source(namespace, None, history, alias, (), members, span)
 
 
 def table_or_file(namespace: Name, alias: Name | None, *, span: Span) -> Source | ast.File:
@@ -451,5 +453,6 @@ BUILDERS: Final[dict[str, Any]] = {
     "join_natural": partial(JoinStep, natural=True),
     "join_cross": partial(JoinStep, "CROSS"),
     "table_history": partial(table, history=True),
+    "table_members": partial(table, members=True),
     "derived_lateral": partial(derived, lateral=True),
 }

@@ -40,13 +40,18 @@ def let_default(name: Name, value: ast.Expression, *, span: Span) -> ast.Let:
 # ── writes ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-_Into = tuple[Name | None, Name | None]
+_Into = tuple[Name | None, Name | None, bool]
+"""The namespace of an INSERT, its alias, and whether it follows MEMBERS OF."""
 _Inserted = tuple[tuple[ast.Column, ...], str, Select | None]
 """The columns of an INSERT, the word after OVERRIDING, and the query. DEFAULT VALUES has no query."""
 
 
 def into(namespace: Name, alias: Name | None = None, *, span: Span) -> _Into:
-    return namespace, alias
+    return namespace, alias, False
+
+
+def into_members(namespace: Name | None = None, *, span: Span) -> _Into:
+    return namespace, None, True
 
 
 def inserted(
@@ -72,7 +77,7 @@ def insert(
         rows, select = select.source.rows, None
     return ast.Insert(
         into[0], columns, rows, ttl, on_conflict, returning, comment, select, None, into[1], overriding, resolution,
-        span=span,
+        into[2], span=span,
     )  # fmt: skip
 
 
@@ -145,10 +150,13 @@ def update(
     returning: tuple[Item, ...],
     comment: ast.Operand | None,
     *,
+    members: bool = False,
     span: Span,
 ) -> ast.Update:
     source, where, batches = scope
-    return ast.Update(namespace, assignments, where, batches, returning, comment, alias, source, span=span)
+    return ast.Update(
+        namespace, assignments, where, batches, returning, comment, alias, source, None, members, span=span
+    )
 
 
 def delete(
@@ -158,10 +166,11 @@ def delete(
     returning: tuple[Item, ...],
     comment: ast.Operand | None,
     *,
+    members: bool = False,
     span: Span,
 ) -> ast.Delete:
     source, where, batches = scope
-    return ast.Delete(namespace, where, batches, returning, comment, alias, source, span=span)
+    return ast.Delete(namespace, where, batches, returning, comment, alias, source, None, members, span=span)
 
 
 def write_only(
@@ -323,6 +332,9 @@ BUILDERS: Final[dict[str, Any]] = {
     "inserted_overriding": partial(inserted, ()),
     "update_only": partial(write_only, update),
     "delete_only": partial(write_only, delete),
+    "update_members": partial(update, members=True),
+    "delete_members": partial(delete, members=True),
+    "watch_members": partial(ast.Watch, members=True),
     "when_not_matched": partial(when_matched, matched=False),
     "merge_update": partial(ast.MergeClause, "UPDATE", True, None),
     "privilege": keyword,
