@@ -337,7 +337,10 @@ def decode_changes(done: pb.Done) -> Changes:
 
 
 def decode_notices(messages: Iterable[pb.Notice]) -> list[Notice]:
-    return [
-        (WarningNotice if m.severity == pb.Notice.WARNING else Notice)(m.message, m.hint or None, m.sqlstate or "00000")
-        for m in messages
-    ]
+    return [_decode_notice(one) for one in messages]
+
+
+def _decode_notice(one: pb.Notice) -> Notice:
+    # a summary is a warning only for clients that do not know collections, and could take it for the value
+    kind = WarningNotice if one.severity == pb.Notice.WARNING and one.sqlstate != errors.SUMMARY else Notice
+    return kind(one.message, one.hint or None, one.sqlstate or "00000")

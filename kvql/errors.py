@@ -79,6 +79,8 @@ OTHER_SYSTEM: Final = "58000"
 NO_SUCH_FILE: Final = "58P01"
 WARNING: Final = "01000"
 SLIP: Final = "01K01"
+SUMMARY: Final = "01K02"
+"""The code of the notice that a result has the summary of a collection in the place of its members."""
 CORRUPTED: Final = "XX001"
 INTERNAL: Final = "XX000"
 

@@ -13,6 +13,10 @@ _OWN_NAME: Final = r"\w(?:[\w $-]{0,62}[\w$])?"
 TABLE_NAME: Final = rf"{_OWN_NAME}(?:\.{_OWN_NAME})?"
 """The pattern for the name of a table, view or sequence, with its schema."""
 _DATA_ENDINGS: Final = ("csv", "tsv", "txt", "json", "jsonl", "ndjson", "geojson", "parquet", "xlsx", "xls", "ods")
+MEMBER: Final = "member"
+SCORE: Final = "score"
+OF_MEMBERS: Final = (KEY, MEMBER, SCORE, VALUE)
+"""The columns of ``MEMBERS OF``."""
 RESERVED: Final = frozenset({KEY, VALUE})
 """The column names ``key`` and ``value``, which never mean a field of a JSON value. Without quotes this is also true
 for ``Key`` or ``VALUE``. In double quotes, only the lower-case names are reserved: ``"Value"`` is a field."""

@@ -13,7 +13,7 @@ from kvql.errors import Error
 from kvql.hosts import process
 from kvql.node import found
 from kvql.transport import Watched
-from kvql.transport.fetching import position_after
+from kvql.transport.fetching import MEMBER_WIDTH, position_after
 from kvql.v1 import kvql_pb2 as pb
 
 
@@ -34,6 +34,36 @@ class Event(NamedTuple):
     old_value: Any
     value: Any
     by: str | None
+
+    @property
+    def member(self) -> Any:
+        """The column ``member``, in a watch of MEMBERS OF. Otherwise None."""
+        return getattr(self, "_member", None)
+
+    @property
+    def score(self) -> float | None:
+        """The score of such a member, if it belongs to a sorted set."""
+        return getattr(self, "_score", None)
+
+
+class _MemberEvent(Event):
+    """Programs unpack an event into six values, so it has no further ones."""
+
+    _member: Any
+    _score: float | None
+
+    def __repr__(self) -> str:
+        return f"{repr(Event(*self))[:-1]}, member={self.member!r}, score={self.score!r})"
+
+
+def _event_of(row: tuple[Any, ...]) -> Event:
+    if len(row) != MEMBER_WIDTH:
+        return Event(*row)
+    *usual, member, score, _ = row
+    event = _MemberEvent(*usual)
+    event._member = member
+    event._score = score
+    return event
 
 
 def watch_options(progress: bool | float, end_on_grant: bool) -> pb.WatchCommand:
@@ -118,7 +148,7 @@ class AsyncEvents:
         self._last = row if rows else None
         if self._last is None and self._exchange is not None:
             self._position = self._exchange.position
-        return Event(*row)
+        return _event_of(row)
 
     def close(self) -> None:
         """Stop the watch. May be called more than once."""

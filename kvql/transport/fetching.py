@@ -18,6 +18,8 @@ if TYPE_CHECKING:
     import asyncio
 
 Rows = list[tuple[Any, ...]]
+MEMBER_WIDTH = 9
+"""The number of columns that only WATCH MEMBERS OF has. The last one takes the place of the key in a position."""
 
 
 class _Fields(NamedTuple):
@@ -93,7 +95,8 @@ def position_after(position: str, row: tuple[Any, ...]) -> str:
     Only the server knows what its positions mean. ``Progress`` in kvql.proto says how to add an event to one.
     """
     content, checksum = position.split(".")[-3:][:2]  # leave out an event that was added before
-    key = row[2] or ""  # COMMIT and PROGRESS have no key: they follow all events of their revision
+    # COMMIT and PROGRESS have no key: they follow all events of their revision
+    key = row[-1 if len(row) == MEMBER_WIDTH else 2] or ""
     return with_checksum(f"{row[1]}.{key.encode().hex()}.{content}.{checksum}")
 
 

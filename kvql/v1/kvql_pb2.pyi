@@ -768,6 +768,8 @@ class Request(_message.Message):
     LOCK_FIELD_NUMBER: _builtins.int
     PURGE_ROWS_FIELD_NUMBER: _builtins.int
     REFRESH_VIEW_FIELD_NUMBER: _builtins.int
+    PUSH_FIELD_NUMBER: _builtins.int
+    POP_FIELD_NUMBER: _builtins.int
     id: _builtins.int
     """Chosen by the client, unique among its requests in flight. 0 in Execute and Select."""
     lane: _builtins.int
@@ -975,6 +977,12 @@ class Request(_message.Message):
     def refresh_view(self) -> Global___RefreshViewCommand:
         """Language 4."""
 
+    @_builtins.property
+    def push(self) -> Global___PushCommand:
+        """Language 5:"""
+
+    @_builtins.property
+    def pop(self) -> Global___PopCommand: ...
     def __init__(
         self,
         *,
@@ -1060,14 +1068,16 @@ class Request(_message.Message):
         lock: Global___LockCommand | None = ...,
         purge_rows: Global___PurgeRowsCommand | None = ...,
         refresh_view: Global___RefreshViewCommand | None = ...,
+        push: Global___PushCommand | None = ...,
+        pop: Global___PopCommand | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "expire", b"expire", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "insert", b"insert", "list", b"list", "lock", b"lock", "merge", b"merge", "namespaces", b"namespaces", "purge_rows", b"purge_rows", "refresh_view", b"refresh_view", "rename", b"rename", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_history", b"show_history", "text", b"text", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "expire", b"expire", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "insert", b"insert", "list", b"list", "lock", b"lock", "merge", b"merge", "namespaces", b"namespaces", "pop", b"pop", "purge_rows", b"purge_rows", "push", b"push", "refresh_view", b"refresh_view", "rename", b"rename", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_history", b"show_history", "text", b"text", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "application", b"application", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment", b"comment", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "day_first", b"day_first", "deadline_ms", b"deadline_ms", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "escapes_bytes", b"escapes_bytes", "exact_values", b"exact_values", "expire", b"expire", "export", b"export", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "id", b"id", "idempotency_key", b"idempotency_key", "inputs", b"inputs", "insert", b"insert", "iso_intervals", b"iso_intervals", "lane", b"lane", "language", b"language", "list", b"list", "lock", b"lock", "locks_rows", b"locks_rows", "merge", b"merge", "mode", b"mode", "namespace", b"namespace", "namespaces", b"namespaces", "on_error", b"on_error", "postgres", b"postgres", "purge_rows", b"purge_rows", "queries", b"queries", "refresh_view", b"refresh_view", "rename", b"rename", "repeat_key", b"repeat_key", "repeat_sequence", b"repeat_sequence", "resolves", b"resolves", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "session_comment", b"session_comment", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_history", b"show_history", "standalone", b"standalone", "tell_changed", b"tell_changed", "tell_expiry", b"tell_expiry", "text", b"text", "time_zone", b"time_zone", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "application", b"application", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment", b"comment", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "day_first", b"day_first", "deadline_ms", b"deadline_ms", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "escapes_bytes", b"escapes_bytes", "exact_values", b"exact_values", "expire", b"expire", "export", b"export", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "id", b"id", "idempotency_key", b"idempotency_key", "inputs", b"inputs", "insert", b"insert", "iso_intervals", b"iso_intervals", "lane", b"lane", "language", b"language", "list", b"list", "lock", b"lock", "locks_rows", b"locks_rows", "merge", b"merge", "mode", b"mode", "namespace", b"namespace", "namespaces", b"namespaces", "on_error", b"on_error", "pop", b"pop", "postgres", b"postgres", "purge_rows", b"purge_rows", "push", b"push", "queries", b"queries", "refresh_view", b"refresh_view", "rename", b"rename", "repeat_key", b"repeat_key", "repeat_sequence", b"repeat_sequence", "resolves", b"resolves", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "session_comment", b"session_comment", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_history", b"show_history", "standalone", b"standalone", "tell_changed", b"tell_changed", "tell_expiry", b"tell_expiry", "text", b"text", "time_zone", b"time_zone", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__resume: _TypeAlias = _typing.Literal["resume"]  # noqa: Y015
     _WhichOneofArgType__resume: _TypeAlias = _typing.Literal["_resume", b"_resume"]  # noqa: Y015
-    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["write", "get", "has", "delete", "expire", "list", "namespaces", "use", "select", "transaction", "create_namespace", "drop_namespace", "text", "insert", "update_rows", "delete_rows", "truncate", "describe", "assertion", "restore", "alter_namespace", "watch", "restore_namespace", "rename", "create_user", "alter_user", "drop_user", "create_role", "drop_role", "grant", "access_list", "cancel", "check_access", "rotate_key", "create_index", "drop_index", "vacuum", "alter", "drop", "create_view", "create_sequence", "comment_on", "set_constraints", "merge", "writing_select", "show_create", "create_schema", "create_type", "grant_schema", "restore_revision", "show_history", "lock", "purge_rows", "refresh_view"]  # noqa: Y015
+    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["write", "get", "has", "delete", "expire", "list", "namespaces", "use", "select", "transaction", "create_namespace", "drop_namespace", "text", "insert", "update_rows", "delete_rows", "truncate", "describe", "assertion", "restore", "alter_namespace", "watch", "restore_namespace", "rename", "create_user", "alter_user", "drop_user", "create_role", "drop_role", "grant", "access_list", "cancel", "check_access", "rotate_key", "create_index", "drop_index", "vacuum", "alter", "drop", "create_view", "create_sequence", "comment_on", "set_constraints", "merge", "writing_select", "show_create", "create_schema", "create_type", "grant_schema", "restore_revision", "show_history", "lock", "purge_rows", "refresh_view", "push", "pop"]  # noqa: Y015
     _WhichOneofArgType_command: _TypeAlias = _typing.Literal["command", b"command"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__resume) -> _WhichOneofReturnType__resume | None: ...
@@ -1485,6 +1495,62 @@ class ExpireCommand(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ExpireCommand: _TypeAlias = ExpireCommand  # noqa: Y015
+
+@_typing.final
+class PushCommand(_message.Message):
+    """PUSH: append items to a list, and create it if it is absent. Fail with 42809 if the key has another type."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KEY_FIELD_NUMBER: _builtins.int
+    VALUES_FIELD_NUMBER: _builtins.int
+    key: _builtins.str
+    @_builtins.property
+    def values(self) -> Global___Values:
+        """At least one. VALUE_TYPE_EXPRESSION is allowed."""
+
+    def __init__(
+        self,
+        *,
+        key: _builtins.str = ...,
+        values: Global___Values | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["values", b"values"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "values", b"values"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PushCommand: _TypeAlias = PushCommand  # noqa: Y015
+
+@_typing.final
+class PopCommand(_message.Message):
+    """POP: remove the first item of a list, and return it as a row with `key` and `value`. An absent key gives no row."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KEY_FIELD_NUMBER: _builtins.int
+    WAIT_MS_FIELD_NUMBER: _builtins.int
+    key: _builtins.str
+    wait_ms: _builtins.int
+    """WAIT: the milliseconds to wait for an item. They do not count for the server's statement timeout, but for
+    Request.deadline_ms. Fails with 25001 inside a transaction.
+    """
+    def __init__(
+        self,
+        *,
+        key: _builtins.str = ...,
+        wait_ms: _builtins.int | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_wait_ms", b"_wait_ms", "wait_ms", b"wait_ms"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_wait_ms", b"_wait_ms", "key", b"key", "wait_ms", b"wait_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__wait_ms: _TypeAlias = _typing.Literal["wait_ms"]  # noqa: Y015
+    _WhichOneofArgType__wait_ms: _TypeAlias = _typing.Literal["_wait_ms", b"_wait_ms"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__wait_ms) -> _WhichOneofReturnType__wait_ms | None: ...
+
+Global___PopCommand: _TypeAlias = PopCommand  # noqa: Y015
 
 @_typing.final
 class ListCommand(_message.Message):
@@ -2006,6 +2072,8 @@ class Source(_message.Message):
         """language 3: a row for each column of `query`, as SUMMARIZE returns it"""
         SAMPLE: Source._Kind.ValueType  # 17
         """language 3: TABLESAMPLE of the NAMESPACE before it. `expressions` has the percentage, and the seed"""
+        MEMBERS: Source._Kind.ValueType  # 18
+        """language 5: MEMBERS OF `name`"""
 
     class Kind(_Kind, metaclass=_KindEnumTypeWrapper): ...
     UNSPECIFIED: Source.Kind.ValueType  # 0
@@ -2038,6 +2106,8 @@ class Source(_message.Message):
     """language 3: a row for each column of `query`, as SUMMARIZE returns it"""
     SAMPLE: Source.Kind.ValueType  # 17
     """language 3: TABLESAMPLE of the NAMESPACE before it. `expressions` has the percentage, and the seed"""
+    MEMBERS: Source.Kind.ValueType  # 18
+    """language 5: MEMBERS OF `name`"""
 
     KIND_FIELD_NUMBER: _builtins.int
     NAME_FIELD_NUMBER: _builtins.int
@@ -2191,6 +2261,7 @@ class InsertCommand(_message.Message):
     OVERRIDING_FIELD_NUMBER: _builtins.int
     RESOLUTION_FIELD_NUMBER: _builtins.int
     SEPARATE_ROWS_FIELD_NUMBER: _builtins.int
+    MEMBERS_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     """Empty for the namespace in use."""
     width: _builtins.int
@@ -2209,6 +2280,8 @@ class InsertCommand(_message.Message):
     """Each row stands for an INSERT of its own. If foreign keys could treat such statements differently than this one,
     it fails with 22023 or 23503; then send them one by one. Older servers ignore this field.
     """
+    members: _builtins.bool
+    """Language 5. INSERT INTO MEMBERS OF. The columns are key, key.type, member, score, value and key.expires_at."""
     @_builtins.property
     def columns(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The columns: key, value, key.ttl, key.expires_at, or declared fields. If empty: key and value, or all
@@ -2245,10 +2318,11 @@ class InsertCommand(_message.Message):
         overriding: _builtins.str = ...,
         resolution: _builtins.str = ...,
         separate_rows: _builtins.bool = ...,
+        members: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["on_conflict", b"on_conflict", "select", b"select", "values", b"values"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["alias", b"alias", "columns", b"columns", "default_values", b"default_values", "namespace", b"namespace", "on_conflict", b"on_conflict", "overriding", b"overriding", "resolution", b"resolution", "returning", b"returning", "select", b"select", "separate_rows", b"separate_rows", "ttl_ms", b"ttl_ms", "values", b"values", "width", b"width"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["alias", b"alias", "columns", b"columns", "default_values", b"default_values", "members", b"members", "namespace", b"namespace", "on_conflict", b"on_conflict", "overriding", b"overriding", "resolution", b"resolution", "returning", b"returning", "select", b"select", "separate_rows", b"separate_rows", "ttl_ms", b"ttl_ms", "values", b"values", "width", b"width"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2317,6 +2391,7 @@ class UpdateRowsCommand(_message.Message):
     BATCH_SIZE_FIELD_NUMBER: _builtins.int
     ALIAS_FIELD_NUMBER: _builtins.int
     SOURCES_FIELD_NUMBER: _builtins.int
+    MEMBERS_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     batch_size: _builtins.int
     """BATCHES: change the pairs in the order of their keys, in many commits of at most this many pairs. Cannot be combined
@@ -2327,6 +2402,8 @@ class UpdateRowsCommand(_message.Message):
     """Language 2:
     Another name for the namespace in this statement.
     """
+    members: _builtins.bool
+    """Language 5. UPDATE MEMBERS OF."""
     @_builtins.property
     def assignments(self) -> _containers.RepeatedCompositeFieldContainer[Global___Assignment]: ...
     @_builtins.property
@@ -2349,10 +2426,11 @@ class UpdateRowsCommand(_message.Message):
         batch_size: _builtins.int | None = ...,
         alias: _builtins.str = ...,
         sources: _abc.Iterable[Global___Source] | None = ...,
+        members: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_batch_size", b"_batch_size", "batch_size", b"batch_size", "where", b"where"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_batch_size", b"_batch_size", "alias", b"alias", "assignments", b"assignments", "batch_size", b"batch_size", "namespace", b"namespace", "returning", b"returning", "sources", b"sources", "where", b"where"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_batch_size", b"_batch_size", "alias", b"alias", "assignments", b"assignments", "batch_size", b"batch_size", "members", b"members", "namespace", b"namespace", "returning", b"returning", "sources", b"sources", "where", b"where"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__batch_size: _TypeAlias = _typing.Literal["batch_size"]  # noqa: Y015
     _WhichOneofArgType__batch_size: _TypeAlias = _typing.Literal["_batch_size", b"_batch_size"]  # noqa: Y015
@@ -2372,10 +2450,13 @@ class DeleteRowsCommand(_message.Message):
     BATCH_SIZE_FIELD_NUMBER: _builtins.int
     ALIAS_FIELD_NUMBER: _builtins.int
     SOURCES_FIELD_NUMBER: _builtins.int
+    MEMBERS_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     batch_size: _builtins.int
     """As in UpdateRowsCommand."""
     alias: _builtins.str
+    members: _builtins.bool
+    """Language 5. DELETE FROM MEMBERS OF."""
     @_builtins.property
     def where(self) -> Global___Expression: ...
     @_builtins.property
@@ -2393,10 +2474,11 @@ class DeleteRowsCommand(_message.Message):
         batch_size: _builtins.int | None = ...,
         alias: _builtins.str = ...,
         sources: _abc.Iterable[Global___Source] | None = ...,
+        members: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_batch_size", b"_batch_size", "batch_size", b"batch_size", "where", b"where"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_batch_size", b"_batch_size", "alias", b"alias", "batch_size", b"batch_size", "namespace", b"namespace", "returning", b"returning", "sources", b"sources", "where", b"where"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_batch_size", b"_batch_size", "alias", b"alias", "batch_size", b"batch_size", "members", b"members", "namespace", b"namespace", "returning", b"returning", "sources", b"sources", "where", b"where"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__batch_size: _TypeAlias = _typing.Literal["batch_size"]  # noqa: Y015
     _WhichOneofArgType__batch_size: _TypeAlias = _typing.Literal["_batch_size", b"_batch_size"]  # noqa: Y015
@@ -3987,6 +4069,7 @@ class WatchCommand(_message.Message):
     PROGRESS_MS_FIELD_NUMBER: _builtins.int
     END_ON_GRANT_FIELD_NUMBER: _builtins.int
     REPLICA_FIELD_NUMBER: _builtins.int
+    MEMBERS_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     """Empty for the namespace in use."""
     initial: _builtins.bool
@@ -4022,6 +4105,11 @@ class WatchCommand(_message.Message):
     - Continue only at a Progress.position. Another process of the server may have a restored store with the same id. So
       with `whole`, it first sends the pairs as of this position, as with `initial`. The client can compare them with its own.
     """
+    members: _builtins.bool
+    """Language 5. WATCH MEMBERS OF: the events are those of members, so a commit can have several for a key. They have the
+    further columns `member`, `score` and `cursor`. In a position, `cursor` takes the place of the key. It cannot be
+    combined with `whole` or `replica`.
+    """
     @_builtins.property
     def where(self) -> Global___Expression: ...
     def __init__(
@@ -4038,10 +4126,11 @@ class WatchCommand(_message.Message):
         progress_ms: _builtins.int = ...,
         end_on_grant: _builtins.bool = ...,
         replica: _builtins.bool = ...,
+        members: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_from_revision", b"_from_revision", "from_revision", b"from_revision", "where", b"where"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_from_revision", b"_from_revision", "after_key", b"after_key", "end_on_grant", b"end_on_grant", "from_revision", b"from_revision", "initial", b"initial", "namespace", b"namespace", "progress_ms", b"progress_ms", "replica", b"replica", "since", b"since", "store", b"store", "where", b"where", "whole", b"whole"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_from_revision", b"_from_revision", "after_key", b"after_key", "end_on_grant", b"end_on_grant", "from_revision", b"from_revision", "initial", b"initial", "members", b"members", "namespace", b"namespace", "progress_ms", b"progress_ms", "replica", b"replica", "since", b"since", "store", b"store", "where", b"where", "whole", b"whole"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__from_revision: _TypeAlias = _typing.Literal["from_revision"]  # noqa: Y015
     _WhichOneofArgType__from_revision: _TypeAlias = _typing.Literal["_from_revision", b"_from_revision"]  # noqa: Y015

@@ -64,7 +64,7 @@ def request_of(view: View) -> pb.Request:
                 part.alias = part.alias or part.namespace
                 part.namespace = present[part.namespace]
         for source in query.sources:
-            if source.kind in (pb.Source.NAMESPACE, pb.Source.HISTORY) and source.name in present:
+            if source.kind in (pb.Source.NAMESPACE, pb.Source.HISTORY, pb.Source.MEMBERS) and source.name in present:
                 source.alias = source.alias or source.name
                 source.name = present[source.name]
     return request

@@ -175,6 +175,8 @@ class Executor:
                 return await on_demand.write_roads.write(call, self.autocommit, self.statement)
             case "batches" if getattr(call.request, command).HasField("batch_size"):
                 return await on_demand.batches.carry_out(self, call, handlers.function_of(command), command)
+            case "attempts" if call.request.pop.wait_ms:
+                return await on_demand.popping.carry_out(call, self.statement(command), self.autocommit)
             case "purge":
                 return await on_demand.purging.carry_out(call, self.statement(command), self.autocommit)
             case _:

@@ -63,7 +63,7 @@ SUPPORTED: Final[dict[str, set[str]]] = {
 _NAMES: Final = {
     "rename": "RENAME KEY", "access_list": "SHOW USERS, ROLES, GRANTS, SESSIONS or STATUS",
     "rotate_key": "ALTER SYSTEM", "purge_rows": "PURGE FROM", "show_create": "SHOW CREATE TABLE",
-    "refresh_view": "REFRESH MATERIALIZED VIEW",
+    "refresh_view": "REFRESH MATERIALIZED VIEW", "members": "MEMBERS OF",
     "as_of": "AS OF", "history": "HISTORY OF", "idempotency_key": "an idempotency key", "repeat_key": "a repeat key",
 }  # fmt: skip
 
@@ -100,6 +100,8 @@ class ForeignExecutor(Executor):
         clauses = [request.update_rows.sources, request.delete_rows.sources, *[query.sources for query in queries]]
         if any(source.kind == source.HISTORY for sources in clauses for source in sources):
             raise self._unsupported("history")
+        if any(source.kind == source.MEMBERS for sources in clauses for source in sources):
+            raise self._unsupported("members", "its lists and sets are JSON arrays: write FROM ns, unnest(value)")
         if command == "transaction" and message.action not in (
             pb.TransactionCommand.COMMIT,
             pb.TransactionCommand.ROLLBACK,

@@ -27,9 +27,10 @@ class Handler(Struct, frozen=True):
     module: str
     """The module in ``statements`` that has the function."""
     function: str
-    commits: Literal["once", "run", "batches", "purge"] = "once"
+    commits: Literal["once", "run", "batches", "purge", "attempts"] = "once"
     """How a write commits outside BEGIN: once; for each statement of its request (``write_roads``); for each batch, if
-    it has BATCHES (``batches``); or once, followed by a wait for the erasure (``purging``)."""
+    it has BATCHES (``batches``); once, followed by a wait for the erasure (``purging``); or in the first attempt that
+    finds an item (``popping``)."""
 
     # steps around the function
     is_prepared: bool = False
@@ -79,6 +80,8 @@ HANDLERS: Final[dict[str | None, Handler]] = {
     "delete": Handler("keys", "delete", reports_tables=True, has_plain_shape=True),
     "rename": Handler("keys", "rename"),
     "expire": Handler("keys", "expire"),
+    "push": Handler("collections.queues", "push", has_plain_shape=True),
+    "pop": Handler("collections.queues", "pop", commits="attempts", has_plain_shape=True),
     "list": Handler("lists", "show"),
     "select": Handler("read.select", "select", is_prepared=True),
     "insert": Handler(
@@ -217,7 +220,7 @@ async def _through_views(statement: Statement, transaction: Transaction, call: C
     try:
         return await statement(transaction, call, **more)
     except Error as e:
-        if more or "written_view" not in e.facts:
+        if more or "written_view" not in e.facts or on_demand.contents.writes_members(call.request):
             raise
     return await on_demand.through_views.write(statement, transaction, call)
 

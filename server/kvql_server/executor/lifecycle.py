@@ -49,6 +49,8 @@ async def attempt(scope: Scope) -> Result:
         if (recovered := await scope.recover(e)) is None:
             raise
         return recovered
+    if transaction.names.with_collections and result.columns:
+        on_demand.summaries.show(scope.call, result, transaction.names.with_collections)
     await scope.lock()
     await scope.commit(result)
     return result

@@ -4,6 +4,7 @@ other statements are made here."""
 from __future__ import annotations
 
 import time
+from collections.abc import Iterable
 from functools import partial
 from typing import Any, Final, cast
 
@@ -15,10 +16,11 @@ from kvql.result import Notice, Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.auth import READ, WRITE
+from kvql_server.engines.base import members_storage
 from kvql_server.executor import lifecycle, on_demand
 from kvql_server.executor.counting import are_tables
 from kvql_server.executor.handlers import HANDLERS, NO_NEEDS
-from kvql_server.request.contents import command_of
+from kvql_server.request.contents import command_of, writes_members
 from kvql_server.request.context import Call, Pages, Statement
 from kvql_server.sql.expressions import access_path
 from kvql_server.sql.expressions.access_path import FULL
@@ -122,10 +124,13 @@ async def dry_run(statement: Statement, transaction: Transaction, call: Call) ->
         with transaction.writes.without_spills():
             result = await statement(transaction, call)
             await lifecycle.finish_write(transaction, call, totals, checks_unique=False)
-        tables = totals.changes
+        tables = result.changes if writes_members(call.request) else totals.changes
         namespace = await _behind_view(transaction, call, namespace)
-        changes = await transaction.reading.changes(namespace, mark, call.work.turn)
-        async for some in in_order(changes, False, call.work):
+        of_members = writes_members(call.request)
+        changed = members_storage(transaction.storage(namespace)) if of_members else namespace
+        changes = await transaction.reading.changes(changed, mark, call.work.turn)
+        async for page in in_order(changes, False, call.work):
+            some = _as_members(page) if of_members else page
             transaction.writing.add_unchecked(namespace, [key for key, *_ in some])
             rows += [
                 (
@@ -150,6 +155,13 @@ async def dry_run(statement: Statement, transaction: Transaction, call: Call) ->
         noun = "rows" if await are_tables(transaction, call, tables) else "pairs"
         notices.append(Notice(f"{noun} that would change: {counts.described(tables)}"))
     return Result(CHANGES, rows, len(rows), notices=notices, changes=tables)
+
+
+def _as_members(changes: Iterable[tuple[str, Any, Any]]) -> list[tuple[str, Any, Any]]:
+    from kvql_server.collections.rows import entry_of, key_in
+
+    states = [(key_in(key), old and entry_of(key, old), new and entry_of(key, new)) for key, old, new in changes]
+    return [(key, old, new) for key, old, new in states if old or new]
 
 
 async def _behind_view(transaction: Transaction, call: Call, namespace: str) -> str:

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from kvql_server.executor import locking as locking
     from kvql_server.executor import modes as modes
     from kvql_server.executor import naming as naming
+    from kvql_server.executor import popping as popping
     from kvql_server.executor import prepared as prepared
     from kvql_server.executor import purging as purging
     from kvql_server.executor import sweeping as sweeping
@@ -42,6 +43,7 @@ if TYPE_CHECKING:
     from kvql_server.statements import constraints as constraints
     from kvql_server.statements.admin import dropped as dropped
     from kvql_server.statements.admin import table_locks as table_locks
+    from kvql_server.statements.collections import summaries as summaries
     from kvql_server.statements.constraints import checking as checking
     from kvql_server.statements.prepared import kept as kept
     from kvql_server.statements.prepared import plans as plans
@@ -65,6 +67,7 @@ PACKAGES: Final = {
     "modes": "kvql_server.executor",
     "naming": "kvql_server.executor",
     "prepared": "kvql_server.executor",
+    "popping": "kvql_server.executor",
     "purging": "kvql_server.executor",
     "sweeping": "kvql_server.executor",
     "transactions": "kvql_server.executor",
@@ -80,6 +83,7 @@ PACKAGES: Final = {
     "as_of": "kvql_server.sql.history",
     "texts": "kvql_server.sql.history",
     "shapes": "kvql_server.sql.history.texts",
+    "summaries": "kvql_server.statements.collections",
     "constraints": "kvql_server.statements",
     "dropped": "kvql_server.statements.admin",
     "table_locks": "kvql_server.statements.admin",

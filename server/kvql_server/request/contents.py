@@ -50,3 +50,9 @@ def may_change_sequences(request: pb.Request, command: str) -> bool:
 
 def _names_a_change(expression: pb.Expression) -> bool:
     return any(name.lower().rpartition(".")[2] in _CHANGE_SEQUENCES for name in expression.names)
+
+
+def writes_members(request: pb.Request) -> bool:
+    """Return whether the rows of a write are members of collections."""
+    is_short = request.HasField("push") or request.HasField("pop")
+    return is_short or request.insert.members or request.update_rows.members or request.delete_rows.members

@@ -502,6 +502,8 @@ class Pages:
     def __init__(self, pages: AsyncIterator[list[tuple[Any, ...]]], release: Callable[[], None]) -> None:
         self._pages = pages
         self._release: Callable[[], None] | None = release
+        self.convert: Callable[[list[tuple[Any, ...]]], list[tuple[Any, ...]]] | None = None
+        """A function that gets each page, and returns the rows to send."""
         self.at_end: Callable[[], Awaitable[None]] | None = None
         """A function that is called after the last row, to add notices to the result that are known only then."""
         self.check: Callable[[], Awaitable[None]] | None = None
@@ -549,7 +551,7 @@ class Pages:
         if page is None and self.at_end is not None:
             await self.at_end()
             self.at_end = None
-        return page
+        return page if page is None or self.convert is None else self.convert(page)
 
     def close(self) -> None:
         """Close the snapshot from which the rows are read. Further calls do nothing."""

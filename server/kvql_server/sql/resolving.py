@@ -297,7 +297,8 @@ class Resolver:
             queries = [await self._in_tree(*both) for both in zip(clause.queries, seen, strict=True)]
             fields["with_"] = changed(clause, queries=tuple(queries))
             of_with = of_with.union(own)
-        if isinstance(node, ast.Source | ast.Join) and name_key(node.namespace.text) not in of_with:
+        of_members = isinstance(node, ast.Source) and node.members
+        if isinstance(node, ast.Source | ast.Join) and (of_members or name_key(node.namespace.text) not in of_with):
             fields["namespace"] = ast.Name(await self.name(with_public(node.namespace.text)))
         for field in node._fields:
             if field not in fields:

@@ -20,6 +20,7 @@ from kvql_server.model import rules
 from kvql_server.model.key_ranges import Keys
 from kvql_server.request.context import SUBQUERIES_MAX, Call
 from kvql_server.sql import schemas
+from kvql_server.sql.planning import opening
 from kvql_server.sql.planning.opening import queries_of, sources_of
 from kvql_server.statements.admin import roles, sequence_access
 from kvql_server.statements.admin.grants import written
@@ -214,9 +215,9 @@ def needs_of(call: Call, request: pb.Request) -> list[Needs]:
     if kind in ("select", "writing_select"):
         return [*inner, *_reads(call, request, command)]
     keys: Any = getattr(command, "keys", ())
-    if kind in ("rename", "expire"):
+    if kind in ("rename", "expire", "push", "pop"):
         keys = [getattr(command, name) for name in ("key", "new_key") if hasattr(command, name)]
-    creates = kind == "insert" or (kind == "write" and command.mode != UPDATE)
+    creates = kind in ("insert", "push") or (kind == "write" and command.mode != UPDATE)
     needs = Needs(
         pb.Right.Value(f"RIGHT_{known.right}"), call.namespace(getattr(command, "namespace", "")), keys, creates
     )
@@ -231,7 +232,7 @@ def _reads(call: Call, request: pb.Request, command: pb.SelectCommand) -> list[N
     read: list[str] = []
     has_sources = properties_of(request).searches_rows
     for query in (command, *queries_of(request)):
-        named = [source.name for source in sources_of(query) if source.kind in (source.NAMESPACE, source.HISTORY)]
+        named = [source.name for source in sources_of(query) if source.kind in opening.READ]
         # without FROM, a subquery of a query with sources reads their rows
         read += [call.namespace(name) for name in named if name or not has_sources]
         has_sources = has_sources or (query is command and bool(sources_of(query)))

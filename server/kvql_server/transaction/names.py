@@ -11,7 +11,7 @@ from kvql_server.model.key_ranges import Range, Reach
 class Names:
     """Translates between the name of a namespace and its *storage*, under which the engine keeps its pairs."""
 
-    __slots__ = ("opened", "reaches", "storages")
+    __slots__ = ("opened", "reaches", "storages", "with_collections")
 
     def __init__(self) -> None:
         self.storages: dict[str, str] = {}
@@ -21,6 +21,8 @@ class Names:
         self.opened: dict[str, Reach | None] = {}
         """The namespaces that the current statement uses, and the keys that the user may read and write there. None
         means all keys."""
+        self.with_collections: set[str] = set()
+        """The opened namespaces that can have heads, which a result must not show as they are."""
 
     def open(self, namespace: str, storage: str, reach: Reach | None) -> None:
         self.opened[namespace] = reach

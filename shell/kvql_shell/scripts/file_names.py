@@ -92,7 +92,7 @@ def _target_of(request: pb.Request) -> str:
 def _table_of(message: Any, in_use: str) -> tuple[str, str] | None:
     """Return the name and the alias of the source that a part of a request reads. Only a namespace has a name."""
     if isinstance(message, pb.Source):
-        if message.kind in (pb.Source.NAMESPACE, pb.Source.HISTORY):
+        if message.kind in (pb.Source.NAMESPACE, pb.Source.HISTORY, pb.Source.MEMBERS):
             return message.name, message.alias
         return None  # the columns of the other sources match in any case
     if isinstance(message, pb.SelectCommand) and not (message.namespace or message.from_session):

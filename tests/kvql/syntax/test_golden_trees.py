@@ -53,7 +53,7 @@ def queried(request):
     """Return the tables after FROM, JOIN and USING."""
     names = set()
     for one in messages(request):
-        if isinstance(one, pb.Source) and one.kind in (pb.Source.NAMESPACE, pb.Source.HISTORY):
+        if isinstance(one, pb.Source) and one.kind in (pb.Source.NAMESPACE, pb.Source.HISTORY, pb.Source.MEMBERS):
             names.add(one.name)
         elif isinstance(one, pb.SelectCommand | pb.Join) and one.namespace:
             names.add(one.namespace)

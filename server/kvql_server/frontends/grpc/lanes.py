@@ -35,6 +35,8 @@ def is_long(request: pb.Request) -> bool:
         return False
     if COMMANDS[command].long or request.standalone:
         return True
+    if command in ("push", "pop"):
+        return request.pop.wait_ms > 0 or request.ByteSize() > _AT_ONCE_BYTES_MAX
     puts = command == "write" and request.write.each and request.write.mode == PUT
     if len(getattr(getattr(request, command), "keys", ())) > (PUTS_AT_ONCE_MAX if puts else AT_ONCE_MAX):
         return True
@@ -46,6 +48,8 @@ def is_long(request: pb.Request) -> bool:
     if command in ("create_namespace", "alter_namespace", "restore_namespace"):  # they may read all rows of a table
         created, added = request.create_namespace, request.alter_namespace.added
         return bool(created.constraints or created.HasField("select") or added or command == "restore_namespace")
+    if command == "insert" and request.insert.members:  # OR REPLACE may delete a large collection
+        return True
     return command == "insert" and (request.insert.HasField("select") or request.ByteSize() > _AT_ONCE_BYTES_MAX)
 
 

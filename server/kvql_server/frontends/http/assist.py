@@ -88,7 +88,11 @@ def _rows(statement: Any) -> dict[str, Any]:
     if not isinstance(statement, ast.Select):
         return {}
     source = statement.source or ast.Source(ast.Name(""))
-    if not isinstance(source, ast.Source) or source.as_of or source.history or source.joins or statement.with_:
+    if (
+        not isinstance(source, ast.Source)
+        or source != ast.Source(source.namespace, alias=source.alias)
+        or statement.with_
+    ):
         return {"query": True}
     has_key = any(
         item.alias is None and item.expression in (ast.Star(), ast.Column(("key",))) for item in statement.items

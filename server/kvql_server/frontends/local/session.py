@@ -57,7 +57,7 @@ _RENEW_S: Final = 0.002
 _MAY_PURGE: Final = frozenset({"drop_namespace", "transaction", "text"})
 _PURGED: Final = "the rows were purged, but their values"
 POLL_S: Final = 0.02
-"""The interval, in seconds, at which a WATCH looks for commits of other programs."""
+"""The interval, in seconds, at which a WATCH or a waiting POP looks for commits of other programs."""
 _WRITES: Final = frozenset(name for name, command in COMMANDS.items() if command.writes)
 _WRITE_NOTHING: Final = (pb.MODE_EXPLAIN, pb.MODE_DRY_RUN)
 _ENDS: Final = (pb.TransactionCommand.COMMIT, pb.TransactionCommand.ROLLBACK)
@@ -128,6 +128,8 @@ class LocalSession:
         self._principal = LOCAL
         self._work: Work | None = None
         self._waiting: Work | None = None
+        self._popping: tuple[Work, float] | None = None
+        """A POP that has found no item yet, and the time at which its WAIT ends."""
         self.on_commit: Callable[[int, int, int], None] | None = None
         """A function that is called after each commit of a statement with BATCHES. Its arguments are the number of
         changed pairs, the number of commits, and how much of the namespace was read, in percent (0: unknown)."""
@@ -161,6 +163,8 @@ class LocalSession:
         command = request.WhichOneof("command")
         shared.lock.take(work)
         try:
+            if command == "pop" and request.pop.wait_ms:
+                return [self._pop(request, work, waits)]
             self._enter(request, command, work, waits)
             was_purging = command in _MAY_PURGE and command != "drop_namespace" and shared.has_due(0)
             try:
@@ -183,6 +187,42 @@ class LocalSession:
             raise _advised(e) from None
         finally:
             self._leave()
+
+    def _pop(self, request: pb.Request, work: Work, waits: bool) -> Result:
+        """Repeat a POP until it gets an item, or its WAIT ends. Between two attempts, others can write."""
+        from kvql_server.statements.keys import KEY_VALUE
+
+        while True:
+            if self._popping is None or self._popping[0] is not work:
+                self._popping = work, time.monotonic() + request.pop.wait_ms / 1000
+            elif not self._await_key(request, work, self._popping[1], waits):
+                self._popping = None
+                return Result(KEY_VALUE, [], 0, revision=work.revision)
+            self._enter(request, "pop", work, waits)
+            result = step(self._executor.execute(request, self._lane, self._principal, work))
+            self._shared.sync(work.revision)
+            if result.row_count or request.mode or work.is_done:
+                self._popping = None
+                return result
+            self._shared.release()
+
+    def _await_key(self, request: pb.Request, work: Work, until_s: float, waits: bool) -> bool:
+        """Wait until the key of a POP exists, and return False if it does not in time. This takes no lock of the folder."""
+        look = pb.Request(namespace=request.namespace, has=pb.HasCommand(keys=[request.pop.key]))
+        call = self._executor.call(look, self._lane, self._principal, work)
+        while True:
+            work.renew(work.limit_s)
+            self._enter(look, "has", work)
+            try:
+                [(_, exists)] = step(self._executor.dispatch(call, "has", None)).rows
+            except base.EngineError as e:
+                raise _engine_error(e) from e
+            if exists:
+                return True
+            work.begun_s = time.monotonic()  # the wait for the write turn has its own limit
+            if work.begun_s >= until_s:
+                return False
+            (self._pause if waits else _give_way)(work, min(POLL_S, until_s - work.begun_s))
 
     def _leave(self) -> None:
         try:
@@ -525,6 +565,9 @@ class LocalSession:
             if self._shared.has_due(0):
                 self._finish_purge(was_purging)
             self._shared.release()
+            if single.request.pop.wait_ms:
+                results.append(self._pop(single.request, work, waits=True))
+                continue
             self._enter(single.request, single.request.WhichOneof("command"), work)
             results.append(step(text.carry_out(self._executor, single, self._lane, self._principal, work)))
             if single.request.HasField("purge_rows"):

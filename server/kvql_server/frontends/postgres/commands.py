@@ -34,6 +34,7 @@ _PLAN: Final = "QUERY PLAN"
 _COLUMNS: Final[dict[type, tuple[ResultColumn, ...]]] = {
     ast.Get: keys.KEY_VALUE, ast.Has: keys.KEY_EXISTS, ast.Count: lists.COUNT, ast.ShowKeys: lists.KEY,
     ast.ShowData: keys.KEY_VALUE, ast.DryRun: modes.CHANGES, ast.Watch: events.COLUMNS, ast.DeleteKeys: keys.KEY_VALUE,
+    ast.Pop: keys.KEY_VALUE,
 }  # fmt: skip
 
 
@@ -89,6 +90,8 @@ async def columns_before(session: Session, statement: Prepared) -> Columns:
             return columns_of(_shown(session, node.name))
         case ast.ShowHistory():
             return columns_of(Result(history_columns.columns(verbose=node.verbose)))
+        case ast.Watch(members=True):
+            return columns_of(Result(events.OF_MEMBERS))
         case ast.ExplainAs():
             return _plan_columns(node)
         case ast.Explain():

@@ -321,7 +321,7 @@ class Queries:
 
     def _table(self, node: ast.Source, named: _Named) -> tuple[ast.Name, Source]:
         name = node.namespace.text
-        if name.lower() in named and not isinstance(name, BesideWith):
+        if name.lower() in named and not isinstance(name, BesideWith) and not node.members:
             shown, columns = named[name.lower()]
             is_renamed = shown.lower() != name.lower()
             source = _of_columns(node.alias or ast.Name(name if is_renamed else shown), columns)
@@ -333,7 +333,7 @@ class Queries:
             is_catalog = schema in ("pg_catalog", "information_schema")
             source = _of_columns(node.alias or ast.Name(own if is_catalog else name), None)
             return node.namespace if is_catalog else self._expressions.name(name), source
-        if table.fields is None:
+        if table.fields is None or node.members:
             source = _of_columns(node.alias or node.namespace, None)
         else:
             source = Source.of_table((node.alias or node.namespace).text, table.seen)

@@ -59,7 +59,7 @@ from kvql_server.sql.expressions.library.operand_types import (
 from kvql_server.sql.expressions.library.readings import OF_FIELD
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.metering import ROW_BYTES_MAX, Operands, operand_bytes_max
-from kvql_server.sql.expressions.scope import ARRAY, Columns, Found, Scope, source_of
+from kvql_server.sql.expressions.scope import ARRAY, FIELDS, Columns, Found, Scope, source_of
 from kvql_server.sql.expressions.trees import (
     QUERIES,
     WILDCARDS,
@@ -429,6 +429,8 @@ class Builder(CodeWriter):
         step, op = node.step, node.op
         if any(child.rows for child in (children[:-1] if op == pb.OP_ANY else children)):
             raise malformed("the rows of a subquery are not a value")
+        if children and children[0].document and _reads_json(node):
+            children = [replace(children[0], code=children[0].document, document=""), *children[1:]]
         if any(child.type.has_written_times for child in children):
             from kvql_server.sql.expressions.file_times import for_operator
 
@@ -563,6 +565,10 @@ class Builder(CodeWriter):
 
     def column(self, found: Found, columns: Columns, *, is_bare: bool) -> Item:
         """Return the Python code that reads a column or a field of a pair."""
+        if FIELDS in columns and found.column == "value":
+            from kvql_server.sql.expressions import collection_fields
+
+            collection_fields.define(self)
         if found.clock:
             return self._clock(found)
         self.columns.add(found.column)
@@ -574,6 +580,8 @@ class Builder(CodeWriter):
         else:
             own = VALUE_TYPE if kind is None else exactly(kind)
             item = Item(code, code.count("("), own, is_key=code == "k", column=found.column)
+            if FIELDS in columns and found.column == "value":
+                item.document = source_of(columns, found._replace(column=FIELDS))[0]
         if found.seen is not None and found.seen.stored and found.declared is None:
             item = replace(item, type=found.seen)
         item.is_bare = is_bare and bool(found.path)
@@ -668,6 +676,14 @@ class Builder(CodeWriter):
 def _constants_too_long() -> Error:
     message = "the constants of the expression are too long"
     return errors.error(errors.TOO_COMPLEX, message, hint="pass the result as a parameter")
+
+
+def _reads_json(node: Node) -> bool:
+    """Return whether an operator or a function looks into its first operand as into JSON."""
+    if node.op != pb.OP_CALL:
+        return node.op in (pb.OP_FIELD, pb.OP_INDEX, pb.OP_EACH)
+    is_function = node.name.startswith("json") and "_build_" not in node.name
+    return is_function or node.name in ("->", "->>", "#>", "#>>", "@>", "?", "?|", "?&", "@?", "@@")
 
 
 def _names_objects(type_name: str) -> bool:

@@ -85,6 +85,16 @@ def plain(value: Any) -> Any:
     return display(value)
 
 
+def json_in(value: Any) -> Any:
+    """Return the object or array in a text, as which Redis clients store their jobs. Other values stay as they are."""
+    if type(value) is not str or not value.startswith(("{", "[")):
+        return value
+    try:
+        return Json.parse(value)
+    except Error:
+        return value
+
+
 class Decoder:
     """Decodes the fields of JSON values that a statement names. It remembers the last result, because a query often
     reads several fields of the same JSON value.

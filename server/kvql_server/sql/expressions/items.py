@@ -107,6 +107,8 @@ class Item:
     location: tuple[str, tuple[str | int, ...]] | None = None
     """For a field of a JSON value: the Python code that computes the JSON value, and the path to the field inside
     it."""
+    document: str = ""
+    """For a ``value`` whose scope has ``FIELDS``: the Python code that the operators for JSON read instead."""
     parts: list[tuple[str, str, int]] = field(default_factory=list)
     """For a chain such as ``a + b + c``: a list with the function, the operand and the position of each operator. All
     operators of the chain share this list. If the chain is long, ``code`` is empty until ``CodeWriter.settle`` writes

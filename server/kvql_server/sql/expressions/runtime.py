@@ -12,6 +12,7 @@ from kvql.values import Json, encoded_size, from_micros, interval_of, type_of
 from kvql_server.engines.base import PartialEntry, Removed
 from kvql_server.engines.row_layouts import shown_revision
 from kvql_server.model import rules
+from kvql_server.model.rules import is_head
 from kvql_server.sql.expressions import fields
 from kvql_server.sql.expressions.library import glue, operators, readings
 from kvql_server.sql.expressions.library.like import Like
@@ -21,6 +22,8 @@ from kvql_server.sql.expressions.library.pattern_rules import for_operator
 
 
 def type_name(value: Any) -> str:
+    if is_head(value):
+        return str(value.load()["collection"]).upper()
     return type_of(value).name
 
 

@@ -56,6 +56,16 @@ HISTORY_COLUMNS: Final[dict[str, tuple[str, Type | None]]] = {
     "key.size": ("(size_of({0}) if {0}.version else None)", Type.INTEGER),
     "key.event": ("event_of({})", Type.TEXT),
 }
+FIELDS: Final = ""
+"""An entry that no name refers to. If the columns have it, fields are read from it instead of from ``value``."""
+MEMBER_COLUMNS: Final[dict[str, tuple[str, Type | None]]] = {
+    **COLUMNS,
+    names.MEMBER: ("{}.member", None),
+    names.SCORE: ("{}.score", Type.FLOAT),
+    "key.type": ("{}.kind.upper()", Type.TEXT),
+    FIELDS: ("member_fields({}.value)", None),
+}
+_BESIDE_HASHES: Final = {**COLUMNS, FIELDS: ("hash_fields({}.value)", None)}
 
 
 _OWN: Final = ("key.key", "key.value")
@@ -68,7 +78,7 @@ _KEPT: Final = 500
 def nearest_column(name: str, fields: Sequence[str], columns: Mapping[str, object] = COLUMNS) -> str | None:
     """Return the field or column whose name is most similar to an unknown name, for example ``key.ttl`` for ``ttl``.
     Error messages suggest it."""
-    metadata = {column.removeprefix("key."): column for column in columns}
+    metadata = {column.removeprefix("key."): column for column in columns if column != FIELDS}
     if name.lower() in metadata:
         return metadata[name.lower()]
     near = (
@@ -151,6 +161,9 @@ class Scope:
     """Which of the bare names ``key`` and ``value`` do not mean the pair's, because a column has had them."""
     checks_members: bool = False
     """Whether ``value.x`` fails if the namespace declares its fields, and ``x`` is not among them."""
+    members: bool = False
+    """Whether the expression reads the members of collections."""
+    has_large_hashes: bool = False
     _fields: dict[str, Field] = field(init=False)
 
     @classmethod
@@ -158,6 +171,7 @@ class Scope:
         """Return the scope for a new statement on a namespace, which it calls ``name``."""
         made = cls(name, record.fields, dialect=dialect, **more)
         made.restrict(record, dialect)
+        made.has_large_hashes = record.has_large_hashes
         return made
 
     def restrict(self, record: Namespace, dialect: Dialect) -> None:
@@ -174,7 +188,11 @@ class Scope:
     def columns(self) -> Columns:
         """The columns that an expression can read: those of a pair, or those of its earlier states (FROM HISTORY
         OF)."""
-        return HISTORY_COLUMNS if self.history else COLUMNS
+        if self.members:
+            return MEMBER_COLUMNS
+        if self.history:
+            return HISTORY_COLUMNS
+        return _BESIDE_HASHES if self.has_large_hashes else COLUMNS
 
     def find(self, parts: Sequence[str]) -> Found:
         """Return the column or field that a name refers to. Raise error 42703 if it does not exist."""
@@ -216,6 +234,8 @@ class Scope:
                 return Found("value", entry, nullable, rest[1:])
             case "key":
                 return Found(self._of_key(rest), entry, nullable)
+            case "member" | "score" if self.members and not rest:
+                return Found(first.lower(), entry, nullable)
             case "value":
                 if rest and self.checks_members and not any(one.name == rest[0] for one in self.fields):
                     raise self.unknown(rest[0])
@@ -320,6 +340,8 @@ def source_of(columns: Columns, found: Found) -> tuple[str, Type | None]:
     template, kind = columns[found.column]
     if found.path and columns is HISTORY_COLUMNS:  # a deleted row has no value, but has its primary key
         template, kind = COLUMNS[found.column]
+    elif found.path and FIELDS in columns:
+        template, kind = columns[FIELDS]
     code = template.format(found.entry, key=found.key)
     return (f"({code} if {found.entry} is not None else None)" if found.nullable else code), kind
 

@@ -11,6 +11,7 @@ uncommitted writes of the transaction nor the pairs of a dropped namespace that 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
+from copy import copy
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
@@ -107,6 +108,12 @@ class AsOf(_Earlier):
         self._since = since
         self._record = record
         self.revision, self.time = snapshot.revision, snapshot.time
+
+    def of_storage(self, storage: str) -> AsOf:
+        """Return a reader for another storage at the same revision. It shares the snapshot, so do not close it."""
+        made = copy(self)
+        made._storage = storage
+        return made
 
     async def get_many(self, namespace: str, keys: Sequence[str]) -> list[Entry | None]:
         try:

@@ -35,12 +35,17 @@ class Table:
     """A namespace after FROM. Call ``freeze`` if its pairs may be read after later writes of the
     transaction. ``size`` is the estimated number of pairs."""
 
+    of_members = False
+    """Whether it is a ``MemberTable``."""
+
     def __init__(
         self, transaction: Transaction, namespace: str, record: Namespace, reader: as_of.Reader, size: int
     ) -> None:
         self.namespace, self.record, self.reader, self.size = namespace, record, reader, size
         self.is_current = reader is transaction
         self.is_history = isinstance(reader, as_of.History)
+        self.repeats_keys = self.is_history
+        """Whether several rows can have one key."""
         self.shown = namespace + as_of.suffix(reader)
         self.scan_size = ""
         self.alias = ""
@@ -88,6 +93,8 @@ class Table:
     @property
     def can_push(self) -> bool:
         """Whether the engine can filter and group the pairs."""
+        if self.record.has_large_hashes:  # only the code for single rows notices them
+            return False
         return self.is_current and self._transaction.reading.can_push(self.namespace)
 
     def read(
@@ -160,7 +167,7 @@ class Table:
 
     def frame(self, path: Path, *, always: bool = False) -> Frame | None:
         """Return the rows for a scan on columns, or None if it must read the pairs."""
-        if self.is_history or path.keys is not None:
+        if self.repeats_keys or self.record.has_large_hashes or path.keys is not None:
             return None
         frame = self._transaction.reading.frame(self.namespace, path.start, path.end, always=always)
         self._transaction.reading.used_columns |= frame is not None

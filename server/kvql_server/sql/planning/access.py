@@ -193,7 +193,10 @@ def choose_keys(scan: Scan, builder: Builder, conditions: Sequence[Node]) -> set
         paths += [] if scan.keys_to_read is EVERYWHERE else [scan.keys_to_read]
         scan.keys_to_read = reduce(partial(constants.derive, intersect), paths)
         scan.path = scan.keys_to_read.peek()._replace(exact=False)
-        scan.size = len(scan.path.keys) if scan.path.keys is not None else scan.size / (1 if scan.path == FULL else 4)
+        if scan.path.keys is not None and not scan.table.of_members:
+            scan.size = len(scan.path.keys)
+        elif scan.path != FULL:
+            scan.size /= 4
     return decided
 
 

@@ -161,7 +161,7 @@ def _add_count(flow: Flow, calls: Sequence[Call]) -> bool:
     scan = flow.last
     if flow.context.call.written is not None or not isinstance(scan, Scan) or not scan.is_whole:
         return False
-    if any(call.reads for call in calls) or scan.table.namespace == flow.context.changed:
+    if any(call.reads for call in calls) or scan.table.namespace == flow.context.changed or scan.table.of_members:
         return False
     flow.last = Count(flow.context, scan.table, [call.result for call in calls])
     return True

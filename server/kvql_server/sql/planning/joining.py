@@ -446,7 +446,7 @@ def _is_alike(link: _Link) -> bool:
 
 def _by_key(links: Sequence[_Link], unit: Unit) -> _Link | None:
     scan = unit.source
-    if not isinstance(scan, Scan) or scan.table.is_history:
+    if not isinstance(scan, Scan) or scan.table.repeats_keys:
         return None
     return next((link for link in links if link.own.plain is scan.keys), None)
 

@@ -170,13 +170,16 @@ class Pairs(Member):
             self.renamed = {old.name: new for old, new in zip(fields, table.record.fields, strict=False) if old != new}
         self.keys, self.entries = context.slot(exactly(Type.TEXT), name="key"), context.slot()
         super().__init__(context, name, [self.keys, self.entries], [one.name for one in fields] or ["key", "value"])
-        self.scope = Scope("", fields, history=table.is_history, nullable=nullable)
+        self.scope = Scope("", fields, history=table.is_history, nullable=nullable, members=table.of_members)
+        self.scope.has_large_hashes = table.record.has_large_hashes
+        if table.of_members:
+            self.columns = names.OF_MEMBERS
         if sight is None:  # the names in a view keep the meaning that they had
             self.scope.restrict(table.record, context.dialect)
         self.has_documents, self._context = not fields, context
         self.presence = self.keys if nullable else None
         self.origins = [(table, self.keys)] if table.is_current and table.lent is None else ()
-        self.is_typed = context.describes or context.dialect.types_documents
+        self.is_typed = (context.describes or context.dialect.types_documents) and not table.of_members
         """Whether the fields of documents have the types that were seen."""
         self.is_star_typed = False
         """The same for the ``value`` of ``*``, which most queries do not use."""
@@ -185,7 +188,8 @@ class Pairs(Member):
         context.builder.scope.history |= table.is_history  # hints can then suggest its columns
 
     def declares(self, part: str) -> bool:
-        return part.lower() in RESERVED or self.scope.declares(exact(part))
+        own = names.OF_MEMBERS if self.table.of_members else RESERVED
+        return part.lower() in own or self.scope.declares(exact(part))
 
     def has_retired(self, parts: Sequence[str]) -> bool:
         """Return whether a name was that of a column, and does not mean the pair's key or value instead."""
@@ -228,6 +232,8 @@ class Pairs(Member):
         return united([seen or NULL_TYPE, self.assigned[path]]) if path in self.assigned else seen
 
     def has(self, part: str) -> bool:
+        if self.table.of_members:  # their fields are not recorded
+            return self.lists(part)
         return self.lists(part) or (self.has_documents and self.seen((exact(part),)) is not None)
 
     @property
@@ -239,7 +245,7 @@ class Pairs(Member):
         """Return whether rows that are equal in these expressions have the same pair."""
         primary = self.primary_key()
         unique = [[self.key], primary] if primary and self.table.is_current else [[self.key]]
-        return not self.table.is_history and any(all(one.identity in identities for one in each) for each in unique)
+        return not self.table.repeats_keys and any(all(one.identity in identities for one in each) for each in unique)
 
     def primary_key(self) -> list[Node]:
         """Return the columns of the primary key, if the query sees them all."""

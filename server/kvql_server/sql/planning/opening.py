@@ -16,6 +16,7 @@ from kvql.values.sql_types import SQL_TYPES, spelling
 from kvql_server.catalog import layouts, view_names
 from kvql_server.catalog.records import Field, Namespace
 from kvql_server.catalog.view_names import Sight
+from kvql_server.engines.base import members_storage
 from kvql_server.engines.errors import Unusual
 from kvql_server.request.context import SOURCES_MAX, SUBQUERIES_MAX, Call
 from kvql_server.sql.costing import count_steps, expressions_of, steps_of
@@ -38,7 +39,7 @@ STATEMENT: Final = -1
 """Stands for the command itself, among the indexes of the queries inside it."""
 _COMPUTED: Final = ("pg_", "information_schema.", "sqlite_")
 STAR: Final = pb.Projection(expression=encoding.star())
-READ: Final = (pb.Source.NAMESPACE, pb.Source.HISTORY)
+READ: Final = (pb.Source.NAMESPACE, pb.Source.HISTORY, pb.Source.MEMBERS)
 
 
 class Computed(NamedTuple):
@@ -182,6 +183,8 @@ async def opened(
                 found = found or await _sequence(transaction, call, name)
                 if not isinstance(found, Computed) and not found.view and name != call.principal.expands:
                     query.tables[at] = await _table(transaction, call, query, source, found, closing)
+                elif source.kind == pb.Source.MEMBERS:
+                    raise errors.error(errors.WRONG_OBJECT, f"{name} is not a namespace, so it has no collections")
                 elif source.kind == pb.Source.HISTORY or one.HasField("as_of"):
                     raise errors.error(
                         errors.NOT_SUPPORTED, f"{name} has no history", hint="read earlier states from tables"
@@ -307,12 +310,24 @@ async def _table(
         table.marks = call.marks(transaction, namespace)
     if call.written is not None and namespace in call.written.before:
         table.freeze(call.written.before[namespace])
+    if source.kind == pb.Source.MEMBERS:
+        return _members(transaction, call, table, is_known=is_known)
     if is_known and (len(query.sources) > 1 or query.has_others):
         table.take_figures()
     if is_known and len(query.sources) > 1:
         table.sampled = await samples.distinct(transaction, namespace, size, may_wait=not call.makes_function)
     table.scan_size = transaction.reading.scan_size(namespace) if call.request.mode else ""
     return table
+
+
+def _members(transaction: Transaction, call: Call, heads: Table, *, is_known: bool) -> Table:
+    from kvql_server.sql.operators.member_tables import MemberTable
+
+    if call.makes_function:
+        raise Unusual
+    storage = members_storage(transaction.storage(heads.namespace))
+    size = call.engine.size(storage)[0] if is_known else _USUAL_SIZE
+    return MemberTable(transaction, heads, size, None if call.written is None else call.written.before.get(storage))
 
 
 def size_of(transaction: Transaction, call: Call, namespace: str) -> tuple[int, bool]:

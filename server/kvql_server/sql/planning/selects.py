@@ -220,7 +220,7 @@ def _describe_sort(sort: Sort, orders: Sequence[Order], count: int) -> None:
 
 def _read_by_key(flow: Flow, scan: Scan, descending: bool) -> bool:
     """Let a scan read its pairs in the order of their keys, if it can. Return whether no sort is needed then."""
-    if scan.table.is_history or not flow.context.transaction.abilities.sorts_keys:
+    if scan.table.repeats_keys or not flow.context.transaction.abilities.sorts_keys:
         return False
     if descending:
         if any(isinstance(one, Limit | Distinct) for one in flow.last.stream()):

@@ -186,7 +186,7 @@ class From:
             raise malformed("a sample is incomplete")
         side, nodes = self._stack[-1], self._context.nodes
         table = side.members[0]
-        if at - 1 not in self._query.tables or not isinstance(table, Pairs):
+        if at - 1 not in self._query.tables or not isinstance(table, Pairs) or table.table.of_members:
             message = "TABLESAMPLE clause can only be applied to tables and materialized views"
             raise errors.error(errors.NOT_SUPPORTED, message, hint="for other rows, write WHERE random() < 0.1")
         arguments = self._bind(source, self._names())

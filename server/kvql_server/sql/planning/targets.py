@@ -9,7 +9,7 @@ from typing import Any, Final, TypeAlias
 
 from kvql import errors
 from kvql.dialects import Dialect
-from kvql.names import exact, quoted, short
+from kvql.names import SCORE, exact, quoted, short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NESTING_MAX, type_of
 from kvql_server.catalog.records import Field
@@ -95,6 +95,11 @@ class Target:
         self.step = 0
         """The position of the last step (operator, constant or name) of the assigned expression, counted from 1 over
         all expressions of the statement. An error uses it to say which part of the statement is wrong."""
+        if scope.members:
+            if self.column not in ("", "value", SCORE):
+                hint = "set value, one of its fields, or score"
+                raise errors.error(errors.INVALID, f"column {self.column} of a member cannot be set", hint=hint)
+            return
         if self.column and self.column not in _SETTABLE:
             raise _not_settable(self.column)
         metadata = f"key.{parts[-1].lower()}"

@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple, cast
 
+from kvql.names import MEMBER
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.base import Page
 from kvql_server.sql.expressions.decoding import lone
@@ -154,7 +155,8 @@ def change(planner: Planner, command: pb.UpdateRowsCommand | pb.DeleteRowsComman
     flow = Joiner(context, planner.top).plan(Group(binder.group.units, conditions), has_outer=False)
     builder.defers = None
     if command.sources:
-        flow.last = Distinct(flow.last, [target.keys])
+        member = flow.slots([target.column([MEMBER], [MEMBER])]) if command.members else []
+        flow.last = Distinct(flow.last, [target.keys, *member])
         flow.last.detail = "on key"
 
     slots = frozenset(target.slots)

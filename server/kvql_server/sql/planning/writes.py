@@ -94,6 +94,8 @@ class When(NamedTuple):
 def from_clause(command: Command, namespace: str, *, of_history: bool = False) -> list[pb.Source]:
     """Return the sources of a write. Its target is the first one, but in MERGE the right side of the join."""
     kind = pb.Source.HISTORY if of_history else pb.Source.NAMESPACE
+    if not isinstance(command, pb.MergeCommand) and command.members:
+        kind = pb.Source.MEMBERS
     target = pb.Source(kind=kind, name=namespace, alias=command.alias)
     if isinstance(command, pb.MergeCommand):
         return [*command.sources, target, pb.Source(kind=pb.Source.LEFT if inserts(command) else pb.Source.INNER)]
@@ -269,7 +271,10 @@ class WriteBinder:
             # in ON CONFLICT and MERGE, an alias frees the name of the namespace for a field
             is_hidden = target.name != table.namespace and isinstance(self.command, pb.UpdateRowsCommand)
             renamed = {table.namespace: target.name} if is_hidden else {}
-            return Scope.of(target.name, table.record, dialect, strangers=target.scope.strangers, renamed=renamed)
+            strangers = target.scope.strangers
+            return Scope.of(
+                target.name, table.record, dialect, strangers=strangers, renamed=renamed, members=table.of_members
+            )
         # only a description gets here: a write to a view is rewritten before it runs
         other = self._query.others[len(self.command.sources) if isinstance(self.command, pb.MergeCommand) else 0]
         return Scope(target.name, other.record.fields if isinstance(other, View) else other.fields)
@@ -376,6 +381,8 @@ class WriteBinder:
     def columns(self, written: Sequence[str]) -> list[Node]:
         """Bind the list of columns of an INSERT. An empty one stands for all."""
         parts = [[one] if one.startswith('"') else one.split(".") for one in written]
+        if not parts and isinstance(self.target, Pairs) and self.target.table.of_members:
+            parts = [["key"], ["value"]]
         names = replace(self.names, members=[self.target])
         return [*map(names.find, parts or [[part(one)] for one in self.target.columns])]
 

@@ -280,7 +280,12 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
             kind = Statements
         need(hasattr(kind, command))
         statements = kind(code, transaction, _WORK_MAX // 20 if is_shared else PAIRS_MAX, is_lenient=is_lenient)
-        function, source = code.function(*getattr(statements, command)(getattr(request, command)))
+        rows, number, completed = getattr(statements, command)(getattr(request, command))
+        if transaction.names.with_collections and code.columns:
+            from kvql_server.statements.collections.summaries import without_heads
+
+            rows = f"{code.bind(without_heads)}({rows})"
+        function, source = code.function(rows, number, completed)
         builders = () if call.constants is None else call.constants.builders
         relied, passes = reading.relied(), None
         if statements.table and statements.is_table:

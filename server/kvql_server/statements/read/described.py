@@ -173,7 +173,7 @@ def _compiled(
     if shortens:
         plain = replaced(plain, ast.In, partial(_shortened, parameters.types))
     if isinstance(plain, ast.Watch | ast.Restore | ast.PurgeRows) and plain.namespace is not None and count:
-        inner, plain = None, ast.Delete(plain.namespace, plain.where)
+        inner, plain = None, ast.Delete(plain.namespace, plain.where, members=getattr(plain, "members", False))
     if isinstance(plain, ast.RestoreRevision) and plain.where is not None and count:
         plain = ast.ShowHistory(where=plain.where)
     if isinstance(plain, ast.ShowHistory) and count:

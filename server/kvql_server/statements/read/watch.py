@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import Final
 
 from kvql import errors
-from kvql.result import Result
+from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines import base
@@ -15,7 +15,7 @@ from kvql_server.model.key_ranges import Keys
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.sql.costing import count_steps
-from kvql_server.statements.watching import events, positions, replicas, rights
+from kvql_server.statements.watching import events, members, positions, replicas, rights
 from kvql_server.statements.watching.positions import Start, View
 from kvql_server.statements.watching.watcher import Position, Watcher, Watching, compacted, dropped
 from kvql_server.transaction import Transaction
@@ -35,6 +35,10 @@ async def watch(transaction: Transaction, call: Call) -> Result:
         raise errors.error(errors.INVALID, "a watch for a replica allows no condition")
     namespace = call.namespace(command.namespace)
     view = positions.resume(command, call.request.resume, namespace) if call.request.HasField("resume") else None
+    if command.members:
+        if command.whole or command.replica:
+            raise errors.error(errors.INVALID, "a watch of members cannot serve a copy")
+        command.after_key = members.pair_key_in(command.after_key)
     record = await call.access.with_pairs(transaction, call.principal, namespace)
     since = await call.access.catalog.since(transaction, namespace)
     _check_position(command, call, namespace, since, transaction.revision)
@@ -65,7 +69,11 @@ async def watch(transaction: Transaction, call: Call) -> Result:
     start = Start(call.clock.now(), transaction.revision, *size)
     watcher = Watcher(call, namespace, record, since, condition, position, snapshot, start, reach)
     call.watches.enter(watcher)
-    columns = events.WHOLE if command.whole else events.EXPIRING if condition.expiring else events.COLUMNS
+    columns: tuple[ResultColumn, ...] = (
+        events.WHOLE if command.whole else events.EXPIRING if condition.expiring else events.COLUMNS
+    )
+    if command.members:
+        columns = events.OF_MEMBERS
     return Result(columns, Watching(watcher), -1)
 
 

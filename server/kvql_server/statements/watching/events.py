@@ -19,6 +19,7 @@ from kvql.result import ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.records import Namespace
+from kvql_server.collections.heads import summary
 from kvql_server.engines.base import Change, Commit, Page, WholeEntry
 from kvql_server.engines.sizes import run_bytes
 from kvql_server.model.key_ranges import Keys, Reach
@@ -31,7 +32,7 @@ from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.runtime import time_of
 from kvql_server.sql.history.commits import PURGED
-from kvql_server.statements.watching import replicas
+from kvql_server.statements.watching import members, replicas
 
 COLUMNS: Final = (
     ResultColumn("event", Type.TEXT), ResultColumn("revision", Type.INTEGER), ResultColumn("key", Type.TEXT),
@@ -46,6 +47,12 @@ WHOLE: Final = (
 )  # fmt: skip
 """The columns of an event if the client has asked for whole pairs. In a row, a single item stands for all columns after
 the usual ones: the entry of the pair. The module ``whole_pairs`` encodes it."""
+OF_MEMBERS: Final = (
+    *COLUMNS,
+    ResultColumn("member"),
+    ResultColumn("score", Type.FLOAT),
+    ResultColumn("cursor", Type.TEXT),
+)
 _NULL: Any = None
 _NO_PAIR: Final = WholeEntry(*[_NULL] * 8)
 SORTED: Final = 512
@@ -104,9 +111,11 @@ class Condition:
         """Create the function that checks the condition. ``path`` is the range of keys that can satisfy the condition,
         and ``code`` its Python code. ``asked`` is the condition as the client sent it: watches with the same one share
         their events. ``request`` says what else the client wants to know of each pair."""
-        self.path = path
+        self.collections = path if request.watch.members else None
+        """For a watch of members: the keys of the collections. ``path`` then has those of their pairs."""
+        self.path = members.pairs_of(path) if request.watch.members else path
         self.whole = request.watch.whole
-        self.expiring = request.tell_expiry and not self.whole
+        self.expiring = request.tell_expiry and not self.whole and not request.watch.members
         self.is_replica = request.watch.replica
         self.columns: replicas.NamedColumns | None = None
         """Makes the events of a replica, if the table has a column ``key`` or ``value``."""
@@ -128,6 +137,14 @@ class Condition:
         """Return what the client wants to know of a pair, in addition to the usual columns."""
         return (entry,) if self.whole else (time_of(entry.expires_at),) if self.expiring else ()
 
+    def value_of(self, entry: Any) -> Any:
+        """Return the value of a pair for an event. A copy gets the mark of a head, to tell it from a document."""
+        return entry.value if self.whole else summary(entry.value)
+
+    def of_member(self, key: str, entry: Any) -> Row:
+        """Return the further columns of a member's event."""
+        return entry.member, entry.score, members.cursor_of(key, entry)
+
     def shown(self, rows: list[Row]) -> list[Row]:
         """Return those of the events in ``rows`` that the user may see."""
         return rows if self.keys is None else [row for row in rows if row[2] in self.keys]
@@ -146,7 +163,10 @@ class Condition:
 
 def condition(call: Call, namespace: str, record: Namespace, where: pb.Expression | None, now: int) -> Condition:
     """Compile the WHERE condition of a WATCH. Raise 0A000 if it depends on the current time."""
-    scope = Scope.of(namespace, record, call.dialect, strangers=_STRANGERS)
+    if call.request.watch.members:
+        scope = Scope(namespace, dialect=call.dialect, strangers=_STRANGERS, members=True)
+    else:
+        scope = Scope.of(namespace, record, call.dialect, strangers=_STRANGERS)
     builder = Builder(scope, now, call.settings.expression_steps_max, call.places, user=call.principal.name)
     builder.shows_notices = False
     if call.request.watch.replica:
@@ -167,6 +187,9 @@ def _check_timeless(where: pb.Expression, scope: Scope) -> None:
     for node in nodes_with(where, (pb.OP_COLUMN, pb.OP_CALL), 0):
         shown = ""
         if node.op == pb.OP_COLUMN and (found := scope.find(node.parts)).clock not in SESSION_NAMES:
+            if scope.members and found.column == "key.expires_at":
+                message = "a watch of members cannot read key.expires_at"
+                raise errors.error(errors.NOT_SUPPORTED, message, hint="watch the namespace itself for expiry")
             shown = "key.ttl" if found.column == "key.ttl" else found.clock
         elif (
             node.op == pb.OP_CALL and (function := functions.find(node.name)) and function.reads_clock(node.step.arity)
@@ -222,6 +245,8 @@ async def rows(changes: Sequence[CommitChange], where: Condition, work: Work) ->
     asked = [pair for pair in changes if everything or holds(pair[1].key)]
     if keys is not None:
         asked = [pair for pair in asked if pair[1].key in keys]
+    if where.collections is not None:
+        asked = members.of_changes(asked, where.collections)
     if not asked:
         return []
     if where.columns is not None:
@@ -245,13 +270,15 @@ async def rows(changes: Sequence[CommitChange], where: Condition, work: Work) ->
                 event,
                 commit.revision,
                 change.key,
-                None if old is None or where.is_replica else old.value,
-                None if new is None else new.value,
+                None if old is None or where.is_replica else summary(old.value),
+                None if new is None else where.value_of(new),
                 commit.user or None,
             )
         )
         if where.whole or where.expiring:
             out[-1] += where.more(new if now else old)
+        elif where.collections is not None:
+            out[-1] += where.of_member(change.key, new or old)
     return out
 
 
@@ -270,6 +297,8 @@ def _states(changes: Sequence[CommitChange]) -> Page:
 
 async def matching(page: Page, where: Condition, work: Work) -> Page:
     """Return the pairs of a page that satisfy the condition."""
+    if where.collections is not None:
+        page = members.of_page(page, where.collections)
     answers = await where.of(page, work)
     return page if all(answers) else _some(page, answers)
 
@@ -285,11 +314,16 @@ def initial(page: Page, where: Condition, revision: int) -> list[Row]:
         return where.columns.initial(page, revision)
     if where.whole:
         return InitialPairs(page.keys, page.entries, revision)  # type: ignore[return-value]  # the service encodes it like rows
-    rows: list[Row] = [(INITIAL, revision, key, None, entry.value, entry.updated_by or None) for key, entry in page]
+    rows: list[Row] = [
+        (INITIAL, revision, key, None, summary(entry.value), entry.updated_by or None) for key, entry in page
+    ]
+    if where.collections is not None:
+        return [row + where.of_member(*pair) for row, pair in zip(rows, page, strict=True)]
     if where.expiring:
         return [(*row, time_of(entry.expires_at)) for row, entry in zip(rows, page.entries, strict=True)]
     return rows
 
 
 def live(revision: int, where: Condition) -> Row:
-    return (LIVE, revision, None, None, None, None, *where.more(_NO_PAIR))
+    more = where.more(_NO_PAIR) if where.collections is None else (None, None, None)
+    return (LIVE, revision, None, None, None, None, *more)

@@ -89,7 +89,7 @@ class Watcher:
         self._call = call
         self.namespace = namespace
         self._record = record
-        self._storage = record.storage_of(namespace)
+        self._storage = self._storage_of(record)
         self._since = since
         self._altered: altered_rows.AlteredRows | None = None
         """The rest of a commit that has changed columns, if ``_batch`` has only a part of it."""
@@ -127,6 +127,10 @@ class Watcher:
         """A future that ends ``wait`` early when it is set."""
         self._closed = False
         call.work.on_cancel = self._wake
+
+    def _storage_of(self, record: Namespace) -> str:
+        storage = record.storage_of(self.namespace)
+        return base.members_storage(storage) if self._call.request.watch.members else storage
 
     # ── events ────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -219,7 +223,8 @@ class Watcher:
             found = await events.matching(page, self._where, work)
             if found:
                 await self._check()
-                return Shown(events.initial(found, self._where, revision), self._progress(revision, found.keys[-1]))
+                last = found.keys[-1] if self._where.collections is None else page.keys[-1]
+                return Shown(events.initial(found, self._where, revision), self._progress(revision, last))
         await self._check()
         self._snapshot.close()
         self._snapshot = self._pairs = None
@@ -391,7 +396,7 @@ class Watcher:
             self._may_rest = may_rest(record, call.engine.history_defaults)
             since = await call.access.catalog.since(transaction, self.namespace)
             # two tables that one transaction has created have the same ``since``, and can exchange their names
-            if self._since and (since != self._since or record.storage_of(self.namespace) != self._storage):
+            if self._since and (since != self._since or self._storage_of(record) != self._storage):
                 raise dropped(self.namespace, again=since > 0)
             self._since = since
             self._check_keys(transaction.reach(self.namespace))
@@ -401,10 +406,10 @@ class Watcher:
                 message, hint = f"the columns of table {self.namespace} have changed", "start the watch again"
                 raise errors.error(errors.NOT_SUPPORTED, message, hint=hint)
             self._record = record
-            if since and self._commits is not None and record.storage_of(self.namespace) != self._storage:
+            if since and self._commits is not None and self._storage_of(record) != self._storage:
                 # In a store without a server, a watch can begin before its namespace exists. Here the namespace was
                 # created meanwhile.
-                self._storage = record.storage_of(self.namespace)
+                self._storage = self._storage_of(record)
                 self._read_after(since - 1)
         except Error:
             call.work.saw(transaction.revision)

@@ -1,6 +1,6 @@
 """Store the rows that the plan of an INSERT, UPDATE, DELETE or MERGE has computed.
 
-Every written row ends in ``Applier._written``, with its key and its old version. Constraints between rows are checked
+Every written row ends in ``Applier.written``, with its key and its old version. Constraints between rows are checked
 at the end of the statement; only then does a row with a changed primary key move to its new key.
 """
 
@@ -76,7 +76,7 @@ class Applier:
             values, ends = zip(*changed, strict=True)
             facts = assignments.facts(page[assignments.projection.added])
             self._transaction.writing.put_many(self._namespace, keys, values, ends, is_checked, facts=facts)
-            await self._written(keys, olds, page)
+            await self.written(keys, olds, page)
 
     async def _assigned(
         self, assignments: Assignments, keys: Sequence[str], olds: Sequence[Entry], rows: Sequence[Any]
@@ -111,7 +111,7 @@ class Applier:
                 transaction.writes.weigh(run_bytes((), [old.value for old in olds]))
             async for piece in call.work.pieces(list(keys)):
                 transaction.writing.delete_many(self._namespace, piece, not record.children)
-            await self._written(keys, olds, page)
+            await self.written(keys, olds, page)
 
     async def insert(
         self, proposed: list[Proposed], conflicts: Conflicts, default: int | None
@@ -119,7 +119,7 @@ class Applier:
         """Write new rows, which expire at ``default`` unless they have their own time. Return the keys of the changed
         pairs, each with its old version or None."""
         changes = await _write_rows(self._transaction, self._call, self._namespace, conflicts, proposed, default)
-        await self._written([key for key, _ in changes], [old for _, old in changes], Batch({}, len(changes)))
+        await self.written([key for key, _ in changes], [old for _, old in changes], Batch({}, len(changes)))
         return changes
 
     async def _make_room(self, count: int) -> None:
@@ -127,7 +127,7 @@ class Applier:
         await self._transaction.writing.spill_ahead(count, self._call.work)
         self._transaction.writes.weigh(_OLD_ENTRY_BYTES * count)
 
-    async def _written(self, keys: Sequence[str], olds: Sequence[Entry | None], rows: Batch) -> None:
+    async def written(self, keys: Sequence[str], olds: Sequence[Entry | None], rows: Batch) -> None:
         """Finish written rows. ``keys`` are those that they had before, and ``rows`` has their other sources."""
         self.count += len(keys)
         if self._call.written_keys is not None:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.names import SCORE
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import VALUE_BYTES_MAX, Json, to_interval_micros, to_micros, type_of
 from kvql.values.json_text import STORED_NULL
@@ -214,6 +215,8 @@ class Assignments:
                     may_slip = True
                 if target.column == "value":
                     value = stored(new)
+                elif target.column == SCORE:
+                    continue  # it is not a part of the pair; ``collections.changing`` stores it
                 elif target.column:
                     expires_at = end_of(target.column, new, self._now)
                 else:

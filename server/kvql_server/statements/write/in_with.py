@@ -17,6 +17,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import Field, Namespace
+from kvql_server.engines.base import members_storage
 from kvql_server.request.contents import command_of
 from kvql_server.request.context import Call, pages_of
 from kvql_server.sql.costing import expressions_of
@@ -50,6 +51,8 @@ async def run(function_of: Callable[[str | None], Statement], transaction: Trans
             namespace, record = await _written_table(transaction, call, call.namespace(command.namespace))
             is_declared = bool(record.fields)
             written.before.setdefault(namespace, transaction.reading.decided(namespace))
+            members = members_storage(transaction.storage(namespace))
+            written.before.setdefault(members, transaction.reading.decided(members))
         part = call.other(own, call.lane, call.principal, call.work)
         part.places, part.written = {}, written._replace(is_inside=True)
         try:

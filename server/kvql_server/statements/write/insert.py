@@ -34,6 +34,10 @@ _MANY_VALUES: Final = 2048
 async def insert(transaction: Transaction, call: Call, source: SourceOf = source_of) -> Result:
     """Carry out ``INSERT INTO ns …``: insert all rows in one commit. Create the namespace if it does not exist.
     COPY passes a ``source`` for rows that are not in the request."""
+    if call.request.insert.members:
+        from kvql_server.statements.collections import inserting
+
+        return await inserting.insert(transaction, call)
     if call.work.yields or len(call.request.insert.values.types) < _MANY_VALUES:
         return await _insert(transaction, call, source)
     with garbage.without_collector():  # it would take a fifth of a program's load

@@ -104,7 +104,10 @@ async def source_of(transaction: Transaction, call: Call, namespace: str, record
 
 def constant_keys(command: pb.InsertCommand, record: Namespace) -> list[str] | None:
     """Return the keys that the rows of an INSERT contain as constants, or None if the server generates the keys."""
-    columns = _columns(command, record, command.width, KVQL)
+    if command.members:
+        columns = [KEY if name.lower() == "key" else name for name in command.columns or ("key", "value")]
+    else:
+        columns = _columns(command, record, command.width, KVQL)
     if KEY not in columns:
         return None
     values = decode_values(command.values, expressions=True, intervals=True)

@@ -73,6 +73,8 @@ class Returning:
         old, new = self.plan.old, self.plan.new
         if self._deletes:
             return with_nulls(rows, new.slots)
+        if new.table.of_members:  # the statement has added them
+            return rows
         entries = await self._transaction.reading.written(new.table.namespace, keys)
         rows = rows.beside({new.keys: keys, new.entries: entries})
         if self._inserts:

@@ -103,7 +103,12 @@ class Change:
                 async for batch in whole.listed(slots, last.work):
                     yield batch
             return
-        # the other sources must not see the writes, so all rows are found before the first is changed
+        async for batch in self.found_first():  # the other sources must not see the writes
+            yield batch
+
+    async def found_first(self) -> AsyncIterator[Batch]:
+        """Yield the rows to change, but find them all before the first is changed."""
+        last, slots = self.plan.last, self.plan.slots
         keeper = last.twin(last.context.memory.part())  # the memory of ``last`` is only for its own work
         async for batch in (await keeper.gathered(last.batches(), slots)).pieces((), last.work):
             yield batch
@@ -123,6 +128,9 @@ class Change:
                 await applier.update(batch, self.assignments)
         return applier.count - before
 
+    def result(self) -> Result:
+        return self.applier.result()
+
     async def write_checked(self, some: Batches | None = None) -> None:
         """Change the pairs. Raise 42703 if the statement depends on a field that no pair has."""
         if some is not None and some.pairs:  # an earlier commit of the same statement has checked the names
@@ -132,7 +140,7 @@ class Change:
         try:
             await (self.write() if some is None else some.write(self))
         except Error as e:
-            if self.transaction.writes.is_full:
+            if self.transaction.writes.is_full and not self.command.members:
                 batches.suggest(self.call, self.command, self.record, e)
             # a misspelt field name may have caused the error, and then the error about the name is more useful
             await names.check_target(1)
@@ -142,6 +150,17 @@ class Change:
             await names.check_target(count)
         if count:
             await names.check_others(self.command)
+
+
+def _class_for(command: batches.Command) -> type[Change]:
+    if not command.members:
+        return Change
+    if command.HasField("batch_size"):
+        hint = "leave out BATCHES, or narrow the statement with WHERE"
+        raise errors.error(errors.NOT_SUPPORTED, "BATCHES is not supported with MEMBERS OF", hint=hint)
+    from kvql_server.statements.collections.changing import MemberChange
+
+    return MemberChange
 
 
 def _steps(command: batches.Command) -> int:
@@ -156,7 +175,7 @@ async def change(transaction: Transaction, call: Call, some: Batches | None = No
     command = request.update_rows if request.HasField("update_rows") else request.delete_rows
     batches.check(call, command)
     with ExitStack() as closing:
-        made = await Change.of(transaction, call, command, closing)
+        made = await _class_for(command).of(transaction, call, command, closing)
         if made.assignments is not None or request.mode:
             transaction.will_read(("value", "key.ttl"))
         if request.mode == pb.MODE_EXPLAIN:
@@ -170,7 +189,7 @@ async def change(transaction: Transaction, call: Call, some: Batches | None = No
         return with_totals(made.stages(), count, started)
     if some is not None:
         return some.result(count)
-    result = made.applier.result()
+    result = made.result()
     result.notices = expressions.notices(made.builder)
     await correct_hints(transaction, call, made.namespace, result.notices)
     if made.assignments is not None and made.assignments.new_fields.missing:

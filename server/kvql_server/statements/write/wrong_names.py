@@ -24,7 +24,7 @@ from kvql_server.request.context import Call
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import Builder
 from kvql_server.sql.expressions.access_path import FULL, Path
-from kvql_server.sql.expressions.fields import EACH, FieldPath, shown
+from kvql_server.sql.expressions.fields import EACH, FieldPath, json_in, shown
 from kvql_server.sql.expressions.generated import absent
 from kvql_server.sql.expressions.misspelt_names import ANY, TRUE, Mention, Program, mentions
 from kvql_server.sql.expressions.scope import is_meant, source_of
@@ -32,6 +32,7 @@ from kvql_server.sql.expressions.trees import Reference
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
+    from kvql_server.sql.operators.tables import Table
     from kvql_server.sql.planning.queries import Planner
     from kvql_server.sql.planning.write_plans import ChangePlan
 
@@ -59,7 +60,11 @@ class Suspect(NamedTuple):
 class WrongNames:
     """Finds misspelt field names in one statement. Create it before the statement writes anything."""
 
-    def __init__(self, transaction: Transaction, call: Call, namespace: str, builder: Builder) -> None:
+    def __init__(
+        self, transaction: Transaction, call: Call, namespace: str, builder: Builder, members: Table | None = None
+    ) -> None:
+        self._members = members
+        self._absence = f"no {'pair' if members is None else 'member'} of {namespace} has it"
         self._transaction = transaction
         self._work = call.work
         self._namespace = namespace
@@ -87,17 +92,19 @@ class WrongNames:
             # if the statement has changed no pair, the user gets a notice about the missing field instead of an error
             suspect.field.asked = True
         if missing and changed:
-            raise _refusal(self._builder, missing[0], f"no pair of {self._namespace} has it")
+            raise _refusal(self._builder, missing[0], self._absence)
 
     async def refuse(self, suspect: Suspect, earlier: AsyncIterator[Page] | None) -> None:
         """Raise 42703 unless a pair had the field before the statement, has got it now, or is among ``earlier``."""
         if await self._nowhere([suspect], earlier):
-            raise _refusal(self._builder, suspect, f"no pair of {self._namespace} has it")
+            raise _refusal(self._builder, suspect, self._absence)
         suspect.field.found = True
 
     # ── the search ────────────────────────────────────────────────────────────────────────────────────────────
 
     async def _nowhere(self, missing: list[Suspect], earlier: AsyncIterator[Page] | None) -> list[Suspect]:
+        if self._members is not None:
+            return await self._search(missing, self._members.read(FULL, "key")) if missing else []
         for pages in (self._written(), self._as_before(), earlier):
             if missing and pages is not None:
                 missing = await self._search(missing, pages)
@@ -125,7 +132,7 @@ class WrongNames:
 
     def _not_in(self, missing: list[Suspect], page: Page) -> list[Suspect]:
         for entry in page.entries:
-            value = entry.value
+            value = entry.value if self._members is None else json_in(entry.value)
             if type(value) is not Json:
                 continue
             if self._looked_around < _LOOKED_AROUND:
@@ -150,10 +157,18 @@ class PlannedNames:
         self._planner = planner
         self._plan = plan
         self._is_alone = is_alone
+        self._of_members = {
+            one.table: WrongNames(context.transaction, context.call, one.table.namespace, context.builder, one.table)
+            for one in planner.pairs
+            if one.table.of_members
+        }
         self._tables = {
             name: WrongNames(context.transaction, context.call, name, context.builder)
             for name in {one.table.namespace for one in planner.pairs}
         }
+
+    def _of(self, table: Table) -> WrongNames:
+        return self._of_members.get(table) or self._tables[table.namespace]
 
     async def check_target(self, changed: int) -> None:
         """Check the target's fields in SET, and in WHERE if the statement reads nothing else."""
@@ -163,7 +178,9 @@ class PlannedNames:
             for one in plan.programs
             if one.names and (self._is_alone or one.wanted == ANY)
         ]
-        await self._tables[plan.target.table.namespace].check(programs, changed, plan.scan.path)
+        # a statement that names a key is excused, because it changes one pair; but a collection has many members
+        path = FULL if plan.target.table.of_members and changed else plan.scan.path
+        await self._of(plan.target.table).check(programs, changed, path)
 
     async def check_others(self, command: pb.UpdateRowsCommand | pb.DeleteRowsCommand) -> None:
         """Raise 42703 if the statement depends on another field that no pair of its namespace has."""
@@ -175,9 +192,10 @@ class PlannedNames:
             if source is None:
                 continue  # RETURNING reads the new row
             table, is_metadata = source.table, reference.found.path[0].lower() in METADATA
-            if source is self._plan.target and self._plan.scan.path.keys is not None and not is_metadata:
+            names_keys = self._plan.scan.path.keys is not None and not table.of_members
+            if source is self._plan.target and names_keys and not is_metadata:
                 continue  # a statement that names its keys can use new fields
-            await self._tables[table.namespace].refuse(suspect, None if table.is_current else table.read(FULL, "key"))
+            await self._of(table).refuse(suspect, None if table.is_current else table.read(FULL, "key"))
 
     def _suspects(
         self, command: pb.UpdateRowsCommand | pb.DeleteRowsCommand

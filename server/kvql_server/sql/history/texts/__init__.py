@@ -47,6 +47,10 @@ def recorded(call: Call, pairs: int = 0) -> str:
             return plain(namespace, "DELETE ?" if len(request.delete.keys) == 1 else "DELETE ?, …")
         case "rename":
             return plain(namespace, "RENAME KEY ? TO ?")
+        case "push":
+            return plain(namespace, "PUSH ? ?" if len(request.push.values.types) == 1 else "PUSH ? ?, …")
+        case "pop":
+            return plain(namespace, "POP ?")
         case "expire":
             return plain(namespace, "EXPIRE ? ?" if request.expire.ttl_ms else "PERSIST ?")
     from kvql_server.sql.history.texts import writes

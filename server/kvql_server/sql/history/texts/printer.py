@@ -170,6 +170,8 @@ class Printer:
                 return self.table(one.name)
             case pb.Source.HISTORY:
                 return f"HISTORY OF {self.table(one.name)}"
+            case pb.Source.MEMBERS:
+                return f"MEMBERS OF {self.table(one.name)}"
             case pb.Source.QUERY:
                 return f"({self.query(one.query)})"
             case pb.Source.LATERAL:

@@ -43,10 +43,13 @@ def _statement(out: Printer, request: pb.Request) -> str:
         case "update_rows":
             update = request.update_rows
             table = out.table(update.namespace, update.alias)
-            return words("UPDATE", table, _set(out, update), _search(out, "FROM", update))
+            return words(
+                "UPDATE", flag("MEMBERS OF", update.members), table, _set(out, update), _search(out, "FROM", update)
+            )
         case "delete_rows":
             delete = request.delete_rows
-            return words("DELETE FROM", out.table(delete.namespace, delete.alias), _search(out, "USING", delete))
+            table = out.table(delete.namespace, delete.alias)
+            return words("DELETE FROM", flag("MEMBERS OF", delete.members), table, _search(out, "USING", delete))
         case "purge_rows":
             purge = request.purge_rows
             return words("PURGE FROM", out.table(purge.namespace), clause("WHERE", out.expression(purge.where)))
@@ -70,6 +73,7 @@ def _insert(out: Printer, insert: pb.InsertCommand) -> str:
         "INSERT",
         clause("OR", name(insert.resolution)),
         "INTO",
+        flag("MEMBERS OF", insert.members),
         out.table(insert.namespace, insert.alias),
         out.columns(insert.columns),
         _overriding(insert.overriding),

@@ -1,0 +1,53 @@
+"""Carry out POP … WAIT as a series of attempts, each in a transaction of its own.
+
+On a server, the client stands in the same line as those of BLPOP. In process, ``frontends.local`` repeats the request,
+because it must let others write meanwhile.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from kvql.result import Result
+from kvql_server.request.context import Call, Statement
+from kvql_server.request.idempotency import Key
+from kvql_server.statements.keys import KEY_VALUE
+from kvql_server.transaction import Transaction
+
+
+class _Empty(Exception):
+    """Ends an attempt before its commit, which would store "no row" as the outcome of the request."""
+
+
+async def carry_out(
+    call: Call, statement: Statement, autocommit: Callable[[Call, Statement, Key | None], Awaitable[Result]]
+) -> Result:
+    work = call.work
+    command = call.request.pop
+
+    async def take(transaction: Transaction, call: Call) -> Result:
+        result = await statement(transaction, call)
+        if not result.row_count:
+            raise _Empty
+        return result
+
+    async def attempt() -> Result | None:
+        work.renew(work.limit_s)
+        try:
+            return await autocommit(call, take, Key.of(call))
+        except _Empty:
+            return None
+
+    if (result := await attempt()) is not None:
+        return result
+    if not call.is_served:
+        return Result(KEY_VALUE, [], 0, revision=work.revision)
+    work.renew(command.wait_ms / 1000)  # the client's own deadline may come first
+    if (
+        result := await call.watches.waiters.wait(call, call.namespace(), [command.key], attempt, work.left_s)
+    ) is not None:
+        return result
+    # This attempt stores even an empty outcome. If the client has repeated its request after a broken connection, the
+    # other copy may still wait, and must not take an item that nobody gets.
+    work.renew(work.limit_s)
+    return await autocommit(call, statement, Key.of(call))

@@ -1,0 +1,52 @@
+"""Replace the heads in a result by their summaries, and add a notice.
+
+Inside a statement, a head keeps its mark, so that no write can copy it. It loses the mark only here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from functools import partial
+from itertools import chain
+from typing import Any
+
+from kvql import errors
+from kvql.names import quoted
+from kvql.result import Notice, Result, WarningNotice
+from kvql_server.collections.heads import summary
+from kvql_server.engines.errors import Unusual
+from kvql_server.model.rules import is_head
+from kvql_server.request.context import Call, Pages
+
+Rows = list[tuple[Any, ...]]
+
+
+def has_heads(rows: Rows) -> bool:
+    return any(map(is_head, chain.from_iterable(rows)))
+
+
+def without_heads(rows: Rows) -> Rows:
+    """Return the rows of a prepared function, or leave the statement to the general path."""
+    if has_heads(rows):
+        raise Unusual
+    return rows
+
+
+def show(call: Call, result: Result, namespaces: Collection[str]) -> None:
+    """Change the result of a statement whose transaction has opened these namespaces with collections."""
+    name = quoted(next(iter(namespaces))) if len(namespaces) == 1 else "ns"
+    kind = Notice if call.principal.local else WarningNotice  # see ``kvql.codec.decode_notices``
+    hint = f"to see its members, write SELECT * FROM MEMBERS OF {name}"
+    notice = kind("the value of a collection is only a summary", hint, errors.SUMMARY)
+    if type(result.rows) is Pages:
+        result.rows.convert = partial(_summarized, result.notices, notice)
+    elif isinstance(result.rows, list):
+        result.rows = _summarized(result.notices, notice, result.rows)
+
+
+def _summarized(notices: list[Notice], notice: Notice, rows: Rows) -> Rows:
+    if not has_heads(rows):
+        return rows
+    if notice not in notices:
+        notices.append(notice)
+    return [tuple(map(summary, row)) for row in rows]
