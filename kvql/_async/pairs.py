@@ -25,6 +25,7 @@ from kvql.client.dict_values import (
     is_number,
     pattern_of,
     unchanged,
+    waiting_time,
     with_floats,
 )
 from kvql.client.rows import Row
@@ -67,6 +68,10 @@ class AsyncPairs(ABC, Generic[V]):
 
     async def _rows(self, statement: str, parameters: Given = (), *, writes: bool = True) -> list[Row]:
         return await self._call(_fetch, statement, parameters, writes=writes)
+
+    async def _waiting_rows(self, statement: str, parameters: Given) -> list[Row]:
+        """Do the same as ``_rows``, for a write that may wait for another caller."""
+        return await self._rows(statement, parameters)
 
     async def _create_namespace(self) -> None:
         """Create the namespace if it does not exist, and if the user may do so."""
@@ -211,6 +216,29 @@ class AsyncPairs(ABC, Generic[V]):
             if rows := await self._rows(insert, [key, self._encode(default)]):
                 return self._decode(rows[0][0])
         return self._decode(stored)
+
+    # ── queues ────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    async def push(self, key: str, *values: V) -> None:
+        """Append values to the list ``key``, all of them or none. The first value creates the list."""
+        parameters = [checked_key(key), *map(self._encode, values)]
+        if values:
+            await self._rows(f"PUSH ? {', '.join('?' * len(values))}", parameters)
+
+    @overload
+    async def pull(self, key: str, *, timeout: float | timedelta | None = 0) -> V | None: ...
+    @overload
+    async def pull(self, key: str, default: V | T, timeout: float | timedelta | None = 0) -> V | T: ...
+    async def pull(self, key: str, default: Any = None, timeout: float | timedelta | None = 0) -> Any:
+        """Remove the first value of the list ``key`` and return it, or ``default``. Only one caller gets each value.
+
+        If the list is empty, wait up to ``timeout`` seconds; None means without a limit. A transaction cannot wait.
+        """
+        if wait := waiting_time(timeout):
+            rows = await self._waiting_rows("POP ? WAIT ?", [checked_key(key), wait])
+        else:
+            rows = await self._rows("POP ?", [checked_key(key)])
+        return self._decode(rows[0][1]) if rows else default
 
     # ── many pairs ────────────────────────────────────────────────────────────────────────────────────────────────
 

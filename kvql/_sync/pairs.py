@@ -26,6 +26,7 @@ from kvql.client.dict_values import (
     is_number,
     pattern_of,
     unchanged,
+    waiting_time,
     with_floats,
 )
 from kvql.client.rows import Row
@@ -68,6 +69,10 @@ class Pairs(ABC, Generic[V]):
 
     def _rows(self, statement: str, parameters: Given = (), *, writes: bool = True) -> list[Row]:
         return self._call(_fetch, statement, parameters, writes=writes)
+
+    def _waiting_rows(self, statement: str, parameters: Given) -> list[Row]:
+        """Do the same as ``_rows``, for a write that may wait for another caller."""
+        return self._rows(statement, parameters)
 
     def _create_namespace(self) -> None:
         """Create the namespace if it does not exist, and if the user may do so."""
@@ -212,6 +217,29 @@ class Pairs(ABC, Generic[V]):
             if rows := self._rows(insert, [key, self._encode(default)]):
                 return self._decode(rows[0][0])
         return self._decode(stored)
+
+    # ── queues ────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def push(self, key: str, *values: V) -> None:
+        """Append values to the list ``key``, all of them or none. The first value creates the list."""
+        parameters = [checked_key(key), *map(self._encode, values)]
+        if values:
+            self._rows(f"PUSH ? {', '.join('?' * len(values))}", parameters)
+
+    @overload
+    def pull(self, key: str, *, timeout: float | timedelta | None = 0) -> V | None: ...
+    @overload
+    def pull(self, key: str, default: V | T, timeout: float | timedelta | None = 0) -> V | T: ...
+    def pull(self, key: str, default: Any = None, timeout: float | timedelta | None = 0) -> Any:
+        """Remove the first value of the list ``key`` and return it, or ``default``. Only one caller gets each value.
+
+        If the list is empty, wait up to ``timeout`` seconds; None means without a limit. A transaction cannot wait.
+        """
+        if wait := waiting_time(timeout):
+            rows = self._waiting_rows("POP ? WAIT ?", [checked_key(key), wait])
+        else:
+            rows = self._rows("POP ?", [checked_key(key)])
+        return self._decode(rows[0][1]) if rows else default
 
     # ── many pairs ────────────────────────────────────────────────────────────────────────────────────────────────
 

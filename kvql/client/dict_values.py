@@ -96,3 +96,16 @@ def is_number(value: object) -> bool:
 
 def duration(ttl: float | timedelta | None) -> timedelta | None:
     return ttl if ttl is None or isinstance(ttl, timedelta) else timedelta(seconds=ttl)
+
+
+def waiting_time(timeout: float | timedelta | None) -> timedelta:
+    """Return the duration for WAIT. A hundred years stand for no limit."""
+    longest = timedelta(days=36_525)
+    if timeout is None:
+        return longest
+    seconds = timeout.total_seconds() if isinstance(timeout, timedelta) else timeout
+    if not is_number(seconds):
+        raise TypeError(f"timeout must be a number of seconds, a timedelta or None, not {type(timeout).__name__}")
+    if not seconds >= 0:
+        raise ValueError("timeout must not be negative")
+    return timedelta(seconds=min(float(seconds), longest.total_seconds()))

@@ -26,7 +26,7 @@ from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 _START: Final = "-- kvql namespace: "
 _CARRIED: Final = (
     "values", "keys", "default_ttl", "history", "history_bytes", "max_keys", "max_bytes", "max_age",
-    "evict", "max_value_bytes",
+    "evict", "max_value_bytes", "max_hash_bytes",
 )  # fmt: skip
 """The options that a file may set. ``public`` and ``types`` would let a stranger's file publish the namespace."""
 _TYPE: Final = re.compile(
@@ -60,6 +60,8 @@ class Definition:
     has_data: bool = True
     """False for a materialized view after WITH NO DATA."""
     view_options: dict[str, str] = field(default_factory=dict)
+    has_collections: bool = field(default=False, compare=False)
+    """Whether some of its keys may be collections."""
 
     @property
     def hides_pair(self) -> bool:
@@ -120,6 +122,7 @@ class Definition:
             materialized="".join(stored.values()),
             has_data="no data" not in stored,
             view_options={row[1]: row[2] for row in rows if row[0] == "view option"},
+            has_collections=any(row[0] == "collections" for row in rows),
         )
 
     @classmethod

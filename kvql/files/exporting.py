@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import tempfile
+from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -49,10 +50,23 @@ def export_file(host: Host, statement: ast.Export, source: str | None) -> Report
     with destination.draft(is_text=form not in results.BINARY) as path:
         work = _Export(host, statement, source, form, chosen)
         work.write(path, destination)
+        if statement.query is None and any(one.sqlstate == errors.SUMMARY for one in work.notices):
+            raise _without_members(form)
         if not work.count and statement.query is None:
             work.notices += _of_nothing(host, statement, destination)
     message = f"{counted(work.count, 'row' if work.has_rows else 'pair')} written to {destination.name}"
     return Report(message, Result(row_count=work.count, notices=work.notices))
+
+
+def _without_members(form: str) -> errors.Error:
+    if form == formats.KVQL:
+        return errors.error(errors.CONFLICT, "the namespace has just got its first collection", hint="export it again")
+    message = f"the format {form} cannot contain the members of collections"
+    hint = (
+        "end the name in .kvql, or write EXPORT (FROM MEMBERS OF ns) TO …; "
+        "for the other pairs, add WHERE key.type NOT IN ('LIST', 'SET', 'ZSET', 'HASH', 'STREAM')"
+    )
+    return errors.error(errors.NOT_SUPPORTED, message, hint=hint)
 
 
 def _of_nothing(host: Host, statement: ast.Export, destination: Destination) -> list[Notice]:
@@ -127,8 +141,11 @@ class _Export:
             self._note_losses([])
             return
         if self._form == formats.KVQL:
-            with self._query() as rows, text_file(path) as file:
-                self._write_script(rows, file)
+            if definition.has_collections:
+                self._write_with_collections(path)
+            else:
+                with self._query() as rows, text_file(path) as file:
+                    self._write_script(rows, file)
             if left_out := self._definition.left_out:
                 self.notices.append(Notice(f"the file does not contain this of the namespace: {listed(left_out)}"))
             return
@@ -266,6 +283,9 @@ class _Export:
         if definition.fields and not definition.view:
             self._write_table(path)
             return
+        if own is None and definition.has_collections:  # a query of the fields would not notice a summary
+            with self._result(self._select(ast.Column((VALUE,))), None, tells_expiry=False) as result:
+                deque(result.rows, maxlen=0)
         columns: list[ast.Expression] = [ast.Star()] if definition.view else [ast.Column((KEY,)), ast.Star(VALUE)]
         with self._result(own or self._select(*columns), self._source if own else None, tells_expiry=False) as result:
             self._write_result(path, result.columns or (), chain.from_iterable(self._pages(result.rows)))
@@ -300,6 +320,17 @@ class _Export:
         file.write(self._definition.comment())
         for page in pages:
             file.writelines(pair(*row, has_default_ttl=has_default_ttl, of=of) for row in page)
+
+    def _write_with_collections(self, path: str) -> None:
+        from kvql.files.writers import collections, script
+
+        statement = self._statement
+        query = collections.query(statement.namespace or ast.Name(self._host.session.namespace), statement.where)
+        pair = partial(script.pair, has_default_ttl="default_ttl" in self._definition.options)
+        with self._result(query, self._source, tells_expiry=False) as result, text_file(path) as file:
+            file.write(self._definition.comment())
+            self.count = collections.write(chain.from_iterable(self._pages(result.rows)), pair, file.write)
+        self.notices = [one for one in self.notices if one.sqlstate != errors.SUMMARY]
 
     def _write_pairs(self, pairs: Iterator[Batch], spool: Spool, path: str, destination: Destination) -> bool:
         """Write any format but kvql. Return true if a notice already says how the values change."""

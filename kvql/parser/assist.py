@@ -190,6 +190,7 @@ class Expected(NamedTuple):
 
 
 _GROWS: Final = frozenset({"NAME", "ALIAS", "LABEL", "WORD", "BAREWORD"})
+_MEMBERS_OF: Final = re.compile(r"MEMBERS\s+OF\s+\Z", re.IGNORECASE)
 
 
 def expected(text: str, cursor: int) -> Expected:
@@ -205,6 +206,10 @@ def expected(text: str, cursor: int) -> Expected:
         # this word is a keyword only before a name, which the user has not typed yet
         ahead = trace(before + "x", start)
         if [NAMES[token.term] for token in ahead.tokens[-2:-1]] == ["_REMOVE"]:
+            return _expected(ahead.before, cursor)
+    if _MEMBERS_OF.search(before, max(0, cursor - 40)):  # the same holds for these words
+        ahead = trace(before + "x", start)
+        if [NAMES[token.term] for token in ahead.tokens[-3:-2]] == ["_MEMBERS"]:
             return _expected(ahead.before, cursor)
     stack, place = seen.stack, cursor
     last = seen.tokens[-1] if seen.tokens else None

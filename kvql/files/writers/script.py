@@ -48,10 +48,10 @@ def pair(key: Any, value: Any, expires_at: datetime | None, *, has_default_ttl: 
     pair that never expires needs the INSERT, too. ``of`` is "key." if columns hide the key or the value.
     """
     if expires_at is not None or has_default_ttl:
-        return _EXPIRING.format(literal(key), _fitting(value, literal(value)), literal(expires_at), of=of)
-    return f"UPSERT {word(ast.Literal(key))} {_fitting(value, short_value(value) or f'({literal(value)})')};\n"
+        return _EXPIRING.format(literal(key), fitting(value, literal(value)), literal(expires_at), of=of)
+    return f"UPSERT {word(ast.Literal(key))} {fitting(value, short_value(value) or f'({literal(value)})')};\n"
 
 
-def _fitting(value: Any, text: str) -> str:
+def fitting(value: Any, text: str) -> str:
     """Keep a long text of control characters within the limit for a statement: each escape has six characters."""
     return f"e'{value.translate(_FEW_ESCAPES)}'" if len(text) > 3 * VALUE_BYTES_MAX and type(value) is str else text

@@ -282,6 +282,8 @@ class Access:
         transaction.open(name, record.storage_of(name), rights.reach, record.conversion)
         if record.constrained and right > READ:
             transaction.writing.constrain(name)
+        if record.has_collections:
+            transaction.names.with_collections.add(name)
         if record.has_collections and right > READ:
             transaction.writing.watch_heads(record.storage_of(name))
         return record
@@ -491,6 +493,8 @@ class Access:
                 transaction.open(name, record.storage_of(name), rights.reach, record.conversion)
                 if record.constrained and right > READ:
                     transaction.writing.constrain(name)
+                if record.has_collections:
+                    transaction.names.with_collections.add(name)
                 if record.has_collections and right > READ:
                     transaction.writing.watch_heads(record.storage_of(name))
                 return record, False

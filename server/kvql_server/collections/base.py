@@ -13,7 +13,7 @@ from kvql.values import quote
 from kvql_server.catalog.auth import READ, WRITE
 from kvql_server.catalog.records import NAMESPACE, Namespace, encode
 from kvql_server.collections import layout
-from kvql_server.collections.heads import NOUNS, STREAM, Head
+from kvql_server.collections.heads import HASH, NOUNS, STREAM, Head
 from kvql_server.collections.layout import AFTER, Member
 from kvql_server.collections.member_pairs import PAGE, MemberPairs, Placed
 from kvql_server.engines import management
@@ -164,6 +164,11 @@ class Collection:
     async def _get(self, places: Sequence[str]) -> list[Any]:
         return await self._pairs.get(places) if self.size else [None] * len(places)
 
+    async def has_places(self, places: Sequence[str]) -> bool:
+        """Return whether there is a member at each of these places."""
+        keys = [self.key + layout.SEPARATOR + place for place in places]
+        return None not in await self.transaction.reading.look_up(self._pairs.storage, keys)
+
     async def _by_digest(self, tag: str, cursor: int, count: int) -> tuple[int, list[Placed]]:
         """Return about ``count`` pairs whose digests begin with ``cursor`` or more, and the next cursor, or 0."""
         found: list[Placed] = []
@@ -266,10 +271,13 @@ class Collection:
         transaction = self.transaction
         call = self.call
         record = self._record
-        if record is None or not record.has_collections:
+        is_hash = self.kind == HASH
+        if record is None or not record.has_collections or (is_hash and not record.has_large_hashes):
             record, _ = await call.access.writable(transaction, call.principal, self.namespace)
             check_creation(transaction, call, self.namespace, record)
-            record = self._record = replace(record, has_collections=True)
+            record = self._record = replace(
+                record, has_collections=True, has_large_hashes=is_hash or record.has_large_hashes
+            )
             transaction.put(SYSTEM_NAMESPACE, NAMESPACE + self.namespace, encode(record), None)
         remedy = f"ALTER NAMESPACE {self.namespace} SET (keys = 'text')"
         rules.check_keys((self.key,), rules.KeyRule(record.options.get("keys") == "text", remedy))

@@ -49,7 +49,8 @@ class Head(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
     @property
     def value(self) -> Json:
         state = msgspec.json.encode(self).decode()
-        return Json(f'{HEAD_MARK}{state}, {_SUMMARY}{self.kind}", "size": {self.size}}}')
+        last = f', "last_id": "{self.last_id[0]}-{self.last_id[1]}"' if self.kind == STREAM else ""
+        return Json(f'{HEAD_MARK}{state}, {_SUMMARY}{self.kind}", "size": {self.size}{last}}}')
 
     @property
     def pair_count(self) -> int:

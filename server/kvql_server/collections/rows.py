@@ -8,13 +8,12 @@ from base64 import b64decode, b64encode
 from collections.abc import Sequence
 from typing import Any, Final
 
+from kvql import errors
+from kvql.values import Json
 from kvql_server.collections import layout
 from kvql_server.collections.heads import STREAM, StreamId
 from kvql_server.engines.base import Entry, WholeEntry
 from kvql_server.model.redis_texts import bytes_of_field, value_of
-
-from kvql import errors
-from kvql.values import Json
 
 _BASE64: Final = "$base64"
 _ID: Final = re.compile(r"([0-9]{1,20})-([0-9]{1,20})")
@@ -62,7 +61,7 @@ def entry_of(pair_key: str, stored: Entry, expires_at: int | None = None) -> Mem
 
 
 def document_of(fields: Sequence[bytes]) -> Json:
-    """Return the names and values of an entry as an object. If a name is binary or repeated, return them in an array."""
+    """Return the names and values of an entry as an object. With a binary or repeated name, they are an array."""
     items = [_as_json(one) for one in fields]
     names = items[::2]
     if dict in map(type, names) or len(set(names)) < len(names):

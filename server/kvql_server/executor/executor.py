@@ -307,7 +307,26 @@ def _only_reads_pairs(request: pb.Request) -> bool:
     """Return whether a request passes once over one namespace, and computes nothing but a condition."""
     if request.mode or not request.HasField("select"):
         return not request.mode and request.HasField("list") and request.list.what == pb.ListCommand.DATA
-    clauses = {field.name for field, _ in request.select.ListFields()}
-    listed = [item.expression for item in request.select.projections]
-    are_columns = all(uses_only(one, (pb.OP_COLUMN,)) for one in listed)
-    return are_columns and not request.queries and clauses <= {"namespace", "from_session", "projections", "where"}
+    if not request.queries:
+        return _is_plain(request.select)
+    # the dump of a namespace with collections is its pairs UNION ALL its members
+    kinds = [one.kind for one in request.select.sources[:4]]
+    if kinds != [pb.Source.QUERY, pb.Source.QUERY, pb.Source.UNION] or len(request.queries) != 2:
+        return False
+    of_members = bool(request.queries[1].sources) and request.select.sources[2].option
+    return (
+        of_members
+        and _only_lists(request.select, pb.OP_STAR)
+        and all(_is_plain(one, pb.OP_CONSTANT) for one in request.queries)
+    )
+
+
+def _is_plain(query: pb.SelectCommand, *also: int) -> bool:
+    kinds = [one.kind for one in query.sources[:2]]
+    return kinds in ([], [pb.Source.MEMBERS]) and _only_lists(query, pb.OP_COLUMN, *also)
+
+
+def _only_lists(query: pb.SelectCommand, *steps: int) -> bool:
+    clauses = {field.name for field, _ in query.ListFields()}
+    is_listed = all(uses_only(item.expression, steps) for item in query.projections)
+    return is_listed and clauses <= {"namespace", "from_session", "sources", "projections", "where"}

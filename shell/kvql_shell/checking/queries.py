@@ -70,15 +70,17 @@ def harmless(statement: ast.Statement, nodes: list[Node]) -> ast.Statement | Non
     match statement:
         case ast.Explain() | ast.DryRun() | ast.CheckAccess():
             return harmless(statement.statement, [node for node in nodes if node is not statement])
-        case ast.Insert() if not any(isinstance(node, ast.Select | ast.OnConflict) for node in nodes):
+        case ast.Insert(members=False) if not any(isinstance(node, ast.Select | ast.OnConflict) for node in nodes):
             return ast.DryRun(statement)  # this also compares the values with the types and constraints
         case ast.Select() | ast.Insert() | ast.Update() | ast.Delete() | ast.Merge():
             return ast.DryRun(statement) if _writes_in_with(nodes) else ast.Explain(statement)
         case ast.Truncate() | ast.PurgeRows():
             return ast.Explain(statement)
-        case ast.Put() | ast.Upsert() if any(isinstance(node, ast.Call) for node in nodes):
+        case ast.Put() | ast.Upsert() | ast.Push() if any(isinstance(node, ast.Call) for node in nodes):
             return ast.DryRun(statement)
-        case ast.Watch() | ast.Restore():
+        case ast.Watch():
+            return ast.Explain(_filter(statement.namespace, statement.where, members=statement.members))
+        case ast.Restore():
             return ast.Explain(_filter(statement.namespace, statement.where))
         case ast.ShowHistory():
             return statement
@@ -90,7 +92,7 @@ def harmless(statement: ast.Statement, nodes: list[Node]) -> ast.Statement | Non
 def depends_on_rows(nodes: list[Node]) -> bool:
     """Return whether ``harmless`` computes values that could be others in the real store."""
     for node in nodes:
-        if isinstance(node, ast.Assert | ast.Put | ast.Upsert):
+        if isinstance(node, ast.Assert | ast.Put | ast.Upsert | ast.Push):
             return True
         if isinstance(node, ast.Insert) and (node.resolution or found(node.rows, ast.Call)):
             return True
@@ -114,6 +116,6 @@ def _writes_in_with(nodes: list[Node]) -> bool:
     return any(isinstance(node, ast.NamedQuery) and not isinstance(node.select, ast.Select) for node in nodes)
 
 
-def _filter(namespace: ast.Name | None, where: ast.Expression | None) -> ast.Select:
-    source = ast.Source(namespace or ast.Name(STAND_IN))
+def _filter(namespace: ast.Name | None, where: ast.Expression | None, *, members: bool = False) -> ast.Select:
+    source = ast.Source(namespace or ast.Name(STAND_IN), members=members)
     return ast.Select((ast.Item(ast.Star()),), source=source, where=where)

@@ -18,6 +18,7 @@ from kvql.errors import Error
 from kvql.files import json_columns
 from kvql.files.definition import Definition
 from kvql.names import KEY
+from kvql.printer.words import members_of
 from kvql.values import Json
 from kvql.values.texts import shorten
 from kvql_shell.commands import programs, value_texts
@@ -128,7 +129,12 @@ class Edit:
             source=ast.Source(self._namespace),
             where=ast.Compare("=", key_column, ast.Literal(key)),
         )
-        rows = list(self._client.run(query).rows)
+        result = self._client.run(query)
+        rows = list(result.rows)
+        if any(notice.sqlstate == errors.SUMMARY for notice in result.notices):
+            message = f"key {shorten(key)} is a collection, and only MEMBERS OF can change it"
+            hint = f"write UPDATE {members_of(self._namespace)} SET value = … WHERE key = {shorten(key)} AND …"
+            raise errors.error(errors.WRONG_OBJECT, message, hint=hint)
         return Version(self._namespace.text, key, *rows[0]) if rows else None
 
     def _update(self, old: Version, new: Any) -> ast.Update:

@@ -101,6 +101,8 @@ class Output:
             from kvql_shell.render import raw
 
             return raw.refusal(statement)
+        if self.form is Format.KVQL and _returns_members(statement):
+            return _no_script()
         if self.form not in (Format.JSON, Format.JSONL):
             return None
         from kvql_shell.render import objects
@@ -163,6 +165,8 @@ class Output:
             text = message(statement, result, separators=self.out.isatty())
             if text is not None:
                 self.tell(text)
+        if self.form is Format.KVQL and any(one.sqlstate == errors.SUMMARY for one in result.notices):
+            raise _no_script()
         if self.shows_messages and (counts := changes(statement, result)):
             self.tell(counts)
         for notice in (*result.notices, *documents.notices):
@@ -285,3 +289,17 @@ def _use_utf8(stream: TextIO) -> None:
     """Make the stream use UTF-8 in every locale, and leave line ends as they are."""
     if isinstance(stream, io.TextIOWrapper):  # only tests use other types of streams, which need no change
         stream.reconfigure(encoding="utf-8", errors="backslashreplace", newline="")
+
+
+def _returns_members(statement: ast.Statement) -> bool:
+    """Return whether the rows of a statement are members, which the format kvql would write as pairs."""
+    if isinstance(statement, ast.Select):
+        return isinstance(statement.source, ast.Source) and statement.source.members
+    if isinstance(statement, ast.Update | ast.Delete):
+        return statement.members and bool(statement.returning)
+    return isinstance(statement, ast.Watch) and statement.members
+
+
+def _no_script() -> Error:
+    message = "this output in the format kvql cannot contain the members of collections"
+    return errors.error(errors.NOT_SUPPORTED, message, hint="write EXPORT TO 'dump.kvql', or choose another format")

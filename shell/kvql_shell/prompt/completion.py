@@ -104,7 +104,7 @@ class KvqlCompleter(Completer):
         lower = (prefix or text.lstrip()[:1]).islower()
         keywords = [
             Completion(keyword.lower() if lower else keyword, start, display_meta="keyword")
-            for keyword in _matching(wanted.keywords, prefix)
+            for keyword in _matching(_in_full(wanted), prefix)
             if "value" not in wanted.notions or prefix or (keyword == "SET" and self._is_namespace(text, cursor))
         ]
         if "column" not in wanted.notions:
@@ -208,6 +208,11 @@ class KvqlCompleter(Completer):
 def at(text: str, cursor: int, names: Names) -> Iterable[Completion]:
     """Return the completions that Tab offers at an offset of a text."""
     return KvqlCompleter(names).get_completions(Document(text, cursor), CompleteEvent(completion_requested=True))
+
+
+def _in_full(wanted: parser.Expected) -> list[str]:
+    """Return the keywords to offer. Where a namespace can stand, MEMBERS alone would be its name."""
+    return ["MEMBERS OF" if one == "MEMBERS" and "namespace" in wanted.notions else one for one in wanted.keywords]
 
 
 def _matching(words: Iterable[str], prefix: str, *, exact: bool = False) -> list[str]:

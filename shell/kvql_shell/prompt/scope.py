@@ -13,7 +13,7 @@ from itertools import takewhile
 from typing import Final, NamedTuple
 
 from kvql.full_names import full_name
-from kvql.names import VALUE, exact
+from kvql.names import MEMBER, SCORE, VALUE, exact
 
 _TOKEN: Final = re.compile(r"""--[^\n]*|/\*.*?(?:\*/|\Z)|(?P<word>'(?:[^']|'')*'?|"(?:[^"]|"")+"|\w+|\S)""", re.DOTALL)
 _BEFORE_SOURCE: Final = frozenset({"FROM", "JOIN", "USING", "UPDATE", "INTO", "WATCH", "EXPORT", "SUMMARIZE"})
@@ -199,6 +199,9 @@ def _source(words: list[_Word], scope: Scope, *, can_call: bool = True) -> Itera
 
     skip("LATERAL")
     skip("HISTORY", "OF")
+    of_members = [word.upper for word in rest[:2]] == ["MEMBERS", "OF"] and bool(rest[2].name)
+    if of_members:
+        skip("MEMBERS", "OF")
     head = rest.pop(0)
     if head.text == "(" and not _is_query(head.inside) and any(word.upper == "JOIN" for word in head.inside):
         yield from _sources([_Word("FROM", 0, []), *head.inside], scope)
@@ -216,6 +219,8 @@ def _source(words: list[_Word], scope: Scope, *, can_call: bool = True) -> Itera
         del rest[:2]
     else:
         source = Source(head.name, head.name, columns=scope.queries.get(head.name))
+    if of_members:
+        source = source._replace(columns=(MEMBER, SCORE))  # ``key`` and ``value`` are always offered
     skip("WITH", "ORDINALITY")
     skip("AS")
     if rest[0].name:

@@ -6,15 +6,18 @@ becomes a statement that makes the same change to another store.
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Callable, Iterable, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Final, TextIO
 
-from kvql import ast
+from kvql import ast, errors
 from kvql.files.writers import objects
 from kvql.files.writers.script import pair
+from kvql.names import MEMBER
 from kvql.printer import unparse
+from kvql.values import Json
 from kvql.values.times import EPOCH
 from kvql_shell.render import PEOPLE, Format, Row, Style, Write, begin_delimited, markdown, plural, raw, vertical
 from kvql_shell.render.brief import UNLIMITED, brief
@@ -26,11 +29,13 @@ from kvql_shell.render.table import Layout
 
 _WIDTHS: Final = (7, 8, 16, 12, 12, 0)
 """Widths of the columns event, revision, key, old_value, value and by, in characters."""
+_MEMBER_WIDTHS: Final = (*_WIDTHS[:-1], 8, 12, 0)
 _REVISION: Final = 1
 _KEY: Final = 2
 _VALUE: Final = 4
 _NARROW: Final = 80
 _REMOVALS: Final = frozenset({"DELETE", "LEAVE"})
+_SUMMARY: Final = re.compile(r'\{"collection": "(?:list|z?set|hash|stream)", "size": \d+(?:, "last_id": "[\d-]+")?\}')
 Page = Sequence[Row]
 
 
@@ -52,7 +57,8 @@ class Live:
         """
         self._naming = naming
         self._form = form
-        self._columns = columns
+        self._of_members = MEMBER in columns
+        self._columns = columns[:-1] if self._of_members else columns  # the last one only serves to resume
         self._out = out
         self._style = style
         self._screen = screen
@@ -62,7 +68,7 @@ class Live:
 
     def write(self, pages: Iterable[Page]) -> None:
         for page in pages:
-            self._page(page)
+            self._page([row[:-1] for row in page] if self._of_members else page)
             self._count += len(page)
             self._out.flush()
 
@@ -99,7 +105,10 @@ class Live:
 
     def _table(self, out: Write) -> Callable[[Page], object]:
         columns = self._columns
-        widths = [max(len(name), width) for name, width in zip(columns, _WIDTHS, strict=True)]
+        widths = [
+            max(len(name), width)
+            for name, width in zip(columns, _MEMBER_WIDTHS if self._of_members else _WIDTHS, strict=True)
+        ]
         layout = Layout(widths, [i == _REVISION for i in range(len(columns))], self._style)
         if self._style.header:
             out(layout.heading(list(columns)) + layout.rule())
@@ -123,6 +132,9 @@ class Live:
 
         def line(row: Row) -> str:
             event, revision, key, old_value, value, by, *expiry = row
+            if self._of_members and key is not None:
+                key = " ".join([cell(part) for part in (key, *expiry) if part is not None])  # with member and score
+                expiry = []
             now = "" if event == "INITIAL" else time.strftime("%H:%M:%S")
             cells = [now, event, revision, title(self._naming, key, value, old_value), "", by]
             change = Change(old_value, value)
@@ -156,6 +168,9 @@ def _statement(row: Row) -> str:
     event, _, key, old_value, value, _, expires_at = row
     if key is None or event == "EXPIRE":
         return f"-- {cell(event)}{'' if key is None else ' ' + cell(key)}\n"
+    if type(value) is Json and _SUMMARY.fullmatch(value.text):
+        message = f"the format kvql cannot repeat the changes of the collection {cell(key)}"
+        raise errors.error(errors.NOT_SUPPORTED, message, hint="use kvql copy --follow")
     if event not in _REMOVALS:
         return pair(key, value, expires_at)
     if expires_at is not None:

@@ -59,6 +59,10 @@ def message(statement: ast.Statement, result: Result, *, separators: bool = Fals
 
 def noun(statement: ast.Statement | None, result: Result) -> str:
     """Return the word for one of the things that a statement has written."""
+    if isinstance(statement, ast.Push):
+        return "item"
+    if getattr(statement, "members", False):
+        return "member"
     return "row" if _is_of_tables(statement, result) else "pair"
 
 

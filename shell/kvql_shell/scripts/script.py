@@ -166,7 +166,17 @@ class Runner(runner.Runner):
         since = undo.revision_before(self.client, statement)
         if (result := super().carry_out(statement, source)) is not None:
             self.undo = undo.advise(self.client, statement, result, since, self.tell) or self.undo
+            if isinstance(statement, ast.Get) and any(one.sqlstate == errors.SUMMARY for one in result.notices):
+                self._show_members(statement)
         return result
+
+    def _show_members(self, statement: ast.Get) -> None:
+        from kvql.printer import unparse
+        from kvql_shell.scripts import members
+
+        for query in members.previews(self.client, statement.keys, self.parameters):
+            self.tell(unparse(query))
+            self.answer(query, self.result(query, None))
 
     def result(self, statement: ast.Statement, source: str | None) -> Result:
         # from here on, the client handles every Ctrl-C, even before the statement is sent

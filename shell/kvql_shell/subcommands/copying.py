@@ -21,14 +21,14 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvql import ast, errors
 from kvql.errors import Error
-from kvql.files import json_columns
+from kvql.files import json_columns, members
 from kvql.files.nulls import with_nulls
 from kvql.files.pages import Origin
 from kvql.files.rejected import Rejected
 from kvql.node import changed
 from kvql.values import Json, display, encoded_size, from_micros, to_micros
 from kvql_shell.display.progress import Progress
-from kvql_shell.subcommands import copy_definition
+from kvql_shell.subcommands import copy_collections, copy_definition
 
 if TYPE_CHECKING:
     from kvql_server.engines.foreign.redis import RedisStore
@@ -44,9 +44,9 @@ _READ_BYTES_MAX: Final = 16 << 20
 _EXPIRY: Final = timedelta(seconds=5)
 """By how much times of expiry can differ, because a Redis returns only the time that is left."""
 _MICROS_MAX: Final = to_micros(datetime.max.replace(tzinfo=UTC))
-_OF_PAIRS: Final = frozenset({"0A", "22", "23", "53", "54", errors.TYPE_MISMATCH})
+_OF_PAIRS: Final = frozenset({"0A", "22", "23", "53", "54", errors.TYPE_MISMATCH, errors.WRONG_OBJECT})
 """The errors, and classes of errors, that concern a single pair. All others end the copy."""
-_READ: Final = "SELECT {0}key, {0}value, key.expires_at WHERE key = ''"
+_READ: Final = "SELECT {0}key, {0}value, key.expires_at, key.type WHERE key = ''"
 _KEYS: Final = "SELECT {0}key WHERE key = ''"
 _WRITE: Final = """INSERT ({0}key, {0}value, key.expires_at) VALUES ('', '', NULL)
     ON CONFLICT DO UPDATE SET {0}value = EXCLUDED.{0}value, key.expires_at = EXCLUDED.key.expires_at"""
@@ -59,6 +59,12 @@ class Pair(NamedTuple):
     value: Any
     expires_at: datetime | None
     original: Original | None = None
+    collection: str = ""
+    """The ``key.type`` of a collection, whose value is only its summary."""
+
+    @property
+    def head(self) -> members.Row:
+        return members.Row(self.key.decode(), self.collection, None, None, self.value, self.expires_at)
 
 
 class Pass(NamedTuple):
@@ -110,7 +116,10 @@ class _Side:
         """Return the pairs that exist. For one that cannot be read exactly, return the reason."""
         if self.redis is None:
             rows = self.client.run(changed(self._read, where=self.among(keys))).rows
-            return {key.encode(): Pair(key.encode(), value, ends) for key, value, ends in rows}
+            return {
+                key.encode(): Pair(key.encode(), value, ends, None, kind if kind in members.TYPES else "")
+                for key, value, ends, kind in rows
+            }
         return {
             key: one if isinstance(one, str) else _pair_of(key, one)
             for key, one in self.redis.originals(self.client.namespace, keys, as_bytes=as_bytes)
@@ -158,6 +167,7 @@ class Copy:
     def _copy(self, here: dict[bytes, Pair | str], rejected: Rejected, converted: Counter[str]) -> int:
         """Write those pairs of the source that differ in the target, and return their number."""
         there = {} if self._is_empty else self._target.pairs(list(here), as_bytes=True)
+        collections = 0
         different, changes = list[Pair](), dict[bytes, str]()
         for key, pair in here.items():
             other = there.get(key)
@@ -166,14 +176,29 @@ class Copy:
                     raise _refused(pair)
                 if isinstance(other, str):
                     raise _refused(f"the pair in the target cannot be compared: {other}")
+                if pair.collection:
+                    collections += self._copy_collection(pair, other)
+                    continue
                 made, changes[key] = self._for_target(pair, other)
                 if other is None or not _equal(made, other):
                     different.append(made)
             except Error as e:
+                if not _is_of_pair(e):
+                    raise
                 self._reject(key, e, rejected)
         failed = self._put(different, rejected)
         converted.update([change for key, change in changes.items() if change and key not in failed])
-        return len(different) - len(failed)
+        return collections + len(different) - len(failed)
+
+    def _copy_collection(self, pair: Pair, other: Pair | None) -> bool:
+        """Write a collection if it differs in the target, and return whether it did."""
+        if self._target.redis is not None:
+            raise _refused(f"the key is a {pair.collection}; only strings are copied into a Redis")
+        target = self._target.client
+        present: Iterable[members.Row] = ()
+        if other is not None and other.collection and _expire_together(pair, other):
+            present = copy_collections.rows_of(target, other.head)
+        return copy_collections.copy(copy_collections.rows_of(self._source.client, pair.head), present, target)
 
     def _for_target(self, pair: Pair, other: Pair | None) -> tuple[Pair, str]:
         """Return the pair as the target will store it, and how this changes its form. Raise an error if it would get
@@ -208,7 +233,7 @@ class Copy:
             try:
                 self._target.client.run(changed(self._target.write, rows=rows))
             except Error as e:
-                if not _OF_PAIRS & {e.sqlstate, e.sqlstate[:2]}:
+                if not _is_of_pair(e):
                     raise
                 if len(some) == 1:
                     self._reject(some[0].key, e, rejected)
@@ -238,12 +263,15 @@ def has_pairs(client: Client) -> bool:
     return bool(list(client.run("SHOW KEYS LIMIT 1").rows))
 
 
+def _expire_together(one: Pair, other: Pair) -> bool:
+    if one.expires_at is None or other.expires_at is None:
+        return one.expires_at == other.expires_at
+    return abs(one.expires_at - other.expires_at) < _EXPIRY
+
+
 def _equal(one: Pair, other: Pair) -> bool:
     """Return whether the pair ``other`` of the target is a copy of ``one``."""
-    if one.expires_at is None or other.expires_at is None:
-        if one.expires_at != other.expires_at:
-            return False
-    elif abs(one.expires_at - other.expires_at) >= _EXPIRY:
+    if other.collection or not _expire_together(one, other):
         return False
     if other.original is not None:
         if one.original is not None:
@@ -263,6 +291,10 @@ def _pair_of(key: bytes, original: Original) -> Pair | str:
     if micros is not None and micros > _MICROS_MAX:
         return "the pair expires later than a TIMESTAMP can show"
     return Pair(key, original.value, None if micros is None else from_micros(micros), original)
+
+
+def _is_of_pair(error: Error) -> bool:
+    return not _OF_PAIRS.isdisjoint({error.sqlstate, error.sqlstate[:2]})
 
 
 def _refused(reason: str) -> Error:

@@ -207,7 +207,7 @@ class LocalSession:
             self._shared.release()
 
     def _await_key(self, request: pb.Request, work: Work, until_s: float, waits: bool) -> bool:
-        """Wait until the key of a POP exists, and return False if it does not in time. This takes no lock of the folder."""
+        """Wait until the key of a POP exists, and return False if it does not in time. This only reads."""
         look = pb.Request(namespace=request.namespace, has=pb.HasCommand(keys=[request.pop.key]))
         call = self._executor.call(look, self._lane, self._principal, work)
         while True:

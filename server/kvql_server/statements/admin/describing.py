@@ -12,9 +12,11 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from kvql import ast
 from kvql.dialects import KVQL, Dialect, dialect_of
 from kvql.names import RESERVED, VALUE
 from kvql.printer.definitions import collate
+from kvql.printer.words import members_of
 from kvql.result import Notice, Result, ResultColumn, WarningNotice
 from kvql.values import Type, display, from_micros, literal, sql_types, timestamp_text
 from kvql_server.catalog.records import ON_NULL, Field, Index, Namespace, Sequence
@@ -93,6 +95,8 @@ async def describe(transaction: Transaction, call: Call) -> Result:
         rows += [("setting", option, _shown(option, value)) for option, value in sorted(record.options.items())]
         rows += await sample.contents(transaction, call, name)
         rows += _cache(transaction, call, name)
+        if record.has_collections:
+            rows.append(("collections", None, f"FROM {members_of(ast.Name(name))}"))
         if transaction.abilities.has_history:
             rows += [("history", *row) for row in (await _history(transaction, call, name, record)).items()]
     return Result(DESCRIPTION, rows, len(rows))

@@ -10,8 +10,8 @@ from functools import partial
 from itertools import chain
 from typing import Any
 
-from kvql import errors
-from kvql.names import quoted
+from kvql import ast, errors
+from kvql.printer.words import members_of
 from kvql.result import Notice, Result, WarningNotice
 from kvql_server.collections.heads import summary
 from kvql_server.engines.errors import Unusual
@@ -34,9 +34,9 @@ def without_heads(rows: Rows) -> Rows:
 
 def show(call: Call, result: Result, namespaces: Collection[str]) -> None:
     """Change the result of a statement whose transaction has opened these namespaces with collections."""
-    name = quoted(next(iter(namespaces))) if len(namespaces) == 1 else "ns"
+    name = next(iter(namespaces)) if len(namespaces) == 1 else "ns"
     kind = Notice if call.principal.local else WarningNotice  # see ``kvql.codec.decode_notices``
-    hint = f"to see its members, write SELECT * FROM MEMBERS OF {name}"
+    hint = f"to see its members, write SELECT * FROM {members_of(ast.Name(name))}"
     notice = kind("the value of a collection is only a summary", hint, errors.SUMMARY)
     if type(result.rows) is Pages:
         result.rows.convert = partial(_summarized, result.notices, notice)
