@@ -24,6 +24,8 @@ from kvql._sync.pairs import Pairs
 from kvql.blocks import OUTLIVED, Block, Held, TransactionBlock, undone_error, warn
 from kvql.client.dict_values import MISSING, Coder, V, check_coders, checked_key, checked_prefix, decoder_for, unchanged
 from kvql.client.opening import access_of
+from kvql.client.rows import Row
+from kvql.compiler import Given
 from kvql.dbapi import Attempts, Connection
 from kvql.hosts import greenlets
 from kvql.names import in_quotes
@@ -242,6 +244,10 @@ class Store(Pairs[V], MutableMapping[str, V]):
             with self._connection(writes=writes) as connection:
                 return work(connection, *arguments)
         return self._pool._call(_call_alone, held, writes, work, arguments)
+
+    def _waiting_rows(self, statement: str, parameters: Given) -> list[Row]:
+        with self._connection(writes=True) as connection, self._pool._waiting(connection):
+            return connection.execute(statement, parameters).fetchall()
 
     # ── one pair ──────────────────────────────────────────────────────────────────────────────────────────────────
 

@@ -156,3 +156,10 @@ def is_data_file(name: str) -> bool:
     if ending in ("gz", "bz2", "xz", "zip"):
         stem, _, ending = stem.rpartition(".")
     return bool(stem) and ending in _DATA_ENDINGS
+
+
+def resembles_summary(value: object) -> bool:
+    """Return whether decoded JSON has the form of a collection's summary. Only ``key.type`` can tell for certain."""
+    if type(value) is not dict or value.keys() - {"last_id"} != {"collection", "size"}:
+        return False
+    return value["collection"] in ("list", "set", "zset", "hash", "stream")

@@ -103,6 +103,8 @@ class ConnectionPool:
         lent first."""
         # not a ``Semaphore``: the exception of a signal handler could leave it locked, or lose one of its places
         self._loans: set[_Loan] = set()
+        self._waiters: set[Connection] = set()
+        """The lent connections that wait for another thread. They do not count for ``max_size``."""
         self._returned: queue.SimpleQueue[None] = queue.SimpleQueue()
         forks.add(self, in_memory=self._parsed.kind == "memory")
 
@@ -148,7 +150,19 @@ class ConnectionPool:
 
     @property
     def _is_exhausted(self) -> bool:
-        return len(self._loans) >= self._max_size
+        return len(self._loans) >= self._max_size + len(self._waiters)
+
+    @contextmanager
+    def _waiting(self, connection: Connection) -> Iterator[None]:
+        """Allow one more loan while a connection waits, perhaps for the thread that needs this loan."""
+        if self._parsed.kind == "memory":  # only a thread that has a connection can open another one
+            with self._lend(None, connection):
+                pass
+        try:
+            self._waiters.add(connection)
+            yield
+        finally:
+            self._waiters.discard(connection)
 
     @contextmanager
     def _lend(self, timeout: float | None, beside: Connection | None) -> Iterator[Connection]:
@@ -219,7 +233,7 @@ class ConnectionPool:
         """Wait until fewer than ``max_size`` connections are lent, and count this loan."""
         while True:
             with self._lock:
-                if len(self._loans) < self._max_size:
+                if not self._is_exhausted:
                     self._loans.add(loan)
                     return
             if (left_s := ends - time.monotonic()) <= 0:

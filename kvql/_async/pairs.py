@@ -31,6 +31,7 @@ from kvql.client.dict_values import (
 from kvql.client.rows import Row
 from kvql.client.texts import GET, GET_TEXT
 from kvql.compiler import Given
+from kvql.names import resembles_summary
 from kvql.values import Json
 from kvql.values.texts import shorten
 
@@ -198,6 +199,10 @@ class AsyncPairs(ABC, Generic[V]):
 
     async def _take(self, key: str) -> list[V]:
         rows = await self._rows(f"DELETE FROM {self._name} WHERE key = ? RETURNING value", [checked_key(key)])
+        if rows and resembles_summary(rows[0][0]):
+            from kvql.client.doubts import emit
+
+            emit(errors.ResultWarning(f"pop() has deleted the whole collection {shorten(key)}; pull() takes one value"))
         return [self._decode(value) for (value,) in rows]
 
     async def popitem(self) -> tuple[str, V]:

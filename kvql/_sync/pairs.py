@@ -32,6 +32,7 @@ from kvql.client.dict_values import (
 from kvql.client.rows import Row
 from kvql.client.texts import GET, GET_TEXT
 from kvql.compiler import Given
+from kvql.names import resembles_summary
 from kvql.values import Json
 from kvql.values.texts import shorten
 
@@ -199,6 +200,10 @@ class Pairs(ABC, Generic[V]):
 
     def _take(self, key: str) -> list[V]:
         rows = self._rows(f"DELETE FROM {self._name} WHERE key = ? RETURNING value", [checked_key(key)])
+        if rows and resembles_summary(rows[0][0]):
+            from kvql.client.doubts import emit
+
+            emit(errors.ResultWarning(f"pop() has deleted the whole collection {shorten(key)}; pull() takes one value"))
         return [self._decode(value) for (value,) in rows]
 
     def popitem(self) -> tuple[str, V]:

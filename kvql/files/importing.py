@@ -257,6 +257,8 @@ class _Import:
 
 def _updates(statement: ast.Statement) -> bool:
     conflict = getattr(statement, "on_conflict", None)
+    if isinstance(statement, ast.Insert) and statement.members:
+        return bool(statement.resolution)
     return isinstance(statement, ast.Upsert) or (conflict is not None and bool(conflict.assignments))
 
 

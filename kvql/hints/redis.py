@@ -1,22 +1,26 @@
 """Translate the commands of Redis and RedisJSON. ``COMMANDS`` also gives the table in the manual.
 
-A hash is an object, a list or a set is an array, and a sorted set is an object of scores. Commands that change a part
-of a value become INSERT … ON CONFLICT, because UPSERT would remove the time to live.
+The key of a command such as LRANGE can be a collection, or a JSON value: an array, or an object of scores. The hint has
+a statement for each, unless its caller knows the key. Commands that change a part of a JSON value become INSERT … ON
+CONFLICT, because UPSERT would remove the time to live.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from decimal import Decimal
 from functools import partial
 from typing import Final
 
+from kvql import ast
 from kvql.hints.reading import QUOTED, command_words, duration, integer, json_path, literal, typed
 from kvql.hints.writing import (
     Advice,
     Untranslatable,
     at_path,
+    bounded,
     constant,
     has_key,
     json_text,
@@ -24,6 +28,7 @@ from kvql.hints.writing import (
     matches_glob,
     short_value,
 )
+from kvql.printer.words import members_of
 from kvql.values import quote
 
 _Words = Sequence[str]
@@ -336,6 +341,100 @@ COMMANDS: Final[dict[tuple[str, str], _Template]] = {
     ("INFO", "…"): "SHOW NAMESPACES",
 }
 """The template for commands and an example of their arguments. The example gives their number; ``…`` allows more."""
+
+_MEMBERS: Final = " FROM {members} WHERE key = {0:text}"
+_ITEM_AT: Final = " AND member = (SELECT member" + _MEMBERS + " ORDER BY member%s)"
+
+
+def _window(order: str, words: _Words) -> str:
+    """Return the clauses for the indexes in the second and third argument."""
+    first, last = map(integer, words[1:3])
+    if first < 0 or last < -1:
+        raise Untranslatable
+    limit = "" if last == -1 else f" LIMIT {max(last - first + 1, 0)}"
+    return order + limit + (f" OFFSET {first}" if first else "")
+
+
+def _by_rank(is_reversed: bool, words: _Words) -> str:
+    is_reversed |= "REV" in _options(words, 3, "WITHSCORES REV", "")
+    return (
+        "SELECT member, score"
+        + _MEMBERS
+        + _window(" ORDER BY score DESC, member::text DESC" if is_reversed else "", words)
+    )
+
+
+def _index(word: str) -> str:
+    index = integer(word)
+    return f" LIMIT 1 OFFSET {index}" if index >= 0 else f" DESC LIMIT 1 OFFSET {-index - 1}"
+
+
+def _waiting_pop(words: _Words) -> str:
+    return "POP {0:key} WAIT " + ("365d" if words[1] == "0" else "{1:s}")
+
+
+def _all_equal(words: _Words) -> str:
+    if words[1] != "0":
+        raise Untranslatable
+    return "DELETE" + _MEMBERS + " AND value::text = {2:text}"
+
+
+def _xadd(words: _Words) -> str:
+    if not re.fullmatch(r"\*|[0-9]+-[0-9]+", words[1]):
+        raise Untranslatable
+    member = "NULL" if words[1] == "*" else "{1:text}"
+    entry = "{{" + _pairs(words, 2, "{A:name}: {B:name}") + "}}"
+    return f"INSERT MEMBERS (key, key.type, member, value) VALUES ({{0:text}}, 'STREAM', {member}, {entry})"
+
+
+def _xrange(words: _Words) -> str:
+    if list(words[1:]) != ["-", "+"]:
+        raise Untranslatable
+    return "SELECT member, value" + _MEMBERS
+
+
+OF_COLLECTIONS: Final[dict[tuple[str, str], _Template]] = {
+    ("RPUSH LPUSH", "l v …"): "PUSH {0:key} {rest:value}",
+    ("LPOP", "l"): "POP {0:key}",
+    ("BLPOP BRPOP", "l 1"): _waiting_pop,
+    ("RPOP", "l"): "DELETE" + _MEMBERS + _ITEM_AT % " DESC LIMIT 1" + " RETURNING value",
+    ("LLEN SCARD ZCARD XLEN", "l"): "SELECT count(*)" + _MEMBERS,
+    ("LRANGE", "l 0 9"): lambda words: "SELECT value" + _MEMBERS + _window("", words),
+    ("LINDEX", "l 0"): lambda words: "SELECT value" + _MEMBERS + " ORDER BY member" + _index(words[1]),
+    ("LSET", "l 0 v"): lambda words: "UPDATE {members} SET value = {2:value}" + _ONE + _ITEM_AT % _index(words[1]),
+    ("LTRIM", "l 0 9"): lambda words: (
+        f"DELETE{_MEMBERS} AND member NOT IN (SELECT member{_MEMBERS}{_window('', words)})"
+    ),
+    ("LREM", "l 0 v"): _all_equal,
+    ("SADD", "s v …"): lambda words: (
+        "INSERT MEMBERS (key, key.type, member) VALUES "
+        + ", ".join([f"({{0:text}}, 'SET', {{{at}:text}})" for at in range(1, len(words))])
+    ),
+    ("SMEMBERS", "s"): "SELECT member" + _MEMBERS,
+    ("SISMEMBER", "s v"): "SELECT count(*) > 0" + _MEMBERS + " AND member::text = {1:text}",
+    ("SREM ZREM XDEL", "s v …"): "DELETE" + _MEMBERS + " AND member::text IN ({rest:text})",
+    ("SUNION", "s …"): "SELECT DISTINCT member FROM {members} WHERE key IN ({all:text})",
+    ("SINTER", "s …"): lambda words: (
+        "SELECT member FROM {members} WHERE key IN ({all:text}) GROUP BY member HAVING count(*) = "
+        + str(len(set(words)))
+    ),
+    ("ZADD", "z 5 v …"): lambda words: (
+        "INSERT MEMBERS (key, score, member) VALUES " + _pairs(words, 1, "({0:text}, {A:number}, {B:text})")
+    ),
+    ("ZINCRBY", "z 5 v"): "INSERT MEMBERS (key, member, score) "
+    + "SELECT {0:text}, {2:text}, coalesce(max(score), 0) + {1:number}"
+    + _MEMBERS
+    + " AND member::text = {2:text}",
+    ("ZSCORE", "z v"): "SELECT score" + _MEMBERS + " AND member::text = {1:text}",
+    ("ZRANGE", "z 0 9 …"): partial(_by_rank, False),
+    ("ZREVRANGE", "z 0 9 …"): partial(_by_rank, True),
+    ("ZRANGEBYSCORE", "z 1 5"): "SELECT member" + _MEMBERS + " AND score BETWEEN {1:number} AND {2:number}",
+    ("XADD", "x * f v …"): _xadd,
+    ("XRANGE", "x - +"): _xrange,
+}
+"""The same as ``COMMANDS``, for a key that is a collection."""
+AT_OTHER_END: Final = {"LPUSH": "PUSH adds at the right end", "BRPOP": "POP takes from the left end"}
+"""The commands whose statement serves the same purpose, but has another effect."""
 _SHARED_WORDS: Final = frozenset({"SET", "COPY", "RENAME", "EXPIRE", "PERSIST", "DISCARD", "EXEC", "KEYS", "SCAN"})
 """The commands that are probably not meant as those of Redis if their arguments do not fit."""
 _SQL: Final = re.compile(
@@ -356,13 +455,48 @@ def _without(words: _Words) -> str:
 
 
 def translate(text: str, namespace: str) -> Advice | None:
+    found = for_collection(text, namespace)
+    try:
+        plain = for_value(text, namespace)
+    except Untranslatable:
+        if found is None:
+            raise
+        plain = None
+    if found is None or plain is None:
+        return found or plain
+    remark = f" ({found.remark.removesuffix(';')})" if found.remark else ""
+    return Advice(plain.statement, f"for a collection, use {bounded(found.statement)}{remark}; for a JSON value,")
+
+
+def words_in(text: str) -> list[str]:
+    """Return the name of a command and its arguments, or nothing if the text is rather SQL."""
     text = text.strip().removeprefix("redis-cli ")
     if not text or _SQL.match(re.sub(QUOTED, "''", text)):
-        return None
+        return []
     name, *words = command_words(text)
-    name = name.upper()
+    return [name.upper(), *words]
+
+
+def for_collection(text: str, namespace: str) -> Advice | None:
+    name, *words = words_in(text) or [""]
+    for (names, example), template in OF_COLLECTIONS.items():
+        if name in names.split() and _fits(words, example):
+            with suppress(Untranslatable):
+                return Advice(
+                    _filled(template, words, namespace), f"{AT_OTHER_END[name]};" if name in AT_OTHER_END else ""
+                )
+    return None
+
+
+def _fits(words: _Words, example: str) -> bool:
+    least = len(example.removesuffix("…").split())
+    return len(words) == least or (len(words) > least and example.endswith("…"))
+
+
+def for_value(text: str, namespace: str) -> Advice | None:
+    name, *words = words_in(text) or [""]
     if name == "GET":  # it is KVQL's too, and ``short_forms`` corrects it
-        return Advice(text) if len(words) == 1 else None
+        return Advice(text.strip().removeprefix("redis-cli ")) if len(words) == 1 else None
     if name == "FLUSHALL" and not words:
         return Advice(f"DELETE FROM {namespace}", "no statement empties all namespaces; for this one,")
     if name == "EXPIRE" and len(words) == 3 and words[2].upper() in ("NX", "XX", "GT", "LT"):
@@ -371,8 +505,7 @@ def translate(text: str, namespace: str) -> Advice | None:
         words.append("$")
     forms = {example: template for (names, example), template in COMMANDS.items() if name in names.split()}
     for example, template in forms.items():
-        least = len(example.removesuffix("…").split())
-        if len(words) == least or (len(words) > least and example.endswith("…")):
+        if _fits(words, example):
             try:
                 return Advice(_filled(template, words, namespace))
             except Untranslatable as e:
@@ -390,6 +523,7 @@ def _filled(template: _Template, words: _Words, namespace: str) -> str:
     return text.format(
         *map(_Arguments, words),
         ns=namespace,
+        members=members_of(ast.Name(namespace.strip('"'))),
         all=_Arguments(*words),
         rest=_Arguments(*words[1:]),
         more=_Arguments(*words[2:]),

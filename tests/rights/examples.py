@@ -26,6 +26,8 @@ EXAMPLES: Final = {
     "RenameKey": "RENAME KEY b1 TO b8",
     "Expire": "EXPIRE b1 1h",
     "Persist": "PERSIST b1",
+    "Push": "PUSH b9 1",
+    "Pop": "POP b9",
     "Count": "COUNT",
     "ShowHistory": "SHOW HISTORY OF shop",
     "ShowKeys": "SHOW KEYS",

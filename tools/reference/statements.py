@@ -22,6 +22,7 @@ PAGES: Final = (
     "short-forms",
     "queries",
     "writes",
+    "collections",
     "expressions",
     "slips",
     "transactions",

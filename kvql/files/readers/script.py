@@ -104,4 +104,5 @@ def _keys(statement: _Write) -> list[Any]:
         keys = [key for row in statement.rows for name, key in zip(names, row, strict=False) if name == (KEY,)]
     else:
         keys = [pair.key for pair in statement.pairs]
-    return [key.value for key in keys if isinstance(key, ast.Literal)]
+    texts = [key.value for key in keys if isinstance(key, ast.Literal)]
+    return list(dict.fromkeys(texts)) if getattr(statement, "members", False) else texts

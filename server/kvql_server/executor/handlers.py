@@ -220,8 +220,10 @@ async def _through_views(statement: Statement, transaction: Transaction, call: C
     try:
         return await statement(transaction, call, **more)
     except Error as e:
-        if more or "written_view" not in e.facts or on_demand.contents.writes_members(call.request):
+        if more or "written_view" not in e.facts:
             raise
+    if on_demand.contents.writes_members(call.request):
+        raise errors.error(errors.WRONG_OBJECT, "a view has no collections", hint="name a namespace after MEMBERS OF")
     return await on_demand.through_views.write(statement, transaction, call)
 
 

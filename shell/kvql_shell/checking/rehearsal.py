@@ -172,6 +172,8 @@ class Rehearsal:
         """Let an INSERT into an unknown table write into one that has the columns which it names."""
         if not isinstance(statement, ast.Insert) or not statement.columns or self._is_defined(statement.namespace):
             return statement
+        if statement.members:  # their columns are the same in every namespace
+            return statement
         columns = frozenset(column.parts[0] for column in statement.columns)
         if columns not in self._by_columns:
             self._by_columns[columns] = ast.Name(f"{STAND_IN}{len(self._by_columns)}")

@@ -6,7 +6,6 @@ becomes a statement that makes the same change to another store.
 
 from __future__ import annotations
 
-import re
 import time
 from collections.abc import Callable, Iterable, Sequence
 from datetime import UTC, datetime, timedelta
@@ -15,7 +14,7 @@ from typing import Final, TextIO
 from kvql import ast, errors
 from kvql.files.writers import objects
 from kvql.files.writers.script import pair
-from kvql.names import MEMBER
+from kvql.names import MEMBER, resembles_summary
 from kvql.printer import unparse
 from kvql.values import Json
 from kvql.values.times import EPOCH
@@ -35,7 +34,6 @@ _KEY: Final = 2
 _VALUE: Final = 4
 _NARROW: Final = 80
 _REMOVALS: Final = frozenset({"DELETE", "LEAVE"})
-_SUMMARY: Final = re.compile(r'\{"collection": "(?:list|z?set|hash|stream)", "size": \d+(?:, "last_id": "[\d-]+")?\}')
 Page = Sequence[Row]
 
 
@@ -168,7 +166,7 @@ def _statement(row: Row) -> str:
     event, _, key, old_value, value, _, expires_at = row
     if key is None or event == "EXPIRE":
         return f"-- {cell(event)}{'' if key is None else ' ' + cell(key)}\n"
-    if type(value) is Json and _SUMMARY.fullmatch(value.text):
+    if type(value) is Json and resembles_summary(value.load()):
         message = f"the format kvql cannot repeat the changes of the collection {cell(key)}"
         raise errors.error(errors.NOT_SUPPORTED, message, hint="use kvql copy --follow")
     if event not in _REMOVALS:

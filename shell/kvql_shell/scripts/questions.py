@@ -67,6 +67,8 @@ class Change(NamedTuple):
 def change_of(statement: ast.Statement | None) -> Change | None:
     """Return the change that ``statement`` makes, if it may replace or delete many pairs. Otherwise return None."""
     match statement:
+        case ast.Delete(members=True) | ast.Update(members=True):
+            return None  # see ``_of_members``
         case ast.Delete(namespace, where) | ast.Update(namespace, _, where):
             effect = _DELETES if isinstance(statement, ast.Delete) else "changes {pairs} of {namespace}"
             return Change(namespace, effect, where, write=statement, named=None if statement.source else _named(where))
@@ -152,6 +154,9 @@ def question(client: Client, statement: ast.Statement, source: str, host: Host) 
         return _of_purge(client, write, source, dict(host.variables))
     if isinstance(write, ast.RestoreRevision):
         return _of_undo(client, write, dict(host.variables))
+    for one in (*writes_in_with(write), write):
+        if _changes_members(one) and (of_members := _of_members(client, one, source, dict(host.variables))):
+            return of_members
     change = Change(_IN_USE, _OVERWRITES, named=1) if isinstance(write, ast.UpdateKey) else change_of(write)
     is_uncounted = False
     if _may_hide_changes(client, write, change):
@@ -166,6 +171,26 @@ def question(client: Client, statement: ast.Statement, source: str, host: Host) 
     if is_uncounted and not isinstance(write, ast.Alter | ast.Truncate):
         asked.append("this may change referencing tables, whose rows could not be counted")
     return "; ".join([text.removesuffix(_GO_ON) for text in asked]) + _GO_ON if asked else None
+
+
+def _changes_members(write: ast.Statement) -> TypeGuard[ast.Update | ast.Delete]:
+    return isinstance(write, ast.Update | ast.Delete) and write.members
+
+
+def _of_members(client: Client, write: ast.Update | ast.Delete, source: str, parameters: dict[str, Any]) -> str | None:
+    """Return the question before a statement changes many members, or has no condition."""
+    if client.transaction_state == "failed":
+        return None
+    table = ast.Source(write.namespace, alias=write.alias, members=True)
+    if _needs_trial(write):
+        count = _tried(client, write, source, parameters)
+    else:
+        count = _number(client, ast.Select((COUNT,), source=table, where=write.where), source, parameters)
+    if count < (1 if write.where is None else MANY):
+        return None
+    name = write.namespace.text
+    verb = "deletes" if isinstance(write, ast.Delete) else "changes"
+    return f"this {verb} {counted(count, 'member')} of {safe(name)}{_ending(client, {name: count})}{_GO_ON}"
 
 
 def _of_purge(client: Client, purge: ast.PurgeRows, source: str, parameters: dict[str, Any]) -> str | None:

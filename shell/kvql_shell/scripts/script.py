@@ -312,6 +312,10 @@ class Runner(runner.Runner):
         of_dump = self.text.reading.rules != "kvql" and not isinstance(source, Rows)
         if of_dump and error.sqlstate == errors.NOT_SUPPORTED and not self.carry_on:
             return "; ".join(filter(None, [error.hint, "to load the rest, remove it or use kvql run --continue"]))
+        if error.sqlstate == errors.SYNTAX and error.facts.get("is_translated"):
+            from kvql_shell.scripts.store_hints import of_redis_command
+
+            error.hint = of_redis_command(self.client, source) or error.hint
         if self.ask is not None and error.sqlstate in _HINTED:
             from kvql_shell.scripts.store_hints import hint
 

@@ -31,6 +31,30 @@ def hint(client: Client, error: Error, source: str) -> str | None:
     return _namespace_of(client, error) if error.sqlstate == errors.NO_SUCH_KEY else None
 
 
+def of_redis_command(client: Client, source: str) -> str | None:
+    """Return the one statement for a command such as LRANGE that fits the type of its key."""
+    from kvql.hints import redis
+    from kvql.hints.writing import Untranslatable
+    from kvql.printer.words import namespace
+
+    text = source.rstrip().removesuffix(";")
+    name = namespace(ast.Name(client.namespace))
+    with suppress(Error, Untranslatable, ValueError):
+        advice = redis.for_collection(text, name)
+        if advice is None:
+            return None
+        if client.foreign is not None:
+            is_json = True
+        else:
+            with client.sibling() as other:  # the error has ended an open transaction
+                other.namespace = client.namespace
+                types = other.run("SELECT key.type WHERE key = ?", redis.words_in(text)[1:2]).rows
+                is_json = list(types) == [("JSON",)]
+        advice = redis.for_value(text, name) if is_json else advice
+        return None if advice is None else str(advice)
+    return None
+
+
 def _namespace_of(client: Client, missing: Error) -> str | None:
     """Return the statement that selects the namespace with the key that ``missing`` is about, or None.
 

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 _COMMITS_MAX: Final = 20_000
 """The number of commits that are read to see whether others have written between those of one change."""
 _LISTED: Final = f"SHOW HISTORY WHERE revision BETWEEN ? AND ? AND expired = 0 LIMIT {_COMMITS_MAX}"
-_CREATING: Final = (ast.Put, ast.CreateNamespace, ast.CreateIndex, ast.CreateSequence)
+_CREATING: Final = (ast.Put, ast.Push, ast.CreateNamespace, ast.CreateIndex, ast.CreateSequence)
 _Commits = dict[int, dict[str, dict[str, Any]]]
 """The column ``changes`` of SHOW HISTORY for each revision."""
 

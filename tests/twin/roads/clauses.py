@@ -80,6 +80,12 @@ CLAUSES = (
     f"{_MERGE} WHEN MATCHED AND a.id % 2 = 0 THEN UPDATE SET n = 0 WHEN MATCHED THEN DELETE COMMENT 'c'",
     f"{_MERGE} WHEN MATCHED THEN DELETE RETURNING a.id",
     f"WITH w AS (SELECT 1 AS n) {_MERGE_NEW} (id, n) OVERRIDING USER VALUE VALUES (s.id, (SELECT n FROM w))",
+    "PUSH {new} {n}, 2 COMMENT 'c'",
+    "POP {new} WAIT 1ms COMMENT 'c'",
+    "INSERT INTO MEMBERS OF main VALUES ('queue', {n})",
+    "UPDATE MEMBERS OF main SET value = value + 1 WHERE key = 'queue' AND value = {n}",
+    "POP queue",
+    "DELETE FROM MEMBERS OF main WHERE value = {n}",
     "RESTORE {k} AS OF REVISION @3 COMMENT 'c'",
     "RESTORE FROM t WHERE id = {id} AS OF REVISION @2 BATCHES OF 1",
     "TRUNCATE counted, source RESTART IDENTITY CASCADE COMMENT 'c'",
@@ -129,6 +135,8 @@ def case(*, has_parameters: bool, is_postgres: bool) -> Case:
     for line in range(len(CLAUSES) + len(READS)):
         each = [sent(line, at, has_parameters=has_parameters, is_postgres=is_postgres) for at in range(TIMES + 3)]
         statements += each[:TIMES]
-        if not re.search("BATCHES|^RESTORE REVISION|^MERGE.*RETURNING", each[0].text):  # a transaction refuses these
+        if not re.search(
+            "BATCHES|WAIT|^RESTORE REVISION|^MERGE.*RETURNING", each[0].text
+        ):  # a transaction refuses these
             statements += [Sent("BEGIN"), *each[TIMES:], Sent("COMMIT")]
     return Case(tuple(map(Sent, _SETUP)), tuple(statements), is_postgres=is_postgres)

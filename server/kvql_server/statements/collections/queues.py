@@ -62,7 +62,7 @@ async def computed(transaction: Transaction, call: Call, given: pb.Values) -> li
             if type(expression) is not pb.Expression:
                 continue
             try:
-                value, _ = await value_of(call, transaction.time, expression, Scope())
+                value, *_ = await value_of(call, transaction.time, expression, Scope())
             except Error as e:
                 if e.part == pb.PART_STEP:
                     e.item += steps

@@ -5,7 +5,7 @@ Inside a statement, a head keeps its mark, so that no write can copy it. It lose
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable, Sequence
 from functools import partial
 from itertools import chain
 from typing import Any
@@ -21,7 +21,7 @@ from kvql_server.request.context import Call, Pages
 Rows = list[tuple[Any, ...]]
 
 
-def has_heads(rows: Rows) -> bool:
+def has_heads(rows: Iterable[Sequence[Any]]) -> bool:
     return any(map(is_head, chain.from_iterable(rows)))
 
 
@@ -30,6 +30,17 @@ def without_heads(rows: Rows) -> Rows:
     if has_heads(rows):
         raise Unusual
     return rows
+
+
+def refuse_copy(rows: Iterable[Sequence[Any]]) -> None:
+    """Raise 42809 if the rows of INSERT … SELECT have a head, which would arrive without its members."""
+    if has_heads(rows):
+        message = "the value of a collection is only a summary, and cannot be copied: use MEMBERS OF"
+        hint = (
+            "leave collections out with WHERE key.type NOT IN ('LIST', 'SET', 'ZSET', 'HASH', 'STREAM'), and copy them "
+            "with INSERT INTO MEMBERS OF … (key, key.type, member, score, value) SELECT … FROM MEMBERS OF …"
+        )
+        raise errors.error(errors.WRONG_OBJECT, message, hint=hint)
 
 
 def show(call: Call, result: Result, namespaces: Collection[str]) -> None:

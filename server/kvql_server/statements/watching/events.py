@@ -137,10 +137,6 @@ class Condition:
         """Return what the client wants to know of a pair, in addition to the usual columns."""
         return (entry,) if self.whole else (time_of(entry.expires_at),) if self.expiring else ()
 
-    def value_of(self, entry: Any) -> Any:
-        """Return the value of a pair for an event. A copy gets the mark of a head, to tell it from a document."""
-        return entry.value if self.whole else summary(entry.value)
-
     def of_member(self, key: str, entry: Any) -> Row:
         """Return the further columns of a member's event."""
         return entry.member, entry.score, members.cursor_of(key, entry)
@@ -271,7 +267,7 @@ async def rows(changes: Sequence[CommitChange], where: Condition, work: Work) ->
                 commit.revision,
                 change.key,
                 None if old is None or where.is_replica else summary(old.value),
-                None if new is None else where.value_of(new),
+                None if new is None else summary(new.value),
                 commit.user or None,
             )
         )

@@ -497,6 +497,7 @@ class Selected:
         self._new_file: Callable[[], TemporaryFile] | None = None
         """Makes a temporary file, if the transaction can take more rows than fit into memory."""
         self._reads_target = True
+        self._may_meet_heads = False
         self._spilled: SpilledDict[list[Proposed]] | None = None
 
     @classmethod
@@ -537,6 +538,7 @@ class Selected:
             made = cls(call, result, stages, lambda page: convert.pages(transaction, call, cast(page)), memory)
             made._new_file = transaction.writes.new_file
             made._reads_target = reads_target
+            made._may_meet_heads = bool(transaction.names.with_collections)
             if any(slot.type.has_written_times for slot in slots):
                 from kvql_server.sql.expressions.file_times import kept_as_written
 
@@ -548,6 +550,10 @@ class Selected:
 
     async def _converted(self) -> AsyncIterator[list[Proposed]]:
         async for page in pages_of(self._result):
+            if self._may_meet_heads:
+                from kvql_server.statements.collections.summaries import refuse_copy
+
+                refuse_copy(page)
             async for converted in self._convert(page):
                 yield converted
         self.notices[:0] = self._result.notices

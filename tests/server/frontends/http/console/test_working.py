@@ -211,3 +211,12 @@ def test_a_query_that_writes_asks_first(console, admin):
     expect(console["dialog h2"]).to_have_text("This changes 500 pairs")
     console.answer("Escape")
     assert admin.query("SELECT count(*) FROM orders").rows == [[500]]
+
+
+def test_a_collection_leads_to_its_members(console, admin):
+    admin.run("INSERT INTO MEMBERS OF orders (key, member, score) VALUES ('best', 'ann', 2), ('best', 'bob', 1)")
+    console["#namespaces button"].first.click()
+    console["#table"].get_by_text("best").click()
+    console.click("Members")
+    expect(console["#table"]).to_contain_text("score")
+    assert [row[-2:] for row in console.rows()] == [["bob", "1"], ["ann", "2"]]

@@ -6,6 +6,7 @@ import { dialog, el, fill, message, toast } from "../base/dom.js";
 import { store } from "../base/store.js";
 import { indented, literal, textOf, typeOf } from "../base/values.js";
 import { counted, cut, quoted } from "../base/words.js";
+import { Listing } from "../results/listing.js";
 import { titleOf } from "./changes.js";
 import { changedRowInputs, fitsColumns, newRowInputs, textArea } from "./columns.js";
 import { closeEditor, documentEditor } from "./document.js";
@@ -14,22 +15,30 @@ import { confirmChanges } from "./preview.js";
 
 const TYPES = ["json", "text", "integer", "decimal", "float", "boolean", "timestamp", "bytes", "null"];
 const UNITS = ["seconds", "minutes", "hours", "days"];
+/** The columns of `MEMBERS OF` that each type of collection fills. */
+const MEMBERS = {
+  LIST: "member, value",
+  SET: "member",
+  ZSET: "member, score",
+  HASH: "member, value",
+  STREAM: "member, value",
+};
 const changed = () => ({
   message: `somebody else has changed or deleted this ${store.noun(store.namespace)}, so nothing was written`,
   hint: "open its row again to see it as it is now",
 });
 
 /** Reads a pair again. Returns its `value`, its `revision`, and `tools` that call `onChanged` after a change. */
-export async function openPair(namespace, key, onChanged) {
+export async function openPair(namespace, key, onChanged, list) {
   const [name, shape] = [quoted(namespace), await store.shapeOf(namespace)];
   const byKey = `WHERE ${shape.key} = ${literal(key)}`;
-  const read = (revision) => rows(`SELECT ${shape.value}, key.expires_at, ${revision} FROM ${name} ${byKey}`);
+  const read = (revision) => rows(`SELECT ${shape.value}, key.expires_at, ${revision}, key.type FROM ${name} ${byKey}`);
   // a Redis has no revisions, so there the value must be the same
   const [found] = await read("key.revision").catch((error) =>
     error.sqlstate === "0A000" ? read("NULL") : Promise.reject(error),
   );
   if (!found) throw new Failure({ message: `this ${store.noun(namespace)} no longer exists` });
-  const [value, expiresAt, revision] = found;
+  const [value, expiresAt, revision, type] = found;
   const where = `${byKey} AND ${revision === null ? `value = ${literal(value)}` : `key.revision = ${literal(revision)}`}`;
   const title = cut(titleOf(shape, key, value), 60);
   const edit = () => {
@@ -44,7 +53,10 @@ export async function openPair(namespace, key, onChanged) {
   };
   const problem = el("div");
   const remove = () => carryOut(`DELETE FROM ${name}\n${where}`, problem, onChanged);
-  const buttons = Object.entries({ Edit: edit, Expire: expire, Delete: remove }).map(([text, onclick]) =>
+  const members = () =>
+    list(new Listing({ source: `MEMBERS OF "${namespace}"`, columns: MEMBERS[type] }).filtered("key", key, true));
+  const first = type in MEMBERS ? { Members: members } : { Edit: edit };
+  const buttons = Object.entries({ ...first, Expire: expire, Delete: remove }).map(([text, onclick]) =>
     el("button", { onclick }, text),
   );
   if (revision !== null) buttons.push(el("button", { onclick: () => store.askForCommits(namespace, key) }, "Commits"));

@@ -189,7 +189,7 @@ function showNamespace() {
 
 const readAgain = () => ask(lastQuery);
 actions.list = list;
-actions.open = (namespace, key) => openPair(namespace, key, readAgain);
+actions.open = (namespace, key) => openPair(namespace, key, readAgain, list);
 actions.add = (namespace) => addPair(namespace, readAgain).catch((error) => toast(error.message));
 byId("earlier").onclick = () => showEarlier(offer);
 byId("share").onclick = share;

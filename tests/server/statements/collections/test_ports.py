@@ -1,0 +1,130 @@
+"""Collections on the ports of a server."""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+
+import psycopg
+import pytest
+
+import kvql
+from tests.servers import ADMIN, PASSWORD, WAIT_S, Server, wait_until
+
+pytestmark = [pytest.mark.long, pytest.mark.xdist_group("collections on ports")]
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    made = Server(tmp_path_factory.mktemp("server"), arguments=("--postgres", "localhost:0")).start()
+    yield made
+    made.stop()
+
+
+def connect(server, user=ADMIN):
+    return server.connect("shop", user)
+
+
+@pytest.fixture
+def admin(server):
+    with connect(server) as con:
+        con.execute("""PUSH a '{"task":"x","n":1}', {"task": "y", "n": 2}""")
+        con.execute("PUSH b 1, 2")
+        yield con
+    server.drop_namespaces()
+
+
+@pytest.fixture
+def postgres(server, admin):
+    place = {"host": "localhost", "port": server.postgres_port, "dbname": "kvql"}
+    with psycopg.connect(**place, user=ADMIN, password=PASSWORD, autocommit=True) as con:
+        con.execute("USE shop")
+        yield con
+
+
+def waiting(admin):
+    return len([row for row in admin.execute("SHOW SESSIONS") if "POP" in str(row).upper()])
+
+
+def test_rights_by_prefix_cover_members(server, admin):
+    admin.execute("GRANT READ ON NAMESPACE shop WHERE KEY LIKE 'b%' TO user")
+    admin.execute("GRANT WRITE ON NAMESPACE shop WHERE KEY LIKE 'c%' TO user")
+    with connect(server, "user") as con, con.watch("WATCH MEMBERS OF shop WITH INITIAL") as watch:
+        admin.execute("PUSH a 3")
+        con.execute("PUSH c 3")
+        assert [next(watch).key for _ in range(4)] == ["b", "b", None, "c"]
+        for rest in ("", "AS OF TIMESTAMP now()", "WHERE key IN ('a', 'b', 'c')"):
+            assert con.execute(f"SELECT count(*) FROM MEMBERS OF shop {rest}").fetchall() == [(3,)]
+        for text in (
+            "POP a",
+            "POP b WAIT 1h",
+            "PUSH b 1",
+            "DELETE FROM MEMBERS OF shop",
+            "UPDATE MEMBERS OF shop SET value = 0",
+            "INSERT OR REPLACE MEMBERS VALUES ('a', 1)",
+        ):
+            with pytest.raises(kvql.Error) as refused:
+                con.execute(text)
+            assert refused.value.sqlstate == "42501"
+
+
+@pytest.mark.parametrize("condition", ["key = 'new'", "key > 'c'"])
+def test_a_transaction_relies_on_the_members_that_it_has_read(server, admin, condition):
+    with connect(server) as con:
+        con.execute("BEGIN")
+        assert con.execute(f"FROM MEMBERS OF shop WHERE {condition}").fetchall() == []
+        con.execute("PUT empty true")
+        admin.execute("PUSH new 1")
+        with pytest.raises(kvql.Error) as refused:
+            con.execute("COMMIT")
+        assert refused.value.sqlstate == "40001"
+
+
+def test_a_wait_outlasts_the_statement_timeout(server, admin, postgres):
+    with connect(server) as con, ThreadPoolExecutor(2) as threads:
+        first = threads.submit(lambda: con.execute(f"POP q WAIT {WAIT_S:.0f}s").fetchall())
+        wait_until(lambda: waiting(admin) == 1)
+        postgres.execute("SET statement_timeout = '1s'")
+        assert postgres.execute("POP q WAIT 1100ms").fetchall() == []
+        postgres.execute("RESET statement_timeout")
+        second = threads.submit(lambda: postgres.execute(f"POP %s WAIT {WAIT_S:.0f}s", ["q"]).fetchall())
+        wait_until(lambda: waiting(admin) == 2)
+        admin.execute("PUSH q one, two")
+        assert first.result() + second.result() == [("q", "one"), ("q", "two")]
+        with pytest.raises(kvql.Error) as refused:
+            con.execute("POP q WAIT 1h", timeout=0.05)
+        assert refused.value.sqlstate == "57014"
+
+
+def test_nothing_is_popped_for_a_client_that_has_left(admin, postgres):
+    postgres.pgconn.send_query(b"POP q WAIT 1h")
+    wait_until(lambda: waiting(admin) == 1)
+    postgres.close()
+    wait_until(lambda: waiting(admin) == 0)
+    admin.execute("PUSH q 1")
+    assert admin.execute("POP q").fetchall() == [("q", 1)]
+
+
+def test_postgres_clients_read_and_write_members(admin, postgres):
+    warnings = []
+    postgres.add_notice_handler(lambda notice: warnings.append((notice.severity, notice.sqlstate)))
+    query = (
+        "SELECT task, value->>'n', value::jsonb->>'task' FROM MEMBERS OF shop WHERE key = %s AND n > %s ORDER BY member"
+    )
+    assert postgres.execute(query, ["a", 0]).fetchall() == [("x", "1", "x"), ("y", "2", "y")]
+    postgres.execute("PUSH %s %s, %s", ["b", 3, "four"])
+    postgres.execute("INSERT INTO MEMBERS OF shop (key, member, score) VALUES (%s, %s, %s)", ["z", "ann", 1.5])
+    update = "UPDATE MEMBERS OF shop SET score = score + %s WHERE key = 'z' AND member = %s RETURNING *"
+    assert postgres.execute(update, [1, "ann"]).fetchall() == [("z", "ann", 2.5, "ann")]
+    assert postgres.execute("DELETE FROM MEMBERS OF shop WHERE task = %s", ["x"]).rowcount == 1
+    assert postgres.execute("SELECT value FROM shop WHERE key = 'b'").fetchall() == [
+        ({"collection": "list", "size": 4},)
+    ]
+    assert warnings == [("WARNING", "01K02")]
+    assert [one.severity for one in admin.execute("GET b").notices] == ["NOTICE"]
+
+
+def test_a_replica_has_the_summary(server, admin):
+    with kvql.open(server.url, namespace="shop", password=PASSWORD, ca=str(server.ca), replica=True) as store:
+        assert store["b"] == {"collection": "list", "size": 2}
+        assert store.pull("b", timeout=1) == 1
+        assert store["b"] == {"collection": "list", "size": 1}
