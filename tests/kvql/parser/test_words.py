@@ -33,6 +33,8 @@ PLACES = (
     "SELECT * FROM § WHERE (a)",
     "SELECT * FROM § x JOIN § ON (§) LEFT JOIN § AS § ON § AS OF REVISION 1",
     "SELECT * FROM HISTORY OF §",
+    "PUSH § §",
+    "POP § WAIT 1s",
     "INSERT INTO § (§, §.a) VALUES (§, §) RETURNING §",
     "INSERT INTO § SELECT § FROM § ON CONFLICT (§) DO UPDATE SET § = § WHERE §",
     "UPDATE § SET § = §, §[0] = § WHERE § BATCHES RETURNING §",

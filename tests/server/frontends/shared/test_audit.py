@@ -85,7 +85,7 @@ def test_every_way_is_logged(fresh: Server, way: str) -> None:
 
 
 EXEMPT = {
-    "they change single pairs": {"write", "delete", "rename", "expire", "insert"},
+    "they change single pairs": {"write", "delete", "rename", "expire", "insert", "push", "pop"},
     "it always has a condition": {"merge"},
     "they change nothing in the store": {
         "get", "has", "list", "namespaces", "use", "select", "describe", "assertion", "watch", "access_list",
