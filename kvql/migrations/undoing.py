@@ -2,23 +2,19 @@
 
 from __future__ import annotations
 
-import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from kvql import errors
+from kvql import ast, errors
 from kvql.migrations import records
 from kvql.names import in_quotes
+from kvql.parser import parse
 from kvql.result import Notice
 
 if TYPE_CHECKING:
     from kvql.client import Client
 
-_RECORDING: Final = re.compile(r"INSERT INTO [^;]*applied_at\) VALUES \([?, ]+now\(\)\)")
-"""Finds the statement that records a script among those of a commit."""
-_CUT: Final = re.compile(r"(^|; )…$")
-"""Finds the mark that the list of a commit's statements is cut."""
-_OLDER_TABLE: Final = re.compile(r"CREATE TABLE [^;]* applied_at timestamptz NOT NULL, PRIMARY KEY \(version\)\); ")
-"""Matches the first statement of a commit in which 0.4.0 has created the table, without the column fingerprint."""
+_CUT: Final = "…"
+"""Stands for the statements of a commit that the history has no room for."""
 
 
 class Undone(NamedTuple):
@@ -34,7 +30,7 @@ def undo(client: Client, table: str, version: int, name: str) -> Undone:
     """Undo a script and remove its record, in the open transaction."""
     revision, statements = _commit_of(client, table, version, name)
     _reset_record(client, in_quotes(table), version, revision)
-    if _OLDER_TABLE.match(statements):  # the undo drops the table, which must be as this commit has created it
+    if _creates_older_table(statements[0]):  # the undo drops the table, which must be as it was created
         client.run(f"ALTER TABLE {in_quotes(table)} DROP COLUMN IF EXISTS fingerprint")
     statement = f"RESTORE REVISION {revision}"
     try:
@@ -47,7 +43,7 @@ def undo(client: Client, table: str, version: int, name: str) -> Undone:
     return Undone(version, name, revision, notices)
 
 
-def _commit_of(client: Client, table: str, version: int, name: str) -> tuple[int, str]:
+def _commit_of(client: Client, table: str, version: int, name: str) -> tuple[int, list[str]]:
     """Return the revision that has applied a script, and its statements. Raise an error if it has left the history, or
     if the record has another source: to undo that would leave the script's changes in the store."""
     quoted = in_quotes(table)
@@ -64,15 +60,39 @@ def _commit_of(client: Client, table: str, version: int, name: str) -> tuple[int
     if statements is None:  # before 0.4.0, the history had no definitions either
         message = f"{name} cannot be undone: the history lacks the statements of revision {revision}"
         raise errors.error(errors.COMPACTED, message, hint=by_hand)
-    is_recorded = _RECORDING.search(statements)
-    if counts.get("inserted") != 1 or not (is_recorded or _CUT.search(statements)):
+    texts = statements.split("; ")
+    is_recorded = any(map(_records_script, reversed(texts)))
+    if counts.get("inserted") != 1 or not (is_recorded or texts[-1] == _CUT):
         message = f"{name} cannot be undone: its record comes from revision {revision}, and not from kvql migrate"
         raise errors.error(errors.NOT_READY, message, hint=by_hand)
     if not is_recorded and _may_be_dump(client, quoted, revision):
         message = f"{name} cannot be undone: revision {revision} may be the load of a dump, with its record"
         hint = f"if SHOW HISTORY shows that it has run the script, run RESTORE REVISION {revision} yourself"
         raise errors.error(errors.NOT_READY, message, hint=hint)
-    return revision, statements
+    return revision, texts
+
+
+def _tree_of(text: str) -> ast.Statement | None:
+    try:
+        return next(iter(parse(text)), None)
+    except errors.Error:  # the history cuts long statements
+        return None
+
+
+def _records_script(text: str) -> bool:
+    """Return whether a statement inserts a record with the present time. A dump has a constant there."""
+    tree = _tree_of(text)
+    if not isinstance(tree, ast.Insert) or not tree.columns or len(tree.rows) != 1:
+        return False
+    time = tree.rows[0][-1]
+    return tree.columns[-1].parts == ("applied_at",) and isinstance(time, ast.Call) and time.name == "now"
+
+
+def _creates_older_table(text: str) -> bool:
+    """Return whether a statement creates the table of the records as 0.4.0 did, without the column fingerprint."""
+    tree = _tree_of(text)
+    columns = [field.name.text for field in tree.fields] if isinstance(tree, ast.CreateNamespace) else []
+    return columns == ["version", "name", "checksum", "applied_at"]
 
 
 def _may_be_dump(client: Client, table: str, revision: int) -> bool:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import sys
 from collections.abc import Iterable
 from decimal import Decimal
@@ -16,11 +15,13 @@ from kvql.names import counted, in_quotes, quoted
 from kvql.values import NAMESPACE_LENGTH_MAX
 from kvql_server.catalog.records import NAMESPACE, TYPE
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
+from kvql_server.model.facts import Kind
 from kvql_server.sql.expressions.text import text
 from kvql_server.statements.undoing import cells, counters, together
 from kvql_server.statements.undoing.catalogs import Relation
 from kvql_server.statements.undoing.commits import Commits
 from kvql_server.statements.undoing.report import NAMED_MAX, Conflict, Report
+from kvql_server.statements.undoing.trails import Trails
 
 _COMPARED_MAX: Final = 1_000
 """The number of rows and commits up to which a column is compared with the size of other tables."""
@@ -65,7 +66,7 @@ def beside(commits: Commits, report: Report) -> str:
         stem = table.name[: len(table.name) - len(own_name(table.name)) + NAMESPACE_LENGTH_MAX - 10]
         names = (f"{stem}_old{number if number > 1 else ''}" for number in count(1))
         free = next(name for name in names if name not in now.named and name not in now.sequences)
-        statements.append(f"RESTORE NAMESPACE {_spelt(table.name)} AS {_spelt(free)}")
+        statements.append(f"RESTORE NAMESPACE {spelt(table.name)} AS {spelt(free)}")
     return "; ".join(statements)
 
 
@@ -74,7 +75,7 @@ def _name(name: str) -> str:
     return in_quotes(name) if name != name.lower() else quoted(name)
 
 
-def _spelt(table: str) -> str:
+def spelt(table: str) -> str:
     parts = (schema_of(table), own_name(table)) if "." in table else (table,)
     return ".".join([_name(part) for part in parts])
 
@@ -90,26 +91,24 @@ async def _fitting(commits: Commits, report: Report) -> str:
         if (table, column) not in columns and await _is_counter(commits, column, conflict):
             columns.append((table, column))
     if columns:
-        named = [f"{_spelt(table)}.{_name(column)}" for table, column in columns]
+        named = [f"{spelt(table)}.{_name(column)}" for table, column in columns]
         statement += f" COUNTERS ({', '.join(named)})"
-    # KEEP LATER skips all that DO NOTHING skips, so it also fits the conflicts that the later phases would find
-    has_cells = bool(report.skipped.columns or report.overwritten.count) or not report.has_merged_rows
-    return f"{statement} ON CONFLICT {'KEEP LATER' if has_cells else 'DO NOTHING'}"
+    return f"{statement} ON CONFLICT MERGE"
 
 
 # ── recognizing counters ──────────────────────────────────────────────────────────────────────────────────────────
 
 
 async def _is_counter(commits: Commits, column: str, conflict: Conflict) -> bool:
-    """Return whether the later commits have added to a column, or whether it follows the size of another table."""
+    """Return whether a column is set to follow the size of another table. MERGE would keep such a value."""
     table = commits.catalogs.now.named.get(conflict.namespace)
-    if table is None or not conflict.revisions:
+    if table is None or conflict.key is None or not conflict.revisions:
         return False
     if table.record.fields and not any(one.name == column and counters.is_number(one) for one in table.record.fields):
         return False
     later = [(revision - 1, revision) for revision in sorted(conflict.revisions)[:_EVIDENCE_MAX]]
-    if all([await _adds_to(commits, table, column, span) for span in later]):
-        return True
+    if not await _was_set(commits, table, column, conflict.key, later[0][1]):
+        return False
     spans = [conflict.span, *later]
     amounts = [await _added(commits, table, column, span) for span in spans]
     for id in commits.written if all(amounts) else ():
@@ -118,13 +117,12 @@ async def _is_counter(commits: Commits, column: str, conflict: Conflict) -> bool
     return False
 
 
-async def _adds_to(commits: Commits, table: Relation, column: str, span: tuple[int, int]) -> bool:
-    name = rf'(?:[\w"]+\.)*"?{re.escape(column)}"?'
-    itself = rf"\(*(?:coalesce\({name}, \?\)|{name})"
-    pattern = rf"\b{name} = (?:{itself} [+-] |\(SELECT count\()"
-    async for page in commits.transaction.snapshot.commits(table.storage, *span):
-        if any(re.search(pattern, one.meta.statements, re.IGNORECASE) for one in page):
-            return True
+async def _was_set(commits: Commits, table: Relation, column: str, key: str, revision: int) -> bool:
+    trails = Trails(commits, table.storage)
+    for step in await trails.of(key):
+        if step.revision == revision and step.after is not None:
+            facts = await trails.facts.of(key, revision, step.before, step.after)
+            return facts.kind_at((column,)) is not Kind.ADDED
     return False
 
 

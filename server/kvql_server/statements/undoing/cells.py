@@ -1,6 +1,6 @@
-"""Split values into their *cells*, the units that an undo merges: columns, or the top-level members of a document.
+"""Split values into their *cells*: columns, or the members of an object.
 
-A cell is kept as its JSON text, so no digit changes. A NULL column has no cell.
+A cell is kept as its JSON text, so no digit changes. A NULL column has no cell. A *part* is a cell or a whole value.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from kvql.values.sql_types import named
 from kvql_server.catalog.layouts import Layouts
 from kvql_server.catalog.records import Field, Namespace
 from kvql_server.engines.base import Entry
+from kvql_server.model.facts import Path
 from kvql_server.sql.expressions import Scope
 from kvql_server.sql.expressions.fields import kvql
 from kvql_server.sql.expressions.library.assigning import is_assignable
@@ -32,6 +33,55 @@ Cells: TypeAlias = dict[str, Cell]
 Cast: TypeAlias = Callable[[Cell], Cell]
 _NULL: Final = msgspec.Raw(b"null")
 _EMPTY: Final = (None, _NULL, msgspec.Raw(b'""'))
+_items_of: Final = msgspec.json.Decoder(list[msgspec.Raw]).decode
+VALUE: Final = "value"
+"""The name of a whole value."""
+
+
+def name_of(path: Path) -> str:
+    return ".".join(path) if path else VALUE
+
+
+def as_part(value: Any) -> Any:
+    return msgspec.Raw(value.text.encode()) if type(value) is Json else value
+
+
+def as_value(part: Any) -> Any:
+    return Json(bytes(part).decode()) if type(part) is msgspec.Raw else part
+
+
+def of_json(content: Mapping[str, Cell] | list[msgspec.Raw]) -> msgspec.Raw:
+    """Join members or items, with the spelling of a stored value."""
+    return msgspec.Raw(Json.parse(msgspec.json.encode(content).decode()).text.encode())
+
+
+def is_null(part: Any) -> bool:
+    return part is None or part == _NULL
+
+
+def is_object(part: Any) -> bool:
+    """A part that was split already is a dict."""
+    return bytes(part).startswith(b"{") if type(part) is msgspec.Raw else type(part) is dict
+
+
+def members(part: Any) -> Mapping[str, Cell]:
+    """Return the members of an object. Any other part has none."""
+    if type(part) is dict:
+        return part
+    return rows.members_of(part) if is_object(part) else {}
+
+
+def items(part: Any) -> list[msgspec.Raw] | None:
+    """Return the items of an array, none for NULL, and None for any other part."""
+    if is_null(part):
+        return []
+    return _items_of(part) if type(part) is msgspec.Raw and bytes(part).startswith(b"[") else None
+
+
+def at(part: Any, path: Path) -> Any:
+    for name in path:
+        part = members(part).get(name)
+    return part
 
 
 def is_document(value: Any) -> bool:

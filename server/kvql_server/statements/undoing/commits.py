@@ -54,6 +54,8 @@ class Commits:
         self.before = first - 1
         self.chosen = chosen
         self.has_other_parts = False
+        self.follows_writes = bool(transaction.writes)
+        """Whether the transaction has written before the statement."""
         is_one = whole.first == whole.last
         self.title = f"revision {whole.last}" if is_one else f"revisions {whole.first} to {whole.last}"
         self.written: list[Id] = []
@@ -69,7 +71,7 @@ class Commits:
         self.staying: dict[str, set[str]] = {}
         """For some storages, the keys of inserted rows that may have come out of a table without history. They may be
         the last copies, so they stay."""
-        self._skips = command.on_conflict in (command.DO_NOTHING, command.KEEP_LATER)
+        self._skips = command.on_conflict in (command.DO_NOTHING, command.KEEP_LATER, command.MERGE)
         self.traces = lost.Traces()
         self._erased = 0
         self._found = bytearray()

@@ -1,4 +1,4 @@
-"""Find the columns that COUNTERS names, and compute with their cells."""
+"""Find the columns that COUNTERS names, and compute with the numbers in parts."""
 
 from __future__ import annotations
 
@@ -15,12 +15,14 @@ from kvql.values import Type
 from kvql.values.sql_types import named
 from kvql_server.catalog.auth import rights_on
 from kvql_server.catalog.records import Field, Namespace
+from kvql_server.statements.undoing import cells
 from kvql_server.statements.undoing.catalogs import Definitions, Id
 from kvql_server.statements.undoing.commits import Commits
 
 Counters: TypeAlias = dict[Id, set[int | str]]
 """For each table, the numbers of its counters; for another namespace, the names of their members."""
-_EXACT: Final = Context(prec=5_000, Emax=MAX_EMAX, Emin=MIN_EMIN, traps=[Inexact, InvalidOperation])
+_DIGITS_MAX: Final = 5_000
+_EXACT: Final = Context(prec=_DIGITS_MAX, Emax=MAX_EMAX, Emin=MIN_EMIN, traps=[Inexact, InvalidOperation])
 _NUMBERS: Final = (Type.INTEGER, Type.DECIMAL, Type.FLOAT)
 
 
@@ -77,6 +79,10 @@ def number_of(cell: Any) -> Decimal | None:
         text = str(cell)
     else:
         return None
+    return _parsed(text)
+
+
+def _parsed(text: str) -> Decimal | None:
     try:
         number = Decimal(text)
     except DecimalException:
@@ -104,8 +110,42 @@ def taken_back(before: Any, after: Any, now: Any) -> Decimal | None:
     return difference(number_of(now), added(before, after))
 
 
-def value_of(number: Decimal, *, like: Any) -> Any:
-    """Return a whole value, with the type of another one if that can hold it."""
+def _text_of(part: Any) -> str | None:
+    if type(part) is msgspec.Raw and bytes(part).startswith(b'"'):
+        return bytes(part)[1:-1].decode()
+    return part if type(part) is str else None
+
+
+def _summand(part: Any) -> Decimal | None:
+    """Read a part as additions do. They start from 0, and Redis keeps a fraction as a text."""
+    if cells.is_null(part):
+        return Decimal(0)
+    text = _text_of(part)
+    return number_of(part) if text is None else _parsed(text)
+
+
+def amount(before: Any, after: Any) -> Decimal | None:
+    """Return the addition that leads from one part to another."""
+    return difference(_summand(after), _summand(before))
+
+
+def with_additions(before: Any, after: Any, now: Any) -> Any:
+    """Return the part ``before`` with what was added from ``after`` to ``now``, or None if one is not a number."""
+    number = difference(_summand(before), amount(now, after))
+    if number is None or abs(number.adjusted()) > _DIGITS_MAX:
+        return None
+    if _text_of(before) is None and _text_of(now) is None:
+        return part_of(number, like=before if type(before) is float else now)
+    # as INCRBYFLOAT stores its result
+    is_integer = number == number.to_integral_value() and abs(number) < 2**63
+    value = int(number) if is_integer else f"{number.normalize(_EXACT):f}"
+    return msgspec.Raw(msgspec.json.encode(value)) if type(now) is msgspec.Raw else value
+
+
+def part_of(number: Decimal, *, like: Any) -> Any:
+    """Return a cell or a whole value, with the type of another one if that can hold it."""
+    if type(like) is msgspec.Raw:
+        return cell_of(number)
     if type(like) is int and number == number.to_integral_value() and abs(number) < 2**63:
         return int(number)
     return float(number) if type(like) is float else number

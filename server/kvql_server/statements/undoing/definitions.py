@@ -111,9 +111,9 @@ class Target:
             report.withdraw(id, Conflict(now.name, "it was restored later"))
         elif before and now:
             self._sources[id] = catalogs
-        elif now:
-            is_same = definition_of(after, catalogs.after) == definition_of(now, catalogs.now)
-            if not is_same:
+        elif after and now:
+            refreshed = after._replace(record=replace(after.record, refresh=now.record.refresh))
+            if definition_of(refreshed, catalogs.after) != definition_of(now, catalogs.now):
                 report.overwrite_or_withdraw(id, Conflict(now.name, "its definition was changed later"))
             del self._sources[id]
         elif before:
@@ -169,8 +169,6 @@ class Target:
     def _refresh(self, sides: Sides[Relation]) -> str:
         """Return the REFRESH whose rows a materialized view gets. Those of two different ones must never be mixed."""
         before, after, now = [side.record.refresh for side in sides]
-        if after not in (before, now):
-            self._report.withdraw(sides.now.id, Conflict(sides.now.name, "it was refreshed later"))
         return before if now == after else now
 
     def _merged_view(self, sides: Sides[Relation]) -> tuple[Namespace, bool]:

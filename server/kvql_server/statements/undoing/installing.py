@@ -66,7 +66,7 @@ class Installation:
         """Find later writes to a table that the undo drops, or to such columns."""
         kept = {field.number for field in target.record.fields} if target else set()
         fields = [field for field in table.record.fields if field.number not in kept and not field.generated]
-        if table.record.view is not None or (target is not None and not fields):
+        if table.record.query is not None or (target is not None and not fields):
             return
         commits, transaction = self._commits, self._transaction
         if target is None and table.storage in commits.staying:

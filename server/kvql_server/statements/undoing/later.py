@@ -1,17 +1,28 @@
-"""Find out what the commits that stay have done to a pair. The three values of a merge do not show all of that."""
+"""Find out what the commits that stay have done to a pair. The three values of a merge do not show all of that.
+
+The history's facts show whether a write has set a part, or has built on its value. ``paths`` decides by them. It leaves
+a *doubt* here if the result may differ from that of a store which never had the undone commits.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
-from decimal import Decimal
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Collection, Sequence
+from operator import attrgetter
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from kvql_server.engines.base import Entry, Pause
-from kvql_server.statements.undoing import counters
+from kvql.names import short
+from kvql_server.engines.base import Entry, Pause, WholeEntry
+from kvql_server.model.facts import Facts, Kind, Path
+from kvql_server.model.sameness import is_same_value
+from kvql_server.statements.undoing import cells, counters, effects
+from kvql_server.statements.undoing.effects import Effect, Touch
 from kvql_server.statements.undoing.trails import Episode, Step, Trails, is_successor
 
 if TYPE_CHECKING:
     from kvql_server.statements.undoing.values import Documents
+
+_REVIEWED_MAX: Final = 1_000
+"""A longer trail is not read only for the sake of a notice."""
 
 
 class Rules(NamedTuple):
@@ -22,7 +33,12 @@ class Rules(NamedTuple):
     counters: Collection[str]
     turn: Pause
     keeps: bool
-    """Whether the statement has KEEP LATER."""
+    """Whether the statement has KEEP LATER or MERGE."""
+    merges: bool
+    is_deep: bool
+    """Whether nested objects are merged by their members."""
+    follows_writes: bool
+    """Whether the transaction has written before the statement. No trail shows these writes."""
 
 
 class Later:
@@ -31,118 +47,286 @@ class Later:
     episode: Episode
 
     def __init__(self, rules: Rules, key: str, episodes: Sequence[Episode], now: Entry | None) -> None:
-        self._rules = rules
+        self.rules = rules
         self._key = key
         self._episodes = episodes
         self._now = now
-        self.keeps = rules.keeps
-        self._last_changes: dict[str, int] = {}
-        self._settled: dict[str, list[range]] = {}
-        self._cells: dict[int, Mapping[str, Any]] = {}
+        self._count = self._count_without_trail()
+        self.is_empty = self._count == 0
+        """Whether the entries show that nothing has written the pair since."""
+        self.undone: set[Path] = set()
+        """The parts that the episodes have changed."""
+        self.whole: Episode | None = None
+        """The oldest episode that goes back as a whole pair."""
+        self.resembles_undone = False
+        """Whether a value that was set later seems to come from an undone one."""
+        self.counted: dict[str, Collection[Kind]] = {}
+        """The kinds of the later writes to each of the COUNTERS."""
+        self._doubt = ""
+        self._staying: list[Step] | None = None
+        self._touches: dict[Path, list[Touch]] | None = None
+        self._effects: dict[Path, Effect] = {}
+        self._reads: set[str] = set()
+        self._carried: dict[Path, int] = {}
+        """For each part, the last write of all columns that has repeated its value."""
+        self._settled: dict[Path, list[range]] = {}
+
+    # ── reading the trail ─────────────────────────────────────────────────────────────────────────────────────
 
     def _count_without_trail(self) -> int | None:
-        """Return the number of later changes if the entries show that it is 0 or 1."""
+        """Return the number of later changes if the entries show it."""
         after, now = self._episodes[0].after, self._now
         if len(self._episodes) > 1 or after is None or now is None or not now.revision:
             return None
         if after.revision == now.revision:
             return 0
-        return 1 if is_successor(after, now) and now.version == after.version + 1 else None
+        return now.version - after.version if is_successor(after, now) else None
 
     async def _steps(self) -> list[Step]:
-        """Return the changes since the first episode that users have made, and that stay."""
-        rules = self._rules
-        if self._count_without_trail() == 0:
-            return []
-        return [
-            step
-            for step in await rules.trails.of(self._key)
-            if step.revision > self._episodes[0].until
-            and not (step.is_expiry or rules.trails.is_chosen(step.revision))
-            and step.revision not in rules.values.alterations
-        ]
+        """Return the changes since the first episode that stay."""
+        if self._staying is None:
+            trails = self.rules.trails
+            first = self._episodes[0]
+            steps = []
+            if self._count == 1 and self._now is not None and not self.rules.values.alterations:
+                steps = [Step(self._now.revision, self._now.updated_at, first.after, self._now)]
+            elif not self.is_empty:
+                steps = await trails.of(self._key)
+            self._staying = [one for one in steps if one.revision > first.until and not trails.is_chosen(one.revision)]
+        return self._staying
 
-    def _cell(self, entry: Entry | None, name: str) -> Any:
-        if entry is None:
+    async def _writes(self) -> list[Step]:
+        """Leave out expiries and changes of columns."""
+        alterations = self.rules.values.alterations
+        return [step for step in await self._steps() if not step.is_expiry and step.revision not in alterations]
+
+    async def _facts(self, step: Step) -> Facts:
+        if step.after is None:
+            return Facts({(): Kind.SET})
+        before = None if step.creates else step.before
+        facts = await self.rules.trails.facts.of(self._key, step.revision, before, step.after)
+        return self.rules.values.renamed(facts, step.revision)
+
+    async def _all_touches(self) -> dict[Path, list[Touch]]:
+        if self._touches is not None:
+            return self._touches
+        self._touches = {}
+        values = self.rules.values
+        left = {one.after.revision for one in self._episodes if one.after is not None and one.changes_expiry}
+        last: Entry | None = None
+        after: Any = None
+        for step in await self._steps():
+            await self.rules.turn()
+            before = after if step.before is last else values.whole(step.before)
+            last = step.after
+            after = values.whole(last)
+            # an expiry that an episode has caused is a part of it
+            if step.before and (step.creates or step.is_expiry) and step.before.revision not in left:
+                self._add((), Touch(step.revision, Kind.SET, before, None, None))
+            if not step.is_expiry:
+                await self._note(step, before, after)
+        if self.rules.follows_writes and self._now is not None and not self._now.revision:
+            await self._note_uncommitted(self._now)
+        return self._touches
+
+    def _add(self, path: Path, touch: Touch) -> None:
+        assert self._touches is not None
+        self._touches.setdefault(path, []).append(touch)
+
+    async def _note(self, step: Step, before: Any, after: Any) -> None:
+        revision = step.revision
+        values = self.rules.values
+        facts = await self._facts(step)
+        statements = await self.rules.trails.statements(revision)
+        if revision in values.alterations and not statements.changes_rows:
+            return
+        undone = statements.undone
+        if statements.reads and facts.parts.get(()) is not Kind.ADDED:  # the dict's incr only tests the type
+            self._reads |= statements.reads
+        if step.creates:
+            before = effects.unnamed(facts, after)
+        changed = set()
+        for path, old, new in effects.differences((), before, after):
+            changed.add(path)
+            if not (cells.is_object(new) and effects.is_made_by_fields(facts, path)):
+                self._add(path, Touch(revision, facts.kind_at(path), old, new, undone))
+        for path, kind in facts.parts.items() if undone is None else ():
+            if path in changed or kind is Kind.SET_IF_CHANGED or cells.is_object(value := cells.at(after, path)):
+                continue
+            if kind is Kind.SET and changed and values.is_saved_whole(facts):
+                self._carried[path] = revision
+            else:  # an addition to NULL is lost
+                is_lost = kind is not Kind.SET and cells.is_null(value)
+                self._add(path, Touch(revision, Kind.COMPUTED if is_lost else kind, value, value, None))
+
+    async def _note_uncommitted(self, now: Entry) -> None:
+        values = self.rules.values
+        for last in (await self.rules.trails.of(self._key))[-1:]:
+            for path, old, new in effects.differences((), values.whole(last.after), values.present(now)):
+                revision = max(last.revision, self._episodes[-1].until) + 1
+                self._add(path, Touch(revision, Kind.COMPUTED, old, new, None))
+
+    async def _effect(self, path: Path) -> Effect:
+        if path not in self._effects:
+            touches = await self._all_touches()
+            own = touches.get(path, [])
+            # a write that removes or makes an object also decides about the members that it lacks
+            if around := [touch for length in range(len(path)) for touch in touches.get(path[:length], ())]:
+                revisions = {touch.revision for touch in own}
+                others = [one for one in around if one.revision not in revisions or one.after is None]
+                own = sorted([*others, *own], key=attrgetter("revision"))
+            rules = self.rules
+            self._effects[path] = await effects.summed(own, self._episodes, rules.turn, with_amounts=rules.merges)
+        return self._effects[path]
+
+    # ── one part ──────────────────────────────────────────────────────────────────────────────────────────────
+
+    async def kind_at(self, path: Path) -> Kind | None:
+        """Return how a part depends on the value that the episode left, or None if nothing has written it."""
+        return (await self._effect(path)).kind_after(self.episode.until)
+
+    async def lets_go_back(self, path: Path) -> bool:
+        """Return whether a part that has the episode's value simply gets its old one."""
+        if self._is_counter(path):
+            return await self.counts(path)
+        if self._is_too_long():
+            return True
+        until = self.episode.until
+        effect = await self._effect(path)
+        kind = effect.kind_after(until)
+        if self.rules.merges and kind in (Kind.SET, Kind.ADDED):
+            return False
+        if self.rules.keeps and effect.changed > until and self._was_changed_in_place(path):
+            return False
+        if kind in (Kind.SET, Kind.COMPUTED) or self._carried.get(path, 0) > until:
+            self.doubt(path, "is undone, although written later")
+        return True
+
+    def _was_changed_in_place(self, path: Path) -> bool:
+        """Return False if an undo has brought a value back, or if it has left and come back with its row."""
+        assert self._touches is not None
+        ends = {one.revision for one in self._staying or () if one.after is None or one.creates}
+        for touch in reversed(self._touches.get(path, ())):
+            if touch.revision not in ends and not is_same_value(touch.before, touch.after):
+                return touch.undone is None and touch.revision > self.episode.until
+        return False
+
+    async def check_additions(self, path: Path, old: Any, written: Any, current: Any) -> None:
+        """Leave a doubt if somebody may have corrected a number by hand."""
+        refunded = (await self._effect(path)).amounts.get(counters.amount(written, old), 0)
+        if refunded > self.episode.until or counters.amount(old, current) == 0:
+            self.doubt(path, "has a later addition that cancels the undone change, and may be corrected twice")
+
+    def doubt(self, path: Path, reason: str) -> None:
+        self._doubt = self._doubt or f"{short(cells.name_of(path))} {reason}"
+
+    # ── pairs and objects that later writes make ──────────────────────────────────────────────────────────────
+
+    async def _following(self) -> list[Step]:
+        return [step for step in await self._writes() if step.revision > self.episode.until]
+
+    async def blank(self) -> Entry | None:
+        """If a write of single parts has made a deleted pair anew, return the pair without these parts. A merge can
+        take that for the state that the episode left."""
+        steps = await self._following()
+        if not steps or (made := steps[0].after) is None or not steps[0].creates:
             return None
-        if entry.revision not in self._cells:
-            self._cells = {entry.revision: self._rules.values.stored_cells(entry)}  # the next step shares this entry
-        return self._cells[entry.revision].get(name)
+        if any(revision > self.episode.until for revision in self.rules.values.alterations):
+            return None
+        facts = await self._facts(steps[0])
+        if facts.earlier_key or await self.kind_at(()) in (Kind.SET, Kind.COMPUTED):
+            return None
+        value = cells.as_value(effects.unnamed(facts, cells.as_part(made.value)))
+        return WholeEntry(value, made.revision, 0, made.created_at, 0, "", "", None)
 
-    def _changes(self, step: Step, name: str) -> bool:
-        return bool(self._cell(step.after, name) != self._cell(step.before, name))
+    async def would_create(self, path: Path) -> bool:
+        """Return whether MERGE can tell what the later writes would have made of an object that did not exist."""
+        if not self.rules.merges or not (steps := await self._following()):
+            return False
+        if not path and (await self.rules.trails.statements(steps[0].revision)).updates:
+            return False  # an UPDATE would have found no row
+        for step in steps:
+            await self.rules.turn()
+            if not effects.is_made_by_fields(await self._facts(step), path):
+                return False
+        return True
 
-    def _added(self, change: Step | Episode, name: str) -> Decimal | None:
-        return counters.added(self._cell(change.before, name), self._cell(change.after, name))
+    # ── COUNTERS ──────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _is_counter(self, path: Path) -> bool:
+        return len(path) < 2 and cells.name_of(path) in self.rules.counters
+
+    async def counts(self, path: Path) -> bool:
+        """Return whether COUNTERS names a part, and no earlier undo has subtracted the episode's difference."""
+        if not self._is_counter(path):
+            return False
+        if path not in self._settled:
+            self._settled[path] = await self._undone_ranges(path)
+            kinds = self.counted[cells.name_of(path)] = (await self._effect(path)).kinds
+            if Kind.COMPUTED in kinds and not self._settled[path]:
+                self.doubt(path, "was computed from the undone value")
+        return not any(self.episode.until in one for one in self._settled[path])
+
+    async def _undone_ranges(self, path: Path) -> list[range]:
+        whole = self.rules.values.whole
+        standing: list[range] = []
+        found = []
+        for touch in reversed((await self._all_touches()).get(path, ())):
+            if touch.undone is None or any(touch.revision in one for one in standing):
+                continue
+            undone = touch.undone.revisions
+            standing.append(undone)
+            rest = counters.added(touch.before, touch.after)
+            covered = [one for one in self._episodes if one.until in undone]
+            for episode in covered:
+                await self.rules.turn()
+                taken = counters.added(cells.at(whole(episode.after), path), cells.at(whole(episode.before), path))
+                rest = counters.difference(rest, taken)
+            if covered and rest == 0:  # otherwise its WHERE has chosen other commits
+                found.append(undone)
+        return found
+
+    # ── the whole pair, for the report ────────────────────────────────────────────────────────────────────────
+
+    def _is_too_long(self) -> bool:
+        return not self.rules.keeps and (self._count or 0) > _REVIEWED_MAX
 
     async def is_written(self) -> bool:
         """Return whether the pair was written later, even with the values that it had."""
-        now, rules = self._now, self._rules
+        now, rules = self._now, self.rules
         if self._episodes[-1].after is None and now is None and not rules.trails.is_known(self._key):
             return False
         if now is not None and now.revision > self._episodes[-1].until and now.revision not in rules.values.alterations:
             return True  # a chosen commit would have been undone by now
-        return bool(await self._steps())
+        return bool(await self._writes())
+
+    def verdict(self) -> str:
+        """Return why a merged pair that was written later may still be wrong, or "" if the merge was exact."""
+        last = self._staying[-1].revision if self._staying else None
+        is_overwritten = self.whole is not None and (last is None or last > self.whole.until)
+        if is_overwritten or self._is_too_long():
+            return self._doubt or "it is undone, although written later"
+        for path in sorted(self.undone):
+            is_innermost = cells.name_of(path[-1:]) in self._reads and not any(
+                len(other) > len(path) and other[: len(path)] == path for other in self.undone
+            )
+            if is_innermost:
+                self.doubt(path, "was read by a later write")
+                break
+        return self._doubt
 
     async def revisions(self, columns: Collection[str]) -> tuple[int, ...]:
-        """Return the commits that have changed some columns, or without any the pair."""
-        if self._now is not None and self._count_without_trail() == 1:
+        """Return the commits that have changed some parts, or without any the pair."""
+        if self._now is not None and self._count == 1:
             return (self._now.revision,)
-        steps = await self._steps()
+        writes = {step.revision for step in await self._writes()}
+        if not columns:
+            return tuple(writes)
+        names = set(columns)
         found = set()
-        for name in columns:
-            for step in reversed(steps):
-                await self._rules.turn()
-                if self._changes(step, name):
-                    found.add(step.revision)
-        if columns and not found:  # then an ALTER has changed them
-            return tuple([one for one in self._rules.values.alterations if one > self._episodes[0].until])
-        return tuple(found or [step.revision for step in steps])
-
-    async def counts(self, name: str) -> bool:
-        """Return whether the episode's difference must be subtracted from a cell."""
-        return name in self._rules.counters and not await self._is_settled(name)
-
-    async def has_changed(self, name: str) -> bool:
-        """Return whether a cell counts as changed later, although it has the value that the episode wrote."""
-        if name in self._rules.counters:
-            return await self._is_settled(name)
-        if not self.keeps or self._count_without_trail() is not None:
-            return False
-        if name not in self._last_changes:
-            self._last_changes[name] = await self._last_change(name)
-        return self._last_changes[name] > self.episode.until
-
-    async def _last_change(self, name: str) -> int:
-        for step in reversed(await self._steps()):
-            await self._rules.turn()
-            if step.before is not None and step.after is not None and self._changes(step, name):
-                # an undo has only taken back the change before it
-                return 0 if step.revision in await self._rules.trails.undos() else step.revision
-        return 0
-
-    async def _is_settled(self, name: str) -> bool:
-        """Return whether an earlier undo has subtracted the episode's difference already."""
-        if name not in self._settled:
-            self._settled[name] = await self._undone_ranges(name)
-        return any(self.episode.until in one for one in self._settled[name])
-
-    async def _undone_ranges(self, name: str) -> list[range]:
-        if self._count_without_trail() == 0 or not (undos := await self._rules.trails.undos()):
-            return []
-        standing: list[range] = []
-        found = []
-        for step in reversed(await self._steps()):
-            if step.revision not in undos or any(step.revision in one for one in standing):
-                continue
-            undone = undos[step.revision]
-            standing.append(undone)
-            rest = self._added(step, name)
-            covered = [one for one in self._episodes if one.until in undone]
-            for episode in covered:
-                await self._rules.turn()
-                amount = self._added(episode, name)
-                rest = counters.difference(rest, None if amount is None else amount.copy_negate())
-            if covered and rest == 0:  # otherwise its WHERE has chosen other commits
-                found.append(undone)
-        return found
+        for path, touches in (await self._all_touches()).items():
+            await self.rules.turn()
+            if any(cells.name_of(path[: length + 1]) in names for length in range(len(path) or 1)):
+                found.update([one.revision for one in touches if not is_same_value(one.before, one.after)])
+        # without a write, an ALTER has changed them
+        return tuple(found & writes or [one for one in self.rules.values.alterations if one > self._episodes[0].until])

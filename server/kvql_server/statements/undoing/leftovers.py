@@ -6,24 +6,19 @@ wrong value to another place. The right result cannot be known then, so each suc
 
 from __future__ import annotations
 
-import re
 from collections import Counter
-from collections.abc import AsyncIterator, Mapping
-from typing import Final
+from collections.abc import AsyncIterator, Hashable, Mapping
 
 from kvql.names import counted, listed
 from kvql.result import Notice
 from kvql_server.catalog import layouts
 from kvql_server.engines.base import Summary
-from kvql_server.model import statement_lines
-from kvql_server.statements.undoing import cells
+from kvql_server.sql.history.recorded import statements_of
+from kvql_server.statements.undoing import advice, cells
 from kvql_server.statements.undoing.catalogs import Id, Relation
 from kvql_server.statements.undoing.commits import Commits
 from kvql_server.statements.undoing.rows import PairUndo
 from kvql_server.statements.undoing.trails import Trails
-
-_SCALING: Final = re.compile(r"""([\w"]+) = [^,]*?(?<!\w)\1\)* [*/] """)
-"""Finds an assignment such as ``price = price * ?``."""
 
 
 async def notices(commits: Commits, undos: Mapping[Id, PairUndo], target: Mapping[Id, Relation]) -> list[Notice]:
@@ -32,7 +27,7 @@ async def notices(commits: Commits, undos: Mapping[Id, PairUndo], target: Mappin
     for id, table in commits.catalogs.now.live.items():
         undo = undos.get(id)
         is_written = undo is not None and id in commits.written and not undo.is_held
-        if not (is_written or id not in target) or table.record.view or not commits.may_read(table):
+        if not (is_written or id not in target) or table.record.query or not commits.may_read(table):
             continue
         if undo is None:
             found.append(await _deleted_from_successor(commits, table, target))
@@ -54,9 +49,23 @@ async def _staying(commits: Commits, table: Relation, after: int) -> AsyncIterat
                 yield commit
 
 
-def _updates(statements: str) -> list[str]:
-    """Return the UPDATEs of a commit. An ALTER and an undo can also count as updates of rows."""
-    return [line.text for line in statement_lines.parsed(statements) if line.text.startswith("UPDATE ")]
+def outdated_views(commits: Commits, target: Mapping[Id, Relation]) -> dict[Hashable, Notice]:
+    """Name the materialized views whose rows were computed from undone changes, also through other views."""
+    named = {table.name: table for table in target.values()}
+    waiting = [target[id].name for id in commits.written if id in target]
+    found: dict[Hashable, Notice] = {}
+    for name in waiting:  # the list grows
+        table = named[name]
+        waiting += [reader for reader in table.record.readers if reader in named and reader not in waiting]
+        then = commits.earliest.stored(table.id)
+        if not table.record.refresh or (then is not None and then.record.refresh == table.record.refresh):
+            continue
+        if commits.may_read(table):
+            message = f"{table.title} may be outdated: it keeps the rows of a later REFRESH"
+            found[table.id] = Notice(message, f"REFRESH MATERIALIZED VIEW {advice.spelt(name)}")
+        else:
+            found[None] = Notice("a materialized view of another user may be outdated", "tell an administrator")
+    return found
 
 
 async def _deleted_from_successor(commits: Commits, table: Relation, target: Mapping[Id, Relation]) -> Notice | None:
@@ -97,14 +106,15 @@ async def _missed_updates(commits: Commits, table: Relation, returned: Counter[i
             is_whole = commit.updated >= size
             if not commit.updated or not (is_whole or columns) or commits.is_chosen(commit.revision):
                 continue
-            updates = _updates(commit.meta.statements)
+            # an ALTER and an undo can also count as updates of rows
+            updates = [write for write in statements_of(commit.meta.statements) if write.updates]
             filled = [
                 name
                 for name, revision in columns.items()
-                if revision <= commit.revision and any(_assigns(text, name) for text in updates)
+                if revision <= commit.revision and any(name in write.assigned for write in updates)
             ]
             # in a table of one row, each update is one of all rows
-            if filled or (is_whole and any(size > 1 or " WHERE " not in text for text in updates)):
+            if filled or (is_whole and any(size > 1 or write.is_whole for write in updates)):
                 count = sum([count for revision, count in returned.items() if revision < commit.revision])
                 what = f"set the added column {listed(filled)}" if filled else "updated all rows"
                 message = f"{counted(count, 'restored row')} missed revision {commit.revision}, which has {what}"
@@ -112,21 +122,15 @@ async def _missed_updates(commits: Commits, table: Relation, returned: Counter[i
     return None
 
 
-def _assigns(text: str, column: str) -> bool:
-    return re.search(rf'(?:SET|,) "?{re.escape(column)}"? = ', text) is not None
-
-
 async def _newer_than_scaling(commits: Commits, table: Relation) -> Notice | None:
     """Count the rows that were inserted after an undone commit had multiplied or divided a column of all rows."""
     then = commits.earliest.live.get(table.id) or table
     for revision, statements in commits.traces.statements():
-        for line in statement_lines.parsed(statements):
-            if not line.text.startswith("UPDATE ") or " WHERE " in line.text or then.name not in line.names[:1]:
-                continue
-            if (scaling := _SCALING.search(line.text)) is None:
+        for write in statements_of(statements):
+            if not (write.updates and write.is_whole and write.scaled and write.table == then.name):
                 continue
             if count := sum([one.inserted async for one in _staying(commits, table, revision)]):
-                message = f"{counted(count, 'row')} came after revision {revision} had converted {scaling[1]}"
+                message = f"{counted(count, 'row')} came after revision {revision} had converted {write.scaled[0]}"
                 return Notice(f"{table.title}: {message}", "they stay as they are; check their unit")
     return None
 

@@ -6,12 +6,10 @@ Only the other histories have traces of this: the storages and the statements of
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import Final
 
 from kvql_server.engines.base import Pause, Snapshot
 from kvql_server.model import statement_lines
-
-_REMOVING_NOTHING: Final = ("INSERT ", "PUT ", "UPSERT ", "UPDATE ", "CREATE ", "EXPIRE ", "PERSIST ", "COMMENT ")
+from kvql_server.sql.history.recorded import writes_to
 
 
 class Traces:
@@ -47,10 +45,8 @@ class Traces:
         found: set[int] = set()
         for statements, revisions in self._revisions.items():
             if storage in statement_lines.storages_in(statements):
-                lines = statement_lines.parsed(statements)
-                # without a statement of its own, the table was reached by a foreign key
-                own = [line for line in lines if _has_name(line, names) or line.text == statement_lines.CUT] or lines
-                if not own or not all(line.text.startswith(_REMOVING_NOTHING) for line in own):
+                own = writes_to(statements, names)
+                if not own or any(one.deletes or one.moves for one in own):
                     found |= revisions
         return found
 

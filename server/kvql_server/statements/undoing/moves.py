@@ -1,7 +1,8 @@
 """Keep a skip from losing data that the commits have moved, and from doubling a row whose key they have changed.
 
-The history does not record a move. It shows data that left one place and data that arrived at another, and only their
-values connect the two. In doubt, the arrival stays: a row too many can be deleted, but a lost one is not noticed.
+The history records a change of key. For any other move, it shows data that left one place and data that arrived at
+another, and only their values connect the two. In doubt, the arrival stays: a row too many can be deleted, but a lost
+one is not noticed.
 """
 
 from __future__ import annotations
@@ -53,6 +54,14 @@ async def skip_together(commits: Commits, report: Report, undo: PairUndo) -> Non
                 found.setdefault(content, []).append(key)
                 contents.setdefault(key, []).append(content)
                 titles[key] = undo.values.title(None, entry)
+    for move in await Trails(commits, undo.id[0]).facts.moves(commits.before, commits.last):
+        revision, old_key, new_key = move
+        if commits.is_chosen(revision):
+            work.take(_ROW_BYTES)
+            sources[move] = [old_key]
+            destinations[move] = [new_key]
+            contents.setdefault(old_key, []).append(move)
+            contents.setdefault(new_key, []).append(move)
     waiting = list(undo.skipped)
     while waiting:
         await work.turn()
@@ -62,7 +71,7 @@ async def skip_together(commits: Commits, report: Report, undo: PairUndo) -> Non
                     undo.skipped.add(key)
                     waiting.append(key)
                     reason = "its row has moved to or from a skipped key"
-                    report.withdraw((undo.id, key), Conflict(undo.name, reason, key, titles[key]))
+                    report.withdraw((undo.id, key), Conflict(undo.name, reason, key, titles.get(key, "")))
 
 
 async def _episodes(commits: Commits, id: Id) -> AsyncIterator[tuple[str, Episode]]:
@@ -308,7 +317,9 @@ class Copies:
     def _with_removed_rows(self) -> list[Id]:
         live = self._commits.catalogs.now.live
         dropped = [id for id in self._commits.written if id in live and id not in self._target]
-        return dropped + [id for id, undo in self._undos.items() if undo.removes]
+        # the rows of a materialized view are computed, and would not outlast a REFRESH either
+        tables = [id for id in dropped if not live[id].record.materialized]
+        return tables + [id for id, undo in self._undos.items() if undo.removes]
 
     def _with_removed_columns(self) -> dict[Id, list[str]]:
         _, after, now = self._commits.catalogs

@@ -18,8 +18,8 @@ _NEW_EXPIRY: Final = "its time to live was changed later"
 
 
 class Outcome(NamedTuple):
-    """The pair after the undo. With a ``conflict``, it is that of KEEP LATER if the statement has this, and else that
-    of DO UPDATE."""
+    """The pair after the undo. With a ``conflict``, it is that of KEEP LATER or MERGE if the statement has one, and
+    else that of DO UPDATE."""
 
     value: Any
     expires_at: int | None = None
@@ -67,6 +67,7 @@ class PairMerge:
         self, key: str, episode: Episode, values: Documents, now: Entry | None, later: Later
     ) -> Outcome | None:
         before, after = episode.before, episode.after
+        keeps = self._rules.keeps
         is_same = after is not None and now is not None and await self.is_same_row(key, after, episode.until, now)
         if before is not None and after is not None:
             is_plain = is_same and is_successor(before, after)
@@ -77,14 +78,21 @@ class PairMerge:
         clash = await self._later_change(key, episode, values, now, is_same=is_same)
         if clash.conflict and await self._trails.is_transient(key, episode):
             return None
+        if clash.conflict and now is not None and self._rules.merges:
+            if before is not None and not is_same and (outcome := await self._revived(before, values, now, later)):
+                return outcome
+            if before is None and after and is_same and (made := await values.as_created_later(after, now, later)):
+                value = GONE if made.value is None else made.value
+                return Outcome(value, now.expires_at, made.conflict, columns=made.columns)
         if clash.columns and after is not None and now is not None:
             # the row that the commits have put in the place of another is merged like an updated one
-            if before is not None and (later.keeps or all(name in self._rules.counters for name in clash.columns)):
+            if before is not None and (keeps or all(name in self._rules.counters for name in clash.columns)):
                 merged = await values.merged(before, after, now, later)
                 return self._with_expiry(merged, before, after, now)._replace(replaces=True, is_earlier=True)
-            if before is None and later.keeps:
+            if before is None and keeps:
                 value = await values.without_counted(after, now, later)
                 return Outcome(value, now.expires_at, clash.conflict, columns=clash.columns, stays=True)
+        later.whole = episode
         if before is None:
             return self._whole(Outcome(GONE, conflict=clash.conflict, columns=clash.columns), now)
         if after is None and now is not None and self.has_passed(before.expires_at):
@@ -96,6 +104,17 @@ class PairMerge:
         replaces = now is not None and not is_back
         outcome = Outcome(restored.value, before.expires_at, conflict, replaces, columns, is_earlier=True)
         return self._whole(outcome, now)
+
+    async def _revived(self, before: Entry, values: Documents, now: Entry, later: Later) -> Outcome | None:
+        """Merge a pair that the episode has deleted or made expire with the one that later writes have made anew."""
+        episode = later.episode
+        if episode.after is not None and not (episode.changes_expiry and self.has_passed(episode.after.expires_at)):
+            return None
+        if self.has_passed(before.expires_at) or (blank := await later.blank()) is None:
+            return None
+        merged = await values.merged(before, blank, now, later)
+        expires_at = now.expires_at or before.expires_at
+        return Outcome(merged.value, expires_at, merged.conflict, columns=merged.columns, is_earlier=True)
 
     def _whole(self, outcome: Outcome, now: Entry | None) -> Outcome:
         """Return the outcome for a pair that goes back as a whole. KEEP LATER leaves it if it conflicts."""

@@ -143,6 +143,7 @@ class PartUndo:
             await self._copies.keep([*skipped, *await self._copies.removed_by_others()])
             report.settle()
         report.notices += await leftovers.notices(commits, {undo.id: undo for undo in tables}, target.relations)
+        report.outdated = leftovers.outdated_views(commits, target.relations)
         await self._schemas.finish(report, names.values())
         live = commits.catalogs.now.live
         others = {id: name for id, name in self._schemas.tables.items() if id not in live or id in target.relations}
@@ -161,5 +162,4 @@ class PartUndo:
         for undo in tables:
             await undo.run(self._epochs)
             await moves.skip_together(self.commits, report, undo)
-        report.has_merged_rows = True
         report.settle()

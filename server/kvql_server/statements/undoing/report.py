@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Hashable, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
 
 from kvql.names import counted, listed, short
-from kvql.result import Notice, ResultColumn
+from kvql.result import Notice, ResultColumn, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.engines.sizes import pair_bytes
@@ -18,7 +18,9 @@ COLUMNS: Final = (
     ResultColumn("new_value"), ResultColumn("namespace", Type.TEXT), ResultColumn("conflict", Type.TEXT),
 )  # fmt: skip
 NAMED_MAX: Final = 10
-"""The number of conflicts that an error or a notice names."""
+"""The number of conflicts that an error or a notice describes."""
+_LISTED_MAX: Final = 100
+"""The number of rows that a notice names if the user should check each."""
 _CONFLICT_BYTES: Final = 400
 _COLUMNS_MAX: Final = 100
 """The number of columns whose conflicts are counted. Documents can have any number of members."""
@@ -61,7 +63,8 @@ class Refused(Exception):
 class Tally:
     """Counts conflicts, and keeps the first ones."""
 
-    def __init__(self) -> None:
+    def __init__(self, most: int = NAMED_MAX) -> None:
+        self._most = most
         self.count = 0
         self.of_pairs = 0
         self.first: list[Conflict] = []
@@ -70,10 +73,14 @@ class Tally:
         """The first conflict of each column, by the names of its table and itself."""
         self.revisions: set[int] = set()
 
+    @property
+    def is_full(self) -> bool:
+        return len(self.first) >= self._most
+
     def add(self, conflict: Conflict) -> None:
         self.count += 1
         self.of_pairs += conflict.key is not None
-        if len(self.first) < NAMED_MAX:
+        if not self.is_full:
             self.first.append(conflict)
         if len(self.revisions) < _REVISIONS_MAX:
             self.revisions.update(filter(None, conflict.revisions))
@@ -86,7 +93,7 @@ class Tally:
     def absorb(self, other: Tally) -> None:
         self.count += other.count
         self.of_pairs += other.of_pairs
-        self.first += other.first[: NAMED_MAX - len(self.first)]
+        self.first += other.first[: self._most - len(self.first)]
         self.columns.update(other.columns)
 
     @property
@@ -109,7 +116,8 @@ class Tally:
 
     def __str__(self) -> str:
         rest = self.count - len(self.first)
-        return "; ".join(map(str, self.first)) + (f"; and {rest:,} more" if rest else "")
+        named = [*map(str, self.first[:NAMED_MAX]), *[conflict.place for conflict in self.first[NAMED_MAX:]]]
+        return "; ".join(named) + (f"; and {rest:,} more" if rest else "")
 
 
 class Withdrawn(dict[Hashable, Conflict]):
@@ -126,7 +134,8 @@ class Report:
     def __init__(self, call: Call, withdrawn: Withdrawn) -> None:
         self._work = call.work
         self._action = call.request.restore_revision.on_conflict
-        self.keeps = self._action == _ON.KEEP_LATER
+        self.merges = self._action == _ON.MERGE
+        self.keeps = self.merges or self._action == _ON.KEEP_LATER
         self.skips = self.keeps or self._action == _ON.DO_NOTHING
         self.fails = not self.skips and self._action != _ON.DO_UPDATE
         """Whether each conflict fails the statement."""
@@ -137,16 +146,22 @@ class Report:
         """The tables whose rows stay as they are, because a definition that belongs with them does."""
         self.left = Counter[str]()
         """For each table, the number of pairs that are not undone for this reason, or because it stays dropped."""
-        self.skipped = Tally()
+        self.skipped = Tally(_LISTED_MAX if self.merges else NAMED_MAX)
         self.overwritten = Tally()
-        self._kept = Tally()
-        self.written_later = Tally()
-        """The pairs that were undone without a conflict, although another commit has written them since."""
+        self.kept = Tally()
+        """The pairs that keep later values. With MERGE, only those whose values resemble the undone ones."""
+        self.exact = Tally(0)
+        self.doubtful = Tally(_LISTED_MAX)
+        """The pairs that were written later, and may differ from those of a store without the undone commits."""
+        self.added_counters: set[tuple[str, str]] = set()
+        self.assigned_counters = defaultdict[tuple[str, str], Tally](Tally)
+        """For each of the COUNTERS, the pairs in which a later write has set it."""
+        self.outdated: dict[Hashable, Notice] = {}
+        """The notices about materialized views."""
         self.last_copies = Tally()
         """The removed rows that were copies of data which other commits have removed. Skipping keeps them."""
         self.is_stuck = False
         """Whether skipping cannot resolve the conflicts."""
-        self.has_merged_rows = False
         self.has_documents = False
         """Whether a namespace without columns takes part. Otherwise the pairs are called rows."""
         self.lists = call.request.mode == pb.MODE_DRY_RUN
@@ -172,10 +187,6 @@ class Report:
             return True
         self.skip(conflict, now)
         return False
-
-    def keep(self, conflict: Conflict) -> None:
-        """Record that KEEP LATER leaves some cells of a pair."""
-        self._kept.add(conflict)
 
     def merged(self, before: T, after: T, now: T, namespace: str, what: str) -> T:
         """Return the target for one part of a definition."""
@@ -238,8 +249,13 @@ class Report:
         """Add the findings for an older part of the statement."""
         self.skipped.absorb(older.skipped)
         self.overwritten.absorb(older.overwritten)
-        self._kept.absorb(older._kept)
-        self.written_later.absorb(older.written_later)
+        self.kept.absorb(older.kept)
+        self.exact.absorb(older.exact)
+        self.doubtful.absorb(older.doubtful)
+        self.added_counters |= older.added_counters
+        for column, tally in older.assigned_counters.items():
+            self.assigned_counters[column].absorb(tally)
+        self.outdated |= older.outdated
         self.last_copies.absorb(older.last_copies)
         self.left.update(older.left)
         self.rows += older.rows
@@ -257,16 +273,12 @@ class Report:
             message = f"not restored, because the time to live has passed: {counted(self.expired, noun)}"
             notices.append(Notice(message, "RESTORE FROM … AS OF starts the time to live again"))
         notices += of_commits
-        if (tally := self.written_later).count:
-            message = f"undone, although written later: {counted(tally.count, noun)}: {tally.places}"
-            notices.append(Notice(message, "check them: a later commit may have meant the same values, or used them"))
+        notices += self._of_later_writes(noun)
+        notices += self.outdated.values()
         if (tally := self.last_copies).count:
             message = f"removed the copies of data that later commits have deleted: {counted(tally.count, 'row')}"
             hint = "they may be the last ones; to keep them, undo with ON CONFLICT DO NOTHING instead"
             notices.append(Notice(f"{message}: {tally.places}", hint))
-        if self._kept.count:
-            pairs = counted(self._kept.count, noun)
-            notices.append(Notice(f"later changes kept in {pairs}{self._kept.by_column}: {self._kept}"))
         if self.left:
             tables = listed([f"{counted(count, noun)} of {name}" for name, count in self.left.items()])
             notices.append(Notice(f"not undone, because they belong to a skipped definition: {tables}"))
@@ -275,3 +287,27 @@ class Report:
             notices.append(Notice(message, self.hint or None))
         if self.overwritten.count:
             notices.append(Notice(f"{counted(self.overwritten.count, 'conflict')} overwritten: {self.overwritten}"))
+
+    def _of_later_writes(self, noun: str) -> list[Notice]:
+        notices = []
+        if (tally := self.exact).count:
+            kept = f"; values that were set later stay{tally.by_column}" if tally.columns else ""
+            notices.append(Notice(f"merged exactly with later writes: {counted(tally.count, noun)}{kept}"))
+        if (tally := self.doubtful).count:
+            hint = "check them; HISTORY OF shows their earlier values"
+            notices.append(Notice(f"{counted(tally.count, noun)} may still be wrong: {tally}", hint))
+        if (tally := self.kept).count:
+            hint = "a program may have computed them from the undone values; for such numbers, add COUNTERS"
+            message = f"later changes kept in {counted(tally.count, noun)}{tally.by_column}: {tally}"
+            notices.append(Notice(message, hint if self.merges else None))
+        for (table, name), tally in self.assigned_counters.items():
+            message = f"subtracted from values of {table}.{short(name)} that were set later"
+            message += f", in {counted(tally.count, noun)}: {tally.places}"
+            if (table, name) in self.added_counters:
+                hint = (
+                    "other writes add to this column, so these may be corrections; without COUNTERS, MERGE keeps them"
+                )
+                notices.append(WarningNotice(message, hint))
+            else:
+                notices.append(Notice(message))
+        return notices

@@ -16,6 +16,7 @@ from kvql_server.catalog import layouts
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Change, Entry
 from kvql_server.model import rules
+from kvql_server.model.facts import Kind
 from kvql_server.model.sameness import is_same_value
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.key_rule import rule_of, words_only
@@ -28,7 +29,7 @@ from kvql_server.statements.undoing.identities import Identities, unguarded
 from kvql_server.statements.undoing.later import Later, Rules
 from kvql_server.statements.undoing.links import Links, Written
 from kvql_server.statements.undoing.pairs import GONE, Outcome, PairMerge
-from kvql_server.statements.undoing.report import NAMED_MAX, Conflict, Report
+from kvql_server.statements.undoing.report import Conflict, Report, Tally
 from kvql_server.statements.undoing.trails import Episode, Trails, is_successor
 from kvql_server.statements.undoing.values import Documents, Rows, Span
 from kvql_server.statements.write.admission import value_limit
@@ -106,7 +107,17 @@ class PairUndo:
         names = {field.name for field in self.target.fields if field.number in counters}
         names.update([one for one in counters if isinstance(one, str)])
         self.has_counters = bool(names)
-        self._rules = Rules(self._trails, self.values, names, self._schema.call.work.turn, self._report.keeps)
+        report = self._report
+        self._rules = Rules(
+            self._trails,
+            self.values,
+            names,
+            self._schema.call.work.turn,
+            keeps=report.keeps,
+            merges=report.merges,
+            is_deep=report.keeps or report.fails,
+            follows_writes=commits.follows_writes,
+        )
         self._merge = PairMerge(self._rules, self._transaction.time)
         self.identities = Identities(commits, self._relation, self.values, self._merge)
 
@@ -122,7 +133,7 @@ class PairUndo:
     async def run(self, epochs: Epochs) -> None:
         if self.id not in self._commits.written and not self.values.changes_all:
             return
-        if self.target.materialized and self.id in self._report.withdrawn:
+        if self.target.materialized and (self.id in self._report.withdrawn or self._was_refreshed_later()):
             return  # its rows belong to the REFRESH that stays
         writes = self._transaction.writes
         self._is_unwritten = not writes.of(self.id[0]) and self.id[0] not in writes.cleared
@@ -131,6 +142,10 @@ class PairUndo:
             message = f"table {self.name}: {counted(self._newcomers, 'row')} got the default of {listed(self._revived)}"
             hint = "such a row is newer than the drop, or its primary key has changed since; AS OF reads the old rows"
             self._report.notices.append(Notice(message, hint))
+
+    def _was_refreshed_later(self) -> bool:
+        _, after, now = [catalog.stored(self.id) for catalog in self._commits.catalogs]
+        return after is not None and now is not None and after.record.refresh != now.record.refresh
 
     async def _run_whole(self) -> None:
         commits = self._commits
@@ -259,10 +274,35 @@ class PairUndo:
             return await self._resolve(key, outcome, episodes, now, later)
         if outcome.other_unit and now is not None:
             self._report_unit(key, outcome.other_unit, now)
-        if self._write(key, now, outcome) and await later.is_written():
-            is_named = report.written_later.count < NAMED_MAX
-            report.written_later.add(self._conflict(key, "", now, episodes) if is_named else Conflict(self.name, ""))
+        is_merged = await later.is_written()
+        shown = outcome._replace(conflict=later.verdict()) if is_merged and report.merges else outcome
+        if self._write(key, now, shown) and is_merged:
+            self._judge(key, outcome, episodes, now, later)
         return True
+
+    def _judge(self, key: str, outcome: Outcome, episodes: Sequence[Episode], now: Entry | None, later: Later) -> None:
+        """Count a pair that was merged with later writes as exact or as doubtful."""
+        report = self._report
+
+        def count(tally: Tally, reason: str, columns: Sequence[str] = ()) -> None:
+            conflict = Conflict(self.name, reason, key) if tally.is_full else self._conflict(key, reason, now, episodes)
+            tally.add(conflict._replace(columns=columns))
+
+        is_assigned = False
+        for name, kinds in later.counted.items():
+            if Kind.ADDED in kinds:
+                report.added_counters.add((self.name, name))
+            if Kind.SET in kinds and name not in outcome.columns:
+                is_assigned = True
+                count(report.assigned_counters[self.name, name], "")
+        doubt = later.verdict()
+        is_kept = bool(outcome.conflict) and (not report.merges or (later.resembles_undone and not doubt))
+        if doubt:
+            count(report.doubtful, doubt)
+        if is_kept:
+            count(report.kept, outcome.conflict, outcome.columns)
+        if not (doubt or is_kept or is_assigned):
+            count(report.exact, "", outcome.columns)
 
     async def _resolve(
         self, key: str, outcome: Outcome, episodes: Sequence[Episode], now: Entry | None, later: Later
@@ -280,12 +320,15 @@ class PairUndo:
             return report.fails  # then the row needs no further look
         if outcome.other_unit and now is not None:
             self._report_unit(key, outcome.other_unit, now)
-        is_written = not (outcome.stays and self.values.changes_all) and self._write(key, now, outcome)
+        if report.merges and not outcome.stays and (doubt := later.verdict()):
+            conflict = conflict._replace(reason=doubt)
+        shown = outcome._replace(conflict=conflict.reason)
+        is_written = not (outcome.stays and self.values.changes_all) and self._write(key, now, shown)
         if report.keeps and outcome.stays:
             report.skipped.add(conflict)
             self._note_skip(key, episodes)
         elif report.keeps:
-            report.keep(conflict)
+            self._judge(key, outcome, episodes, now, later)
         if report.keeps and not is_written:
             report.show("SKIP", self.name, key, current, current, conflict.reason)
         return not (outcome.stays and self.values.changes_all)

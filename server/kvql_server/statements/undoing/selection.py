@@ -166,6 +166,8 @@ class Selection:
                 self._series = [self._series[0] if self._series else revision, revision]
                 if SYSTEM_NAMESPACE in commits[revision]:
                     self._series_defines |= any("definition" in one for one in commit.changes.values())
+                    # a REFRESH goes back as a whole, together with the record that identifies it
+                    self._series_defines |= any(table.record.materialized for table in commit.tables)
                 self._origins[commit.meta.user, parts_of(commit.meta.origin).application or ""] += 1
 
     def _end_series(self) -> None:

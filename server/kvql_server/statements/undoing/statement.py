@@ -80,6 +80,7 @@ class Undo:
         chosen = self._selection.chosen
         commits = Commits(self._transaction, self._call, self._command, self.commits.user, part, chosen)
         commits.has_other_parts = len(self._selection.parts) > 1
+        commits.follows_writes = self.commits.follows_writes
         return PartUndo(self._schema, commits)
 
     async def run(self) -> Result:

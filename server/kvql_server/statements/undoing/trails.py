@@ -6,7 +6,6 @@ trails show which changes to undo. These are a pair's *episodes*: series of chos
 
 from __future__ import annotations
 
-import re
 from bisect import bisect_left
 from collections import deque
 from collections.abc import AsyncIterator, Container, Sequence
@@ -14,15 +13,15 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from kvql_server.engines.base import Change, Entry, Page, Removed
 from kvql_server.engines.sizes import pair_bytes
-from kvql_server.model import statement_lines
 from kvql_server.model.sameness import is_same_value
+from kvql_server.sql.history.recorded import Recorded, statements_of, writes_to
+from kvql_server.sql.history.row_facts import FactReader
 from kvql_server.statements.undoing.commits import Commits
 
 _LOOK_UPS_MAX: Final = 64
 """After so many single trails, a scan reads the others, because each look-up goes through all recent changes."""
 _LONG_TRAIL: Final = 64
 """From so many states on, a trail is charged to the user's memory."""
-_UNDO: Final = re.compile(r"RESTORE REVISION (\d+)(?: TO (\d+))?")
 _Group: TypeAlias = tuple[str, list[Any]]
 """A key with its states, as ``Snapshot.history`` returns them."""
 
@@ -35,6 +34,37 @@ class Step(NamedTuple):
     before: Entry | None
     after: Entry | None
     is_expiry: bool = False
+
+    @property
+    def creates(self) -> bool:
+        return self.after is not None and (self.before is None or not is_successor(self.before, self.after))
+
+
+class Undone(NamedTuple):
+    """The range of an earlier undo. Unless it ``is_whole``, only some of these commits were undone."""
+
+    revisions: range
+    is_whole: bool
+    overwrites: bool
+
+
+class Statements(NamedTuple):
+    """A summary of the writes of one commit to a table, as ``Recorded`` describes them."""
+
+    changes_rows: bool
+    updates: bool
+    reads: frozenset[str]
+    undone: Undone | None
+
+
+def _undone_by(statements: Sequence[Recorded]) -> Undone | None:
+    ranges = [one.undone for one in statements if one.undone]
+    if not ranges:
+        return None
+    revisions = range(min([one.start for one in ranges]), max([one.stop for one in ranges]))
+    # beside other writes, the share of the undo is not known
+    overwrites = any(one.overwrites or not one.undone for one in statements)
+    return Undone(revisions, len(statements) == 1 and statements[0].is_whole, overwrites)
 
 
 class Episode(NamedTuple):
@@ -51,6 +81,10 @@ class Episode(NamedTuple):
     def is_update(self) -> bool:
         """Whether the same row has the key before and after."""
         return self.before is not None and self.after is not None and is_successor(self.before, self.after)
+
+    @property
+    def changes_expiry(self) -> bool:
+        return self.before is not None and self.after is not None and self.before.expires_at != self.after.expires_at
 
 
 def is_successor(earlier: Entry, later: Entry) -> bool:
@@ -77,7 +111,11 @@ class Trails:
         self._scanned = deque[_Group]()
         self._scanned_to = ""
         self._charged = 0
-        self._undos: dict[int, range] | None = None
+        self._statements: dict[str, Statements] = {}
+        tables = [table for catalog in commits.catalogs for table in catalog.live.values()]
+        self._names = {table.name for table in tables if table.storage == storage}
+        # the user may write all keys of the undone commits, and no other earlier key is ever shown
+        self.facts = FactReader(commits.transaction.snapshot, storage, self._since, self._work, self._names)
 
     def is_known(self, key: str) -> bool:
         """Return whether ``of`` has a trail without reading."""
@@ -226,16 +264,14 @@ class Trails:
                 for step in gone:
                     yield key, step
 
-    async def undos(self) -> dict[int, range]:
-        """Return the commits since the first chosen one that were undos themselves, each with its range."""
-        if self._undos is None:
-            self._undos = {}
-            snapshot = self._commits.transaction.snapshot
-            async for page in snapshot.commits(self._storage, self._commits.before, snapshot.revision):
-                await self._work.turn()
-                for commit in [one for one in page if "RESTORE REVISION" in one.meta.statements]:
-                    texts = [line.text for line in statement_lines.parsed(commit.meta.statements)]
-                    ends = [int(end) for found in map(_UNDO.match, texts) if found for end in found.groups() if end]
-                    if ends:
-                        self._undos[commit.revision] = range(min(ends), max(ends) + 1)
-        return self._undos
+    async def statements(self, revision: int) -> Statements:
+        lines = await self.facts.statements(revision)
+        if lines not in self._statements:
+            writes = writes_to(lines, self._names)
+            self._statements[lines] = Statements(
+                changes_rows=any(one.on_old is not None for one in writes),
+                updates=any(one.updates for one in writes),
+                reads=frozenset([name for one in writes for name in one.reads]),
+                undone=_undone_by(statements_of(lines)),
+            )
+        return self._statements[lines]

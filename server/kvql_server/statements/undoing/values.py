@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
-from decimal import Decimal
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -21,18 +20,17 @@ from kvql_server.catalog.layouts import Layouts
 from kvql_server.catalog.records import CHECK, FOREIGN_KEY, PRIMARY_KEY, Field, Namespace
 from kvql_server.engines.base import Entry
 from kvql_server.engines.row_layouts import UNCOMMITTED
+from kvql_server.model.facts import Facts, Kind
 from kvql_server.model.sameness import is_same_value
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.constraints import declared
 from kvql_server.statements.constraints.rules import completer
-from kvql_server.statements.undoing import cells, counters, labels, tables
+from kvql_server.statements.undoing import cells, counters, labels, paths
 from kvql_server.statements.undoing.catalogs import Relation, Sides
-from kvql_server.statements.undoing.cells import Cast, Cell, Cells, Shape
+from kvql_server.statements.undoing.cells import VALUE, Cast, Cell, Cells, Shape
 from kvql_server.statements.undoing.later import Later
 from kvql_server.statements.write import sequences
 
-VALUE: Final = "value"
-"""The name of the only cell of a value that is not a document."""
 _CHANGED_LATER: Final = "it was changed later"
 _NUMERIC: Final = Field("counter", "numeric")
 
@@ -82,6 +80,24 @@ class Documents:
         """Return the cells of an entry that comes from the engine, by the names of the target."""
         return cells.of_document(entry.value) if cells.is_document(entry.value) else {VALUE: entry.value}
 
+    def whole(self, entry: Entry | None) -> Any:
+        """Return the value of an entry that comes from the engine as a part."""
+        if entry is None:
+            return None
+        return self.stored_cells(entry) if cells.is_document(entry.value) else cells.as_part(entry.value)
+
+    def present(self, now: Entry) -> Any:
+        """Do the same for an entry that the transaction has read."""
+        return self.whole(now)
+
+    def renamed(self, facts: Facts, revision: int) -> Facts:
+        """Give the facts of a commit the names of the target."""
+        return facts
+
+    def is_saved_whole(self, facts: Facts) -> bool:
+        """Return whether a write names all columns, as an ORM does. It then sets only those that differ."""
+        return False
+
     def fingerprint(self, entry: Entry, *, is_before: bool) -> int:
         """Return a hash of a pair before or after the commits, without its keys."""
         return hash(repr(entry.value))
@@ -123,51 +139,42 @@ class Documents:
     async def merged(self, before: Entry, after: Entry, now: Entry, later: Later) -> Merged:
         if not self.differ(before, after):
             return Merged(now.value)
-        if not all(cells.is_document(side.value) for side in (before, after, now)):
-            return await self._merged_whole(before.value, after.value, now.value, later)
-        old, written, current = sides = [cells.of_document(side.value) for side in (before, after, now)]
-        members: Cells = {}
-        clashes = []
-        for name in tables.in_order(sides):
-            cell = current.get(name)
-            if old.get(name) != written.get(name):
-                if cell == written.get(name) and not await later.has_changed(name):
-                    cell = old.get(name)
-                elif (number := await _counted(name, old.get(name), written.get(name), cell, later)) is not None:
-                    cell = counters.cell_of(number)
-                else:
-                    clashes.append(name)
-                    cell = cell if later.keeps else old.get(name)
-            if cell is not None:
-                members[name] = cell
-        if not clashes and is_same_value(after.value, now.value):
-            return Merged(before.value)
-        value = now.value if members == current else cells.joined(members)
-        return Merged(value, _changed_later("member", clashes), clashes)
+        return await self._merged_values(Sides(before.value, after.value, now.value), later)
 
-    async def _merged_whole(self, old: Any, written: Any, current: Any, later: Later) -> Merged:
-        if is_same_value(written, current) and not await later.has_changed(VALUE):
-            return Merged(old)
-        if (number := await _counted(VALUE, old, written, current, later)) is not None:
-            return Merged(counters.value_of(number, like=current))
-        return Merged(current if later.keeps else old, _CHANGED_LATER, [VALUE])
+    async def _merged_values(self, values: Sides[Any], later: Later) -> Merged:
+        sides = Sides(*map(cells.as_part, values))
+        part, clashes = await paths.merged((), sides, later)
+        names = list(map(cells.name_of, clashes))
+        conflict = _CHANGED_LATER if () in clashes else _changed_later("member", names)
+        return Merged(values.now if part is sides.now else cells.as_value(part), conflict, names)
+
+    async def as_created_later(self, after: Entry, now: Entry, later: Later) -> Merged | None:
+        """Return what the later writes alone would have made of a pair that the commits have created, or None."""
+        if cells.is_document(now.value):
+            is_known = await later.would_create(())
+        else:
+            is_known = await later.kind_at(()) in (Kind.ADDED, Kind.APPENDED)
+        return await self._merged_values(Sides(None, after.value, now.value), later) if is_known else None
 
     async def without_counted(self, after: Entry, now: Entry, later: Later) -> Any:
         """Return a pair that the commits have created, and that stays, without their share in its counters."""
         if not (cells.is_document(after.value) and cells.is_document(now.value)):
-            number = await _counted(VALUE, 0, after.value, now.value, later)
-            return now.value if number is None else counters.value_of(number, like=now.value)
-        written, current = cells.of_document(after.value), cells.of_document(now.value)
-        members = dict(current)
-        for name, cell in current.items():
-            if (number := await _counted(name, 0, written.get(name), cell, later)) is not None:
-                members[name] = counters.cell_of(number)
-        return now.value if members == current else cells.joined(members)
+            number = counters.added(after.value, now.value) if await later.counts(()) else None
+            return now.value if number is None else counters.part_of(number, like=now.value)
+        current = cells.of_document(now.value)
+        counts = await _later_counts(cells.of_document(after.value), current, later)
+        return cells.joined(current | counts) if counts else now.value
 
 
-async def _counted(name: str, old: Any, written: Any, current: Any, later: Later) -> Decimal | None:
-    """Return the result for a cell if it is a counter, and has three numbers."""
-    return counters.taken_back(old, written, current) if await later.counts(name) else None
+async def _later_counts(written: Cells, current: Cells, later: Later) -> Cells:
+    """Return what later writes have added to the counters of an inserted row."""
+    is_upserted = await later.would_create(())
+    counts: Cells = {}
+    for name, cell in current.items():
+        is_counter = await later.counts((name,)) or (is_upserted and await later.kind_at((name,)) is Kind.ADDED)
+        if is_counter and (number := counters.added(written.get(name), cell)) is not None:
+            counts[name] = counters.cell_of(number)
+    return counts
 
 
 class _Retyped(NamedTuple):
@@ -279,6 +286,22 @@ class Rows(Documents):
     def stored_cells(self, entry: Entry) -> Mapping[str, Any]:
         return self._now.cells(entry)
 
+    def present(self, now: Entry) -> Any:
+        return cells.of_row(now.value)
+
+    def renamed(self, facts: Facts, revision: int) -> Facts:
+        if not self.alterations:
+            return facts
+        target = {field.number: field.name for field in self._target.fields}
+        names = {one.name: target[one.number] for one in self._past.fields_at(revision) if one.number in target}
+        parts = {(): facts.parts[()]} if () in facts.parts else {}
+        parts |= {(names[path[0]], *path[1:]): kind for path, kind in facts.parts.items() if path and path[0] in names}
+        return facts._replace(parts=parts)
+
+    def is_saved_whole(self, facts: Facts) -> bool:
+        key = self._target.primary_key.columns if self._target.primary_key else ()
+        return all(name in key or facts.assigns((name,)) for name in self._compared)
+
     def differ(self, before: Entry, after: Entry) -> bool:
         """A change of a column's type does not count."""
         old, written = self._before.cells(before), self._after.cells(after)
@@ -338,41 +361,57 @@ class Rows(Documents):
     async def merged(self, before: Entry, after: Entry, now: Entry, later: Later) -> Merged:
         old, written, current = self._before.cells(before), self._after.cells(after), cells.of_row(now.value)
         undone: Cells = {}
-        clashes = []
+        clashes: list[str] = []
         for name in self._merged:
             if old.get(name) == written.get(name):
                 continue
             is_as_written = name not in self._transformed and self._is_as_written(name, written, current)
-            if is_as_written and not await later.has_changed(name):
-                undone[name] = self._earlier_cell(name, old)
-            elif self._was_only_cast(name, old, written):
+            is_cast = self._was_only_cast(name, old, written)
+            if is_cast and not is_as_written:
                 continue
-            elif (cell := await self._counter(name, old.get(name), written, current, later)) is not None:
-                undone[name] = cell
+            sides = Sides(old.get(name), (current if is_as_written else written).get(name), current.get(name))
+            if is_as_written or self._is_comparable(name):
+                cell, found = await paths.merged((name,), sides, later)
             else:
-                clashes.append(name)
-                if not later.keeps:
-                    undone[name] = self._earlier_cell(name, old)
+                later.doubt((name,), "has got another type or unit")
+                cell = sides.now if later.rules.keeps else sides.before
+                found = [(name,)]
+            if not is_cast:
+                clashes += map(cells.name_of, found)
+            if cell is sides.before:
+                undone[name] = self._earlier_cell(name, old)
+            elif cell is not sides.now:
+                undone[name] = await self._fitted(name, cell)
         return await self._with(now, undone, old, clashes)
 
+    async def as_created_later(self, after: Entry, now: Entry, later: Later) -> Merged | None:
+        return None  # the history lacks the values that an upsert would have inserted
+
     async def without_counted(self, after: Entry, now: Entry, later: Later) -> Any:
-        written, current = self._after.cells(after), cells.of_row(now.value)
-        found = {name: await self._counter(name, 0, written, current, later) for name in self._compared}
-        undone: Cells = {name: cell for name, cell in found.items() if cell is not None}
-        if not undone or self.changes_all:
+        current = cells.of_row(now.value)
+        counts = await _later_counts(self._after.cells(after), current, later)
+        names = [name for name in self._compared if name in counts and self._is_comparable(name)]
+        if not names or self.changes_all:
             return now.value
+        undone = {name: await self._fitted(name, counts[name]) for name in names}
         return self._completed(current | undone, current, now.value)
 
-    async def _counter(self, name: str, old: Any, written: Cells, current: Cells, later: Later) -> Cell:
-        """Return the cell of a counter. Return None for another column, and if the numbers cannot be compared."""
+    def _field(self, name: str) -> Field:
+        return next(one for one in self._target.fields if one.name == name)
+
+    def _is_comparable(self, name: str) -> bool:
+        """Return whether the cells of a column mean the same at all three revisions."""
         if name in self._transformed or name in self._reconverted:
-            return None
-        if (number := await _counted(name, old, written.get(name), current.get(name), later)) is None:
-            return None
+            return False
+        return name not in self._retyped or counters.is_number(self._field(name))
+
+    async def _fitted(self, name: str, cell: Cell) -> Cell:
+        """Give a computed number the type of its column."""
         if name not in self._fitting:
-            field = next(one for one in self._target.fields if one.name == name)
-            self._fitting[name] = await cells.cast(self._schema, self._name, _NUMERIC, field)
-        return self._fitting[name](counters.cell_of(number))
+            field = self._field(name)
+            source = _NUMERIC if counters.is_number(field) else field
+            self._fitting[name] = await cells.cast(self._schema, self._name, source, field)
+        return self._fitting[name](cell)
 
     def _was_only_cast(self, name: str, old: Cells, written: Cells) -> bool:
         """Return whether the commits gave a cell another type, and lost nothing of it."""
@@ -401,7 +440,7 @@ class Rows(Documents):
             await self._fill(row, self._revived)
         else:
             row |= {field.name: old[field.name] for field in self._revived if field.name in old}
-            row = {name: cell for name, cell in row.items() if name in old or name not in undone}
+            row = {name: cell for name, cell in row.items() if cell is not None or name in old or name not in undone}
         value = now.value
         if row != current or self._revived:
             value = self._completed(row, current, None if self.changes_all else now.value)

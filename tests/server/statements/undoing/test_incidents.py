@@ -17,7 +17,7 @@ from tests.server.statements.undoing.incidents import SETUP, Incident
 from tests.server.statements.undoing.twins import Store
 
 KEEP = "ON CONFLICT KEEP LATER"
-COUNTS = re.compile(r"(\d+) conflicts? (?:skipped|overwritten)|(?:kept in|written later:) (\d+) (?:pair|row)")
+COUNTS = re.compile(r"(\d+) conflicts? (?:skipped|overwritten)|(?:kept in |set later, in |^)(\d+) (?:pair|row)")
 
 
 def twin_of(incident: Incident) -> Store:
@@ -73,14 +73,14 @@ def check_loud(seed: int, folder: Path, length: int = 30) -> None:
         undo = store.release(incident.commits)
         right = rows_of(twin)
         forms = [undo, *[f"{undo} ON CONFLICT DO {action}" for action in ("NOTHING", "UPDATE")]]
-        forms += [f"{undo} {KEEP}", f"{undo} {incident.counters} {KEEP}"]
+        forms += [f"{undo} {KEEP}", f"{undo} {incident.counters} {KEEP}", f"{undo} ON CONFLICT MERGE"]
         for form in forms:
             store("BEGIN")
             try:
                 result = store.first.result(form)
             except Error as e:
                 assert e.sqlstate == "55000" and re.search(r"because of \d+ conflict", e.message), e
-                assert not form.endswith(("NOTHING", "LATER")), e
+                assert not form.endswith(("NOTHING", "LATER", "MERGE")), e
                 assert e.hint
                 result = store.first.result(f"ROLLBACK; BEGIN; {e.hint}")
                 form = e.hint

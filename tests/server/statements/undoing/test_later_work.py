@@ -30,7 +30,7 @@ def test_an_error_counts_by_column_and_its_hint_runs(store: Store) -> None:
     later = f"revisions {store.revision - 1}, {store.revision}"
     assert f"3 conflicts with {later} (3 in orders.note, 1 in orders.state): orders (id)=(1): " in error.message
     assert [row[0] for row in store(f"DRY RUN {error.hint}") if row[5]] == ["UPDATE", "UPDATE", "SKIP"]
-    assert store.first.result(error.hint).notices[0].message.startswith("later changes kept in 3 rows (3 in ")
+    assert store.first.result(error.hint).notices[0].message.startswith("merged exactly with later writes: 3 rows")
     assert store("SELECT state, note FROM orders") == [("new", "2"), ("paid", "2"), ("sent", "3")]
 
 

@@ -91,10 +91,9 @@ def test_an_undo_never_mixes_two_refreshes(store: Store, refresh: str) -> None:
     first = store.happen(refresh)
     second = store.happen(f"INSERT INTO sale VALUES (4, 'mug', 9); {refresh}")
     newest = store(TOTALS)
-    for ending in ("", " ON CONFLICT DO UPDATE"):
-        error = store.first.refusal(first + ending)
-        assert (error.sqlstate, "it was refreshed later" in error.message) == ("55000", True)
-    assert store(f"{first} ON CONFLICT DO NOTHING; {TOTALS}") == newest
+    for ending in ("", " ON CONFLICT DO UPDATE", " ON CONFLICT DO NOTHING"):
+        assert [one.hint for one in store.first.result(first + ending).notices] == [REFRESHES[0]]
+        assert store(TOTALS) == newest
     assert store(f"{second}; {TOTALS}") == NEW
     assert store(f"{first}; {TOTALS}") == OLD
 
@@ -104,11 +103,30 @@ def test_an_undo_by_a_condition_never_mixes_them_either(store: Store) -> None:
     undo = store.release(
         [f"!{plain}", "DELETE FROM sale WHERE id = 1", concurrent, "UPDATE sale SET cents = 6", f"!{plain}"]
     )
-    newest = store(TOTALS)
-    assert store.first.refusal(undo).sqlstate == "55000"
-    assert store(TOTALS) == newest
+    newest = [("cup", 13), ("jug", 8)]  # the rows of the REFRESH that stays
+    assert store(f"{undo}; {TOTALS}") == newest
     undo = store.release([f"!{plain}", "DELETE FROM sale", f"!{concurrent}"])
     assert store(f"{undo}; {TOTALS}") == newest
+
+
+@pytest.mark.parametrize("refresh", REFRESHES)
+def test_an_undo_names_the_view_that_it_leaves_outdated(store: Store, refresh: str) -> None:
+    undo = store.happen("UPDATE sale SET cents = 6")
+    assert not store.first.result(f"DRY RUN {undo}").notices
+    store(f"{refresh}; CREATE MATERIALIZED VIEW top AS SELECT * FROM best")
+    ann = user(store, "ann")
+    store("GRANT WRITE ON NAMESPACE sale TO ann")
+    [notice] = ann.result(f"DRY RUN {undo}").notices
+    assert notice.message == "a materialized view of another user may be outdated"
+    store("; ".join([one.hint for one in store.first.result(undo).notices]))
+    assert (store(TOTALS), store("SELECT * FROM top")) == (NEW, [(25,)])
+
+
+@pytest.mark.parametrize("ending", ["", " ON CONFLICT MERGE"])
+def test_a_refreshed_view_goes_with_the_commit_that_created_it(store: Store, ending: str) -> None:
+    undo = store.happen("CREATE MATERIALIZED VIEW twin AS SELECT * FROM sale; CREATE INDEX ON twin (item)")
+    store("DELETE FROM sale WHERE id = 1; UPDATE sale SET cents = 1; REFRESH MATERIALIZED VIEW twin")
+    assert store(f"{undo}{ending}; SELECT matviewname FROM pg_matviews") == [("total",)]
 
 
 def test_an_undo_keeps_what_a_materialized_view_needs(store: Store) -> None:

@@ -12,7 +12,7 @@ const SKIP = " ON CONFLICT DO NOTHING";
 /** The ways to handle conflicts, each with its clause and its explanation. */
 const CHOICES = {
   "Keep the later changes": [SKIP, "Leave each conflicting row as it is"],
-  "Merge by cell": [" ON CONFLICT KEEP LATER", "Keep the cells that were changed later, and undo the others"],
+  "Merge by cell": [" ON CONFLICT MERGE", "Keep what was set or added later, and undo the rest"],
   "Overwrite them": [" ON CONFLICT DO UPDATE", "Undo the later changes of these cells, too"],
 };
 

@@ -1,0 +1,172 @@
+"""ON CONFLICT MERGE, merging by path, and the notices about later writes."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from kvql.result import WarningNotice
+from tests.server.statements.undoing.twins import Store
+
+MERGE = " ON CONFLICT MERGE"
+BANK = """
+CREATE TABLE a (id int PRIMARY KEY, bal int CHECK (bal >= 0), name text DEFAULT '?', prefs jsonb, tags int[]);
+INSERT INTO a SELECT n, 100, 'old', '{"p": {"x": 1, "y": 1.50}}', '{1}' FROM generate_series(1, 5) AS n;
+PUT n 100, h {"a": 1, "p": {"x": 1, "y": 2}}
+"""
+DEPOSIT = "INSERT INTO a (id, bal) VALUES (1, 5) ON CONFLICT (id) DO UPDATE SET bal = a.bal + 5"
+INCR = "INSERT VALUES ('n', 1) ON CONFLICT DO UPDATE SET value = value + 1"
+PAGE = (Path(__file__).parents[4] / "docs/reference/undo.md").read_text(encoding="utf-8")
+HEAD, _, *ROWS = [[cell.strip(" `") for cell in line.split("|")[1:-1]] for line in re.findall(r"^\|.*", PAGE, re.M)]
+
+
+@pytest.fixture
+def bank() -> Iterator[Store]:
+    with closing(Store(script=BANK)) as made:
+        yield made
+
+
+def said(store: Store, undo: str) -> list[str]:
+    return [one.message for one in store.first.result(undo).notices if "this undoes" not in one.message]
+
+
+@pytest.mark.quick(2)
+@pytest.mark.parametrize("row", ROWS, ids=lambda row: row[0])
+def test_the_table_of_the_reference(row: list[str]) -> None:
+    _, mistake, later, shown, *results = [f"UPDATE main {one}" if one.startswith("SET ") else one for one in row]
+    with closing(Store(script=re.findall(r"`(PUT k .*?)`", PAGE)[0])) as store:
+        undo = store.happen(mistake)
+        store(later)
+        for title, result in zip(HEAD[4:], results, strict=True):
+            clause = {"no clause": "", "COUNTERS": "COUNTERS (main.n)"}.get(title, f"ON CONFLICT {title}")
+            if result == "fails":
+                assert store.first.refusal(f"{undo} {clause}").hint.endswith(MERGE)
+                continue
+            notices = said(store, f"BEGIN; {undo} {clause}")
+            found = store(f"SELECT concat_ws(', ', {shown}) FROM main") or [("gone",)]
+            mark = " !" if any("may still be wrong" in one for one in notices) else ""
+            assert found[0][0] + mark == result, title
+            store("ROLLBACK")
+
+
+def test_each_row_is_decided_and_only_the_doubtful_ones_are_named(bank: Store) -> None:
+    undo = bank.happen("UPDATE a SET bal = bal - 30")
+    later = ["5 + bal", "100", "bal * 2", "bal + 30"]
+    bank(
+        f"BEGIN; {'; '.join([f'UPDATE a SET bal = {new} WHERE id = {id}' for id, new in enumerate(later, 1)])}; COMMIT"
+    )
+    [warning] = [
+        one for one in bank.first.result(f"DRY RUN {undo} COUNTERS (a.bal)").notices if isinstance(one, WarningNotice)
+    ]
+    assert warning.message.endswith("in 1 row: a (id)=(2)")
+    exact, doubtful = said(bank, bank.first.refusal(undo).hint)
+    assert bank("SELECT bal FROM a") == [(105,), (100,), (140,), (130,), (100,)]
+    assert exact == "merged exactly with later writes: 2 rows; values that were set later stay (1 in a.bal)"
+    assert re.findall(r"\d", doubtful) == ["2", "3", "4"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "commits",
+    [
+        ["!UPDATE a SET prefs.p.x = 0", "UPDATE a SET prefs.p.x = prefs.p.x + 2, prefs.q = 1"],
+        ["!UPDATE a SET tags = '{}'", "UPDATE a SET tags = array_append(tags, 2)", "UPDATE a SET tags = tags || 3"],
+        ["!UPDATE a SET bal = NULL", "UPDATE a SET bal = coalesce(bal, 0) + 1"],
+        ["!UPDATE a SET bal = 0", "UPDATE a SET bal = bal + 1", "UPDATE a SET bal = bal - 1"],
+        ["!UPDATE a SET bal = 0", "UPDATE a SET bal = 0 WHERE id = 1", DEPOSIT],
+        ["!UPDATE a SET bal = 0", "UPDATE a SET bal = 70", "UPDATE a SET bal = bal * 2"],
+        ["!UPDATE a SET bal = 0", DEPOSIT, "ALTER TABLE a RENAME bal TO b", "UPDATE a SET b = b + 1"],
+        ["!UPDATE a SET bal = 0", DEPOSIT, "ALTER TABLE a ALTER bal TYPE numeric(8,2)", DEPOSIT],
+        ["!UPDATE a SET bal = 0", DEPOSIT, "!ALTER TABLE a ADD c int", DEPOSIT, "!UPDATE a SET bal = 1", DEPOSIT],
+        ["!TRUNCATE a", DEPOSIT, DEPOSIT],
+        ["!DELETE FROM a", DEPOSIT, DEPOSIT, "!DELETE FROM a", DEPOSIT],
+        ["!UPDATE main REMOVE p WHERE key = 'h'", "UPDATE main SET p.y = 9 WHERE key = 'h'"],
+        ["!UPDATE main REMOVE p WHERE key = 'h'", """UPDATE main SET p = {"y": 9} WHERE key = 'h'"""],
+        ["!UPDATE main SET q.x = 1 WHERE key = 'h'", "UPDATE main SET q.y = 9 WHERE key = 'h'"],
+        [
+            "!UPDATE main REMOVE p.x WHERE a = 1",
+            "UPDATE main REMOVE p WHERE a = 1",
+            "UPDATE main SET p.z = 1 WHERE a = 1",
+        ],
+        ["!DELETE h", 'UPSERT h {"b": 1}'],
+        ["!DELETE n", INCR, "DELETE n", INCR],
+        ["!EXPIRE n 1ms", INCR, INCR],
+    ],
+    ids="; ".join,
+)
+def test_merge_gives_the_result_of_the_twin(commits: list[str], tmp_path: Path) -> None:
+    with closing(Store(script=BANK)) as twin:
+        twin.release([text for text in commits if not text.startswith("!")])
+        right = twin.state()
+    for folder in (tmp_path, None):
+        with closing(Store(folder, BANK)) as store:
+            notices = said(store, store.release(commits) + MERGE)
+            assert store.state() == right, notices
+            assert not any("may still be wrong" in one for one in notices), notices
+
+
+@pytest.mark.quick(2)
+@pytest.mark.parametrize(
+    ("accident", "later", "bal", "notice"),
+    [
+        ("bal = 0", "bal = bal * 2", 100, "bal is undone, although written later"),
+        ("bal = NULL", "bal = bal + 5", 100, "bal is undone, although written later"),
+        ("bal = 3", "bal = greatest(bal - 5, 0)", 0, "bal was computed from the undone value"),
+        ("bal = 0", "name = bal::text", 100, "bal was read by a later write"),
+        ("bal = 0", "bal = 0, name = 'saved', prefs = NULL, tags = NULL", 100, "although written later"),
+        ("bal = 70", "bal = 75", 75, "later changes kept in 1 row"),
+        ("tags = '{1,2}'", "tags = '{1,2,3}'", 100, "later changes kept in 1 row"),
+        ("bal = 900", "bal = bal - 500", 400, "violates check constraint"),
+    ],
+)
+def test_a_row_that_cannot_be_merged_is_named(bank: Store, accident: str, later: str, bal: int, notice: str) -> None:
+    undo = bank.happen(f"UPDATE a SET {accident}")
+    [message] = said(bank, f"UPDATE a SET {later} WHERE id = 1; {undo}{MERGE}")
+    assert notice in message and "a (id)=(1)" in message
+    assert bank("SELECT bal FROM a WHERE id < 3") == [(bal,), (100,)]
+
+
+def test_a_conflict_names_its_path(bank: Store) -> None:
+    undo = bank.happen("UPDATE a SET prefs.p.x = 2, prefs.p.y = 2 WHERE id = 1")
+    bank("UPDATE a SET prefs.p.x = 9; UPDATE a SET name = 'new'")
+    assert f"revision {bank.revision - 1} (1 in a.prefs.p.x)" in bank.first.refusal(undo).message
+    assert bank(f"DRY RUN {undo}{MERGE}")[0][5] == "column prefs.p.x was changed later"
+    assert bank(f"{undo}{MERGE}; SELECT prefs::text FROM a LIMIT 1") == [('{"p": {"x": 9, "y": 1.50}}',)]
+
+
+def test_nothing_is_refunded_twice(bank: Store) -> None:
+    balance = "SELECT bal FROM a WHERE id = 1"
+    undo = bank.happen("UPDATE a SET bal = bal - 30") + MERGE
+    bank(DEPOSIT)
+    assert bank(f"BEGIN; {undo}; {undo}; {balance}") == [(105,)]
+    assert bank(f"ROLLBACK; BEGIN; UPDATE a SET bal = 100; {undo}; {balance}") == [(100,)]
+    bank("ROLLBACK")
+    redo = bank.happen(undo) + MERGE
+    assert bank(f"{undo}; {balance}") == [(105,)]
+    assert bank(f"{redo}; {balance}") == [(75,)]
+    assert bank(f"{undo}; {balance}") == [(105,)]
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_two_accidents_are_undone_in_either_order(bank: Store, order: int) -> None:
+    undos = []
+    for fee in (30, 7):
+        undos.append(bank.happen(f"UPDATE a SET bal = bal - {fee}") + MERGE)
+        bank(DEPOSIT)
+    assert bank(f"{'; '.join(undos[::order])}; SELECT bal FROM a WHERE id < 3") == [(110,), (100,)]
+
+
+def test_a_moved_row_is_neither_doubled_nor_emptied(bank: Store) -> None:
+    undo = bank.happen("UPDATE a SET id = 9, name = 'moved' WHERE id = 1")
+    bank(f"UPDATE a SET bal = bal + 5 WHERE id = 9; {undo}{MERGE}")
+    assert bank("SELECT id, bal FROM a WHERE id IN (1, 9)") == [(9, 105)]
+
+
+@pytest.mark.parametrize("scaling", ["100 * bal", "coalesce(bal, 0) * 100", "bal * 100 WHERE bal IS NOT NULL"])
+def test_each_spelling_of_a_new_unit_gets_its_notice(bank: Store, scaling: str) -> None:
+    undo = bank.happen(f"UPDATE a SET bal = {scaling}")
+    assert "had converted bal" in said(bank, f"INSERT INTO a VALUES (9, 500); {undo}")[0]
