@@ -584,6 +584,8 @@ class Catalog:
         dropped."""
         self.records: dict[str, Namespace] = {}
         """For each storage, the record from which the engine has got the limits of its history."""
+        self.has_collections = False
+        """Whether one of these records has had collections."""
         self.dropped_storages: dict[str, str] = {}
         """Maps the storage of each dropped namespace (the engine's name for its pairs) to the key of the namespace's
         record."""

@@ -9,6 +9,7 @@ from typing import Any, ClassVar, Final, TypeVar
 from msgspec.structs import replace
 
 from kvql import errors
+from kvql.full_names import is_temporary
 from kvql.values import quote
 from kvql_server.catalog.auth import READ, WRITE
 from kvql_server.catalog.records import NAMESPACE, Namespace, encode
@@ -56,6 +57,8 @@ def check_creation(transaction: Transaction, call: Call, namespace: str, record:
     if not may_have_collections(record):
         message = f"{record.noun} {namespace} has columns, so it cannot have lists, sets or streams"
         raise errors.error(errors.NOT_SUPPORTED, message, hint="use a namespace without columns")
+    if is_temporary(namespace):
+        raise errors.error(errors.NOT_SUPPORTED, "a temporary table cannot have lists, sets or streams")
     if not transaction.abilities.is_near:
         raise errors.error(errors.NOT_SUPPORTED, "collections need a store of KVQL")
     sharing = management.sharing(call.engine)
@@ -75,6 +78,8 @@ def count_in(head: Head, key: str, place: str, value: Any) -> None:
             head.low = bound
         if not head.high or bound + AFTER > head.high + AFTER:
             head.high = bound
+    if place[0] == layout.ENTRY:
+        head.last_id = max(head.last_id, layout.id_at(place))
 
 
 class Collection:
@@ -166,8 +171,10 @@ class Collection:
 
     async def has_places(self, places: Sequence[str]) -> bool:
         """Return whether there is a member at each of these places."""
-        keys = [self.key + layout.SEPARATOR + place for place in places]
-        return None not in await self.transaction.reading.look_up(self._pairs.storage, keys)
+        return None not in await self.entries_at(places)
+
+    async def entries_at(self, places: Sequence[str]) -> list[Entry | None]:
+        return await self._pairs.entries(places) if self.size else [None] * len(places)
 
     async def _by_digest(self, tag: str, cursor: int, count: int) -> tuple[int, list[Placed]]:
         """Return about ``count`` pairs whose digests begin with ``cursor`` or more, and the next cursor, or 0."""
@@ -207,6 +214,14 @@ class Collection:
     async def change_member(self, member: Member, value: Any, score: float | None = None) -> None:
         """Give a member that this transaction has read another value or score."""
         raise NotImplementedError  # each kind defines it
+
+    async def exchange(self, old: Placed | None, new: Placed | None) -> None:
+        """Remove a member, or put one back at its earlier place, or both. ``save`` must follow."""
+        await self.begin()
+        if old is not None:
+            self._remove(*old)
+        if new is not None:
+            self._add(*new)
 
     async def take(self, count: int, *, reverse: bool = False) -> list[Placed]:
         """Remove and return the first members, or the last ones from the end on."""

@@ -133,3 +133,15 @@ def score_at(place: str) -> float:
 
 def expiry_key(time: int, key: str = "") -> str:
     return f"{EXPIRY_BY_TIME}{time:019}{key}"
+
+
+def expiry_in(pair_key: str) -> int:
+    """Return the time in a result of ``expiry_key``."""
+    return int(pair_key.removeprefix(EXPIRY_BY_TIME)[:19])
+
+
+def collection_of(pair_key: str) -> str:
+    """Return the key of the collection to which any pair of the members' storage belongs."""
+    if pair_key.startswith(EXPIRY_BY_TIME):
+        return pair_key[len(expiry_key(0)) :]
+    return pair_key.removeprefix(EXPIRY_BY_KEY).partition(SEPARATOR)[0]

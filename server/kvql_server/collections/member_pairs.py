@@ -7,10 +7,11 @@ from contextlib import nullcontext
 from typing import Any, Final
 
 from kvql_server.collections import layout
-from kvql_server.engines.base import Order, Page, Put, members_storage
+from kvql_server.engines.base import Entry, Order, Page, Put, members_storage
 from kvql_server.engines.errors import Unusual
+from kvql_server.engines.sizes import run_bytes
+from kvql_server.request.context import Work
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.interfaces import Work
 
 Placed = tuple[str, Any]
 """The place of a member, and the value of its pair."""
@@ -34,14 +35,16 @@ class MemberPairs:
 
     async def get(self, places: Sequence[str]) -> list[Any]:
         """Return the values at some places; None for missing ones."""
-        values: list[Any] = []
+        return [None if entry is None else entry.value for entry in await self.entries(places)]
+
+    async def entries(self, places: Sequence[str]) -> list[Entry | None]:
+        found: list[Entry | None] = []
         for at in range(0, len(places), PAGE):
             if at:
                 await self._work.turn()
             keys = [self._prefix + place for place in places[at : at + PAGE]]
-            entries = await self._transaction.reading.look_up(self.storage, keys)
-            values += [None if entry is None else entry.value for entry in entries]
-        return values
+            found += await self._transaction.reading.look_up(self.storage, keys)
+        return found
 
     async def pages(
         self, start: str = "", end: str = layout.AFTER, *, reverse: bool = False
@@ -61,6 +64,8 @@ class MemberPairs:
         async for page in pages:
             if len(page):
                 yield [(key[cut:], entry.value) for key, entry in page]
+            if len(page) > PAGE // 2:
+                self._work.lengthen()
             await self._work.turn()
 
     async def _committed(self, start: str, end: str, order: Order) -> AsyncIterator[Page]:
@@ -106,6 +111,8 @@ class MemberPairs:
         if self.storage not in transaction.writes.cleared:
             async for page in transaction.snapshot.scan(self.storage, start, end):
                 await self._work.turn()
+                if transaction.abilities.commits_bulk:  # an ordinary commit would keep the old values in memory
+                    transaction.writes.weigh(run_bytes((), [entry.value for entry in page.entries]))
                 await self._delete_keys(page.keys)
 
     def _own_keys(self, start: str, end: str) -> list[str]:
@@ -115,6 +122,8 @@ class MemberPairs:
         return [write.key for _, writes in own.pages(start, end) for write in writes if isinstance(write, Put)]
 
     async def _delete_keys(self, keys: Sequence[str]) -> None:
+        if len(keys) > PAGE // 2:
+            self._work.lengthen()
         for at in range(0, len(keys), PAGE):
             await self.make_room()
             self._transaction.writing.delete_many(self.storage, keys[at : at + PAGE], is_checked=True, effect=None)

@@ -34,7 +34,6 @@ class Stream(Collection):
         value = layout.pack(fields)
         await self.begin((value,))
         self._add(layout.entry_place(id), value)
-        self.head.last_id = id
         self.head.added += 1
         await self.save()
 

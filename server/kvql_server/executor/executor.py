@@ -41,6 +41,7 @@ from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
+    from kvql_server.collections.expiring import Sweeper
     from kvql_server.request.idempotency import Remembered
     from kvql_server.request.locks import LockTable
     from kvql_server.statements.prepared.kept import Kept
@@ -83,6 +84,10 @@ class Executor:
     @cached
     def locks(self) -> LockTable:
         return self.sessions.locks
+
+    @cached
+    def sweeper(self) -> Sweeper:
+        return on_demand.expiring.Sweeper(self.engine, self.catalog)
 
     @cached
     def kept(self) -> Kept:
@@ -246,6 +251,8 @@ class Executor:
         """
         kind = request.WhichOneof("command")
         if kind != "transaction":
+            if self.catalog.has_collections and lane.transaction is not None and kind and COMMANDS[kind].writes:
+                return True  # it may delete many members; only outside a transaction can it become long later
             return bool(self.locks.lockers and kind and COMMANDS[kind].writes and self.locks.has_others(lane))
         command, transaction = request.transaction, lane.transaction
         if command.immediate or (command.action == pb.TransactionCommand.COMMIT and self._commit_may_wait(lane)):
@@ -285,10 +292,12 @@ class Executor:
         """Whether statements can reach the store now."""
         return self.peers is None or self.peers.is_answered
 
-    async def tick(self) -> bool:
+    async def tick(self, *, sweeps_members: bool = True) -> bool:
         """Delete some old data: dropped namespaces that can no longer be restored, and history if the store is too
         large. Returns whether there is more to delete now."""
         if self.sessions.temporary.is_due and await on_demand.sweeping.sweep(self):
+            return True
+        if sweeps_members and self.catalog.has_collections and await self.sweeper.step(self.clock.now()):
             return True
         if not self.catalog.ends:
             return await self.space.make_room()

@@ -14,6 +14,7 @@ from kvql.imports import load
 
 if TYPE_CHECKING:
     from kvql_server.collections import agreement as agreement
+    from kvql_server.collections import expiring as expiring
     from kvql_server.executor import autocommit as autocommit
     from kvql_server.executor import batches as batches
     from kvql_server.executor import counting as counting
@@ -57,6 +58,7 @@ if TYPE_CHECKING:
 
 PACKAGES: Final = {
     "agreement": "kvql_server.collections",
+    "expiring": "kvql_server.collections",
     "autocommit": "kvql_server.executor",
     "batches": "kvql_server.executor",
     "counting": "kvql_server.executor",

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final
 from kvql import errors
 from kvql_server.catalog.records import DROPPED, Catalog
 from kvql_server.engines import management
-from kvql_server.engines.base import SYSTEM_NAMESPACE, Pause, Put, PutRun, Write
+from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Pause, Put, PutRun, Write, members_storage
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.sizes import pair_bytes, run_bytes
 from kvql_server.executor import on_demand
@@ -177,14 +177,15 @@ class Space:
         """Measure the size of the store again. Returns for each namespace the number of bytes of old data that could be
         deleted."""
         kept = self._catalog.dropped_storages
-        spare: dict[str, int] = {}
+        spare = Counter[str]()
         self._dropped_bytes = 0
-        for storage, pairs, history in self._engine.usage():
+        for name, pairs, history in self._engine.usage():
+            storage = name.removesuffix(MEMBERS)
             if storage in kept:
                 self._dropped_bytes += pairs
-                spare[storage] = pairs + history
+                spare[storage] += pairs + history
             elif storage != SYSTEM_NAMESPACE:
-                spare[storage] = history
+                spare[storage] += history
         return spare
 
     async def make_room(self) -> bool:
@@ -222,8 +223,9 @@ class Space:
         if files is None or monotonic() < self._disk_look_s:
             return None
         self._disk_look_s = monotonic() + 1
-        largest = max(self._catalog.dropped_storages, key=lambda storage: self._engine.size(storage)[1])
-        return largest if files.needs_space_of(largest) else None
+        dropped = self._catalog.dropped_storages
+        largest = max([*dropped, *map(members_storage, dropped)], key=lambda storage: self._engine.size(storage)[1])
+        return largest.removesuffix(MEMBERS) if files.needs_space_of(largest) else None
 
     def _owner(self, storage: str) -> str:
         return self._catalog.owners.get(storage, "")
@@ -233,6 +235,8 @@ class Space:
         be deleted now."""
         if storage not in self._catalog.dropped_storages:
             self._engine.trim_history(storage)
+            if self._catalog.has_collections:
+                self._engine.trim_history(members_storage(storage))
             return True
         return await self._remove_early(storage, "max_bytes is reached")
 

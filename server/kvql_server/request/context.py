@@ -103,6 +103,7 @@ class Work:
         "revision",
         "scheduler",
         "spilled",
+        "standby",
         "user",
         "why",
     )  # fmt: skip
@@ -143,6 +144,8 @@ class Work:
         self.scheduler: Scheduler | None = None
         """The scheduler that decides when a long request must let others run. None for short requests, and in a store
         that only this program uses."""
+        self.standby: Scheduler | None = None
+        """The scheduler that a short request gets if it turns out to be long."""
         self.user = ""
         """The user who sent the request. Each user has one thread, for work that would block other requests for
         long."""
@@ -159,6 +162,12 @@ class Work:
         """Let the request share the server with others: let them run in between, and count its memory. Then call
         ``free`` when the request has ended."""
         self.scheduler, self.user, self.held = scheduler, account.user, Held(account)
+
+    def lengthen(self) -> None:
+        """Let other requests run from now on, because a request that looked short has met a large collection."""
+        if self.standby is not None:
+            self.scheduler = self.standby
+            self.standby = None
 
     def take(self, size: int) -> None:
         """Count ``size`` more bytes that the request holds. Raises error 53400 if this exceeds the user's memory

@@ -18,6 +18,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
 from datetime import datetime, timedelta
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -128,7 +129,7 @@ def verify(target: str, repair: bool, hashed: bool, yes: bool, key_file: str | N
             done = examine(place.reader, place.folder)
             if is_written:
                 done.leave_out_unfinished()
-            _report(place.reader, done)
+            has_broken_collections = _report(place.reader, done)
             if repair:
                 done = _repair(place, done, yes=yes)
             if hashed:
@@ -139,7 +140,7 @@ def verify(target: str, repair: bool, hashed: bool, yes: bool, key_file: str | N
                 lock.release()
         if has_changed:
             fail(f"another process opened the store in {place.folder}; stop it, and run verify again", LOCKED)
-    raise SystemExit(_code(done))
+    raise SystemExit(DAMAGED if has_broken_collections else _code(done))
 
 
 def _code(done: Examination) -> int:
@@ -152,7 +153,8 @@ def _code(done: Examination) -> int:
             return DAMAGED
 
 
-def _report(reader: Reader, done: Examination) -> None:
+def _report(reader: Reader, done: Examination) -> bool:
+    """Print the findings, and return whether the head and the members of a collection disagree."""
     lines = done.lines()
     names = max((len(line.file) for line in lines), default=0)
     sizes = max((len(f"{line.size:,}") for line in lines), default=0)
@@ -168,18 +170,26 @@ def _report(reader: Reader, done: Examination) -> None:
             click.echo(f"DAMAGE {file}: {number - _DAMAGE_LINES:,} more places")
     for name in done.leftovers:
         click.echo(f"left over: {name}; the next start removes it")
-    _report_rows(reader, done)
-    click.echo(_verdict(done))
+    has_broken_collections = _report_rows(reader, done)
+    click.echo(
+        "inconsistent: the files are readable, but collections are not whole"
+        if has_broken_collections
+        else _verdict(done)
+    )
+    return has_broken_collections
 
 
-def _report_rows(reader: Reader, done: Examination) -> None:
+def _report_rows(reader: Reader, done: Examination) -> bool:
     from kvql_server.tools.stored_pairs import Loaded
 
     if done.effect not in (None, Effect.CUT) or done.manifest is None:
-        return
+        return False
     with closing(Loaded(reader, done.folder, done.manifest)) as loaded:
         for finding in loaded.doubtful_views():
             click.echo(f"VIEW {finding}")
+        collections = list(islice(loaded.broken_collections(), _ROW_LINES))
+        for collection in collections:
+            click.echo(f"COLLECTION {collection}")
         counts: Counter[str] = Counter()
         for row in loaded.broken_rows():
             counts[row.table] += 1
@@ -190,6 +200,7 @@ def _report_rows(reader: Reader, done: Examination) -> None:
             click.echo(f"CONSTRAINT {table}: {count - _ROW_LINES:,} more")
     if counts:
         click.echo(f"{counted(counts.total(), 'violation')} of constraints; correct or delete these rows")
+    return bool(collections)
 
 
 def _verdict(done: Examination) -> str:

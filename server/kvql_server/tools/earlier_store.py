@@ -134,7 +134,8 @@ class _Earlier:
         await retention.begin(engine, self._catalog)
         for storage, record in self._catalog.records.items():
             if not all(retention.of(record, engine.history_defaults)):
-                engine.keep_history(storage, 1, 1)  # it can then be read back to its last change
+                for one in record.storages(storage):
+                    engine.keep_history(one, 1, 1)  # it can then be read back to its last change
         if (revision or 0) > newest.revision or (time or 0) > newest.time:
             now = timestamp_text(from_micros(newest.time))
             raise NoBackup(f"--as-of is in the future: the newest revision is {newest.revision}, and the time is {now}")
@@ -199,10 +200,11 @@ class _Earlier:
                 continue
             if is_temporary(name):  # it stays empty, and is removed as after a crash
                 continue
-            self.storages.append(storage)
+            self.storages += record.storages(storage)
             if key != NAMESPACE + storage:
                 system.setdefault(STORAGE + storage, Entry(Json.dump({}), entry.revision, Meta(self.time, "", "")))
-            if record.view is None and self.revision < (await self._engine.find_oldest(storage))[0]:
+            oldest = max([(await self._engine.find_oldest(one))[0] for one in record.storages(storage)])
+            if record.view is None and self.revision < oldest:
                 self.lacking[storage] = name
         for key in [key for key in system if key.startswith(NAMESPACE)]:
             system[key] = self._without_purged(system[key])
@@ -234,6 +236,6 @@ class _Earlier:
         )
         with closing(self._engine.snapshot(self.revision, ALWAYS)) as snapshot:
             for storage in self.storages[1:]:
-                if storage not in self.lacking:
+                if storage.removesuffix(base.MEMBERS) not in self.lacking:
                     async for page in snapshot.scan(storage):
                         yield storage, page

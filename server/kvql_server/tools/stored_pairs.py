@@ -7,6 +7,8 @@ from collections.abc import Iterable, Iterator
 from itertools import chain
 from typing import NamedTuple
 
+from kvql_server.catalog.records import DROPPED, NAMESPACE, Dropped, Namespace, decode
+from kvql_server.collections.checking import disagreements
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
 from kvql_server.engines.disk.files import Reader
 from kvql_server.engines.disk.manifest import Manifest
@@ -47,6 +49,20 @@ class Loaded:
         """Yield the rows that break a constraint."""
         sizes = {storage: table.live for storage, table in self._store.tables.items()}
         return RowsCheck(self._pairs, sizes, time.time_ns() // 1000).broken(only_expressions=only_expressions)
+
+    def broken_collections(self) -> Iterator[BrokenRow]:
+        """Yield the keys whose heads and members disagree, also in dropped namespaces."""
+        for key, entry in self._pairs(SYSTEM_NAMESPACE):
+            if key.startswith(NAMESPACE):
+                record = decode(entry.value, Namespace)
+            elif key.startswith(DROPPED):
+                record = decode(entry.value, Dropped).namespace
+            else:
+                continue
+            name = key.split("/")[1]
+            if record.has_collections:
+                for collection, reason in disagreements(*map(self._pairs, record.storages(record.storage_of(name)))):
+                    yield BrokenRow(name, collection, reason)
 
     def doubtful_views(self) -> Iterator[str]:
         from kvql_server.tools import check_views

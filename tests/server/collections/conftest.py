@@ -18,4 +18,6 @@ async def rig(tmp_path: Path) -> AsyncIterator[Rig]:
     await made.run("CREATE NAMESPACE t")
     yield made
     made.lane.rollback()
+    disagreements = await made.disagreements()
     await made.engine.close()
+    assert not disagreements

@@ -7,7 +7,7 @@ from contextlib import closing
 from typing import Any
 
 from kvql_server.catalog.auth import LOCAL, Principal
-from kvql_server.collections import kinds
+from kvql_server.collections import checking, kinds
 from kvql_server.engines.base import members_storage
 from kvql_server.executor import Executor, Lane, Pages
 from kvql_server.executor.handlers import Steps
@@ -108,6 +108,13 @@ class Rig:
     async def member_keys(self, storage: str = "t") -> list[str]:
         with closing(self.engine.snapshot()) as snapshot:
             return [key async for page in snapshot.scan(members_storage(storage)) for key in page.keys]
+
+    async def disagreements(self) -> list[tuple[str, str]]:
+        with closing(self.engine.snapshot(None, 1)) as snapshot:
+            sides = [
+                [pair async for page in snapshot.scan(one) for pair in page] for one in ("t", members_storage("t"))
+            ]
+        return list(checking.disagreements(*sides))
 
     async def tick(self, seconds: float = 0) -> None:
         self.clock.advance(seconds)

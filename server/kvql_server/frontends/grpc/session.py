@@ -276,6 +276,8 @@ class Session(OpenSession):
         if state.task is None and not is_large and not (self._works and self._may_await_own_lock(request)):
             if needs_turns(request, state.lane):
                 work.scheduler, work.user = self._scheduler, self.user
+            elif state.lane.transaction is None:
+                work.standby = self._scheduler
             await self._carry_out(state, request, work)
             return
         if (refusal := not_in_flight(request, self._works, self._settings.requests_in_flight_max)) is not None:

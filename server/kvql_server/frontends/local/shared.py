@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import math
 import os
 import threading
 import time
 from collections.abc import Mapping
 from contextlib import nullcontext, suppress
 from functools import partial
+from time import monotonic
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvql import errors
@@ -32,6 +34,8 @@ _BETWEEN_S: Final = 0.0001
 """The time, in seconds, for which a thread leaves the store to others that wait for it."""
 _LOOK_S: Final = 0.1
 """The interval, in seconds, at which a request that waits for the store checks whether it was cancelled."""
+_SWEEP_S: Final = 0.1
+"""For so long, one statement removes the members of expired collections. Other programs cannot write meanwhile."""
 
 
 class StoreLock:
@@ -206,6 +210,7 @@ class Shared:
         """Run the store's maintenance, such as the removal of expired pairs. The caller must hold the lock."""
         self.engine.tick()
         self._remove_due()
+        self._remove_members(_SWEEP_S)
         with suppress(errors.Error):  # the engine tries it again
             self.erase()
 
@@ -220,7 +225,19 @@ class Shared:
         ):
             return
         with nullcontext(True) if self.sharing is None else self.sharing.writing() as may_write:
-            while may_write and step(self.executor.tick()):
+            while may_write and step(self.executor.tick(sweeps_members=False)):
+                pass
+
+    def _remove_members(self, limit_s: float) -> None:
+        """Remove members of expired collections for some seconds."""
+        executor = self.executor
+        if not executor.catalog.has_collections:
+            return
+        if not step(executor.sweeper.is_due(self._clock.now(), at_once=limit_s == math.inf)):
+            return
+        end_s = monotonic() + limit_s
+        with nullcontext(True) if self.sharing is None else self.sharing.writing() as may_write:
+            while may_write and step(executor.sweeper.step(self._clock.now())) and monotonic() < end_s:
                 pass
 
     def remove_ended(self, *, only_purged: bool) -> None:
@@ -230,6 +247,8 @@ class Shared:
         while self.engine.expire_due():
             pass
         self._remove_due()
+        if not only_purged:
+            self._remove_members(math.inf)
         if self.has_due(time):
             message = "the values of a dropped namespace are still in the files: there is no space for the log"
             raise errors.error(errors.DISK_FULL, message, hint="free some space, then run: VACUUM")

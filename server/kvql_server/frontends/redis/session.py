@@ -461,6 +461,8 @@ class Session(LaneSession):
         self.account.check()
         if long:
             work.share(self.backend.scheduler, self.account)
+        else:
+            work.standby = self.backend.scheduler
         self.work = work
 
     def _ended(self, work: Work) -> None:

@@ -98,6 +98,7 @@ def removal_mark(record: Namespace) -> Json:
 
 def _keep(engine: ManagedEngine, catalog: Catalog, storage: str, record: Namespace) -> None:
     catalog.records[storage] = record
+    catalog.has_collections |= record.has_collections
     keep_us, bytes_max = of(record, engine.history_defaults)
     _keep_history(engine, storage, record, keep_us, bytes_max)
     if (files := scrubbing(engine)) is not None:

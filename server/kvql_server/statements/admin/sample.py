@@ -16,6 +16,7 @@ from typing import Any, Final
 from kvql.names import RESERVED, VALUE
 from kvql.values import Json, display, literal, type_of
 from kvql_server.engines import management
+from kvql_server.engines.base import MEMBERS
 from kvql_server.request.context import Call
 from kvql_server.transaction import Transaction
 
@@ -53,7 +54,13 @@ async def contents(transaction: Transaction, call: Call, namespace: str) -> list
     rows: list[Row] = [("pairs", None, f"{count}{sampled}")]
     if transaction.reach(namespace) is None and transaction.abilities.is_near:
         storage = transaction.storage(namespace)
-        rows.append(("bytes", None, str(sum([size for name, size, _ in call.engine.usage() if name == storage]))))
+        rows.append(
+            (
+                "bytes",
+                None,
+                str(sum([size for name, size, _ in call.engine.usage() if name.removesuffix(MEMBERS) == storage])),
+            )
+        )
     # a thread computes this, because the values may be large
     fields = await call.work.aside(_fields, values)
     return [*rows, *(("values", name, text) for name, text in fields)]

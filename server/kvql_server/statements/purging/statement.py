@@ -16,6 +16,7 @@ from kvql.result import Notice, Result, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import layouts
 from kvql_server.catalog.auth import ADMIN, of_view
+from kvql_server.collections import agreement
 from kvql_server.engines import management
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Page
 from kvql_server.engines.erasures import Erasure
@@ -28,6 +29,7 @@ from kvql_server.statements import constraints
 from kvql_server.statements.constraints.rows import Table, table_of
 from kvql_server.statements.purging import outcomes, references
 from kvql_server.statements.purging.lives import NOW, Life, Past
+from kvql_server.statements.purging.members import MemberErasure
 from kvql_server.statements.purging.plan import Plan
 from kvql_server.statements.write.update_delete import Change
 from kvql_server.transaction import Transaction
@@ -187,8 +189,17 @@ class _Purge:
                 await transaction.get_many(plan.past.name, [one.key for one in piece if one.key])
                 for erasure in piece:
                     transaction.delete(SYSTEM_NAMESPACE, erasure.mark)
+            if plan.past.record.has_collections:
+                await self._mark_members(plan)
         await outcomes.erase(transaction, self._call, plans)
         await erased.note(transaction)
+
+    async def _mark_members(self, plan: Plan) -> None:
+        erasures = await MemberErasure(self._transaction, self._engine, plan.past, plan.lives).erasures()
+        async for piece in self._call.work.pieces(erasures):
+            for erasure in piece:
+                self._transaction.delete(SYSTEM_NAMESPACE, erasure.mark)
+        await agreement.finish(self._transaction, self._call.work)  # while the writes cannot spill
 
     async def _copies(self, plans: list[Plan]) -> list[Notice]:
         """Warn of the materialized views that read the purged tables, also through other views."""

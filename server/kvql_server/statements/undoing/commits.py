@@ -14,7 +14,7 @@ from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Subject, is_of_catalog, rights_on
 from kvql_server.catalog.records import first_name
-from kvql_server.engines.base import SYSTEM_NAMESPACE, Change, Snapshot
+from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Change, Snapshot, members_storage
 from kvql_server.model import statement_lines
 from kvql_server.request.context import Call
 from kvql_server.sql.history import erased, retention
@@ -103,6 +103,8 @@ class Commits:
         relations = [*now.live.values(), *now.dropped.values()]
         existed = {one.storage: one for one in relations if one.record.view is None and one.record.since < self.last}
         self.written = [one.id for storage, one in existed.items() if await self._search(storage)]
+        for storage in [storage for storage, one in existed.items() if one.record.has_collections]:
+            await self._note_expiries(members_storage(storage))
         if self.lacks_definitions:
             await self._check_same_definitions()
         if 1 not in self._found:
@@ -121,7 +123,7 @@ class Commits:
         may_have_gaps = bool(gaps) or self.chosen is not None
         reasons = []
         movers: set[int] = set()
-        for storage in sorted(self._storages - {SYSTEM_NAMESPACE, *existed}):
+        for storage in sorted({one.removesuffix(MEMBERS) for one in self._storages} - {SYSTEM_NAMESPACE, *existed}):
             if not is_temporary(storage):
                 reasons.append("a namespace was removed permanently")
                 movers |= self._movers(storage, {first_name(storage)}, has_gaps=may_have_gaps)
@@ -240,8 +242,20 @@ class Commits:
                     self._storages.update([storage], statement_lines.storages_in(commit.meta.statements))
         return is_written
 
+    async def _note_expiries(self, members: str) -> None:
+        """Note the commits that have removed expired members. Only these write no head."""
+        async for page in self.transaction.snapshot.commits(members, self.before, self.last):
+            await self.call.work.turn()
+            for commit in page if self.chosen is None else ():
+                self._found[commit.revision - self.before - 1] = 1
+
+    def has_written(self, storage: str) -> bool:
+        return storage in self._storages
+
     async def is_kept(self, relation: Relation) -> bool:
         oldest, _ = await self.call.engine.find_oldest(relation.storage)
+        if self.has_written(members := members_storage(relation.storage)):
+            oldest = max(oldest, (await self.call.engine.find_oldest(members))[0])
         return oldest <= max(self.before, relation.record.since)
 
     def missing(self, reason: str, hint: str = _LIST) -> Error:

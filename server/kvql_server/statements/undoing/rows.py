@@ -28,6 +28,7 @@ from kvql_server.statements.undoing.epochs import Epochs
 from kvql_server.statements.undoing.identities import Identities, unguarded
 from kvql_server.statements.undoing.later import Later, Rules
 from kvql_server.statements.undoing.links import Links, Written
+from kvql_server.statements.undoing.members import CollectionUndo, meets_head
 from kvql_server.statements.undoing.pairs import GONE, Outcome, PairMerge
 from kvql_server.statements.undoing.report import Conflict, Report, Tally
 from kvql_server.statements.undoing.trails import Episode, Trails, is_successor
@@ -91,6 +92,7 @@ class PairUndo:
         self._recent: dict[str, Written] = {}
         """The writes of the current page."""
         self._links = Links(name, target)
+        self._collections = CollectionUndo(commits, report, relation) if target.has_collections else None
 
     async def open(self, counters: Collection[int | str]) -> None:
         commits = self._commits
@@ -138,6 +140,9 @@ class PairUndo:
         writes = self._transaction.writes
         self._is_unwritten = not writes.of(self.id[0]) and self.id[0] not in writes.cleared
         await (self._run_mixed(epochs) if self._commits.is_mixed else self._run_whole())
+        if self._collections is not None:
+            await self._collections.finish()
+            self.removes |= self._collections.removes
         if self._newcomers and self._revived:
             message = f"table {self.name}: {counted(self._newcomers, 'row')} got the default of {listed(self._revived)}"
             hint = "such a row is newer than the drop, or its primary key has changed since; AS OF reads the old rows"
@@ -182,7 +187,7 @@ class PairUndo:
                 is_last = (await self._trails.of(key))[-1].revision == first.until
                 is_plain = is_last and first.since >= starts[-1]  # ``values`` has the columns of the last epoch
                 (plain if is_plain else others).append((key, first.before, first.after, now))
-            for key, _, _, now in self._write_plain(plain) + others:
+            for key, _, _, now in sorted(self._write_plain(plain) + others, key=itemgetter(0)):
                 await self._undo(key, [(one, await merger(one)) for one in found[key]], now)
             self.returned.update([found[key][-1].until for key in self._returned_keys()])
             for key in self._end_page():
@@ -254,6 +259,10 @@ class PairUndo:
             if not self.is_held or episodes[0].before is not None:
                 self._note_skip(key, episodes)
             return False
+        if self._collections is not None and meets_head(episodes, now):
+            if not await self._collections.undo(key, episodes, now):
+                self._note_skip(key, episodes)
+            return True
         later = Later(self._rules, key, episodes, now)
         current = None if now is None else now.value
         try:
@@ -404,7 +413,10 @@ class PairUndo:
         others = []
         for states in page:
             key, before, after, now = states
-            if (after and after.revision) != (now and now.revision):
+            is_collection = self._collections is not None and any(
+                one and rules.is_head(one.value) for one in states[1:]
+            )
+            if is_collection or (after and after.revision) != (now and now.revision):
                 others.append(states)
             elif before is None:
                 deletes[key] = now and now.value, None, False

@@ -27,6 +27,7 @@ from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import NAMESPACE, Namespace
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Page
 from kvql_server.engines.row_layouts import UNCOMMITTED, Conversion
+from kvql_server.model.rules import is_head
 from kvql_server.model.sameness import is_same_value
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call, Work
@@ -96,7 +97,7 @@ async def restore(transaction: Transaction, call: Call, some: batches.Batches | 
     if record.fields:
         restoring.added = await layouts.computed_columns(transaction, namespace, record)
     known = await layouts.of(transaction, record)
-    before = await restoring.earlier(known.conversion() if known.changes else None)
+    before = restoring.before = await restoring.earlier(known.conversion() if known.changes else None)
     try:
         if not _has_columns(known, before.revision, UNCOMMITTED if some is None else some.fixed[2]):
             message = f"cannot restore rows of table {namespace} from before a change of its columns"
@@ -144,6 +145,8 @@ def _has_columns(known: layouts.Layouts, revision: int, begun: int) -> bool:
 
 class _Restoring:
     """Carries out one RESTORE statement: finds the pairs that have changed since the earlier state, and writes them."""
+
+    before: as_of.AsOf
 
     def __init__(
         self, transaction: Transaction, call: Call, namespace: str, record: Namespace, some: batches.Batches | None
@@ -256,7 +259,7 @@ class _Restoring:
             if difference.then is None and difference.now is None:
                 raise missing(difference.key, positions[difference.key], RESTORE_HINT)
             if not _is_same(difference):
-                self._write(difference, positions[difference.key])
+                await self._write(difference, positions[difference.key])
 
     async def all(self, before: as_of.AsOf) -> None:
         """Restore all pairs of the namespace. If the statement has a WHERE clause, restore only the pairs that satisfy
@@ -299,7 +302,7 @@ class _Restoring:
                 await self.call.work.turn()
                 if some is not None and not at % _GUARDED:  # a batch depends only on the pairs that it changes
                     await transaction.get_many(self.namespace, [one.key for one in found[at : at + _GUARDED]])
-                self._write(difference, 0)
+                await self._write(difference, 0)
                 if some is not None and (some.passed(difference.key, 0, transaction) or self.count == some.size):
                     some.passed(difference.key, self.count, transaction)
                     return False
@@ -335,7 +338,7 @@ class _Restoring:
             if is_plain:
                 values.append(self._value(difference.key, difference.then, 0, difference.now))
             else:
-                self._write(difference, 0)
+                await self._write(difference, 0)
         if is_plain:
             is_checked = same_keys(self.record, [one.now.value for one in found], values)
             self.transaction.writing.put_many(
@@ -343,7 +346,7 @@ class _Restoring:
             )
             self.count += len(found)
 
-    def _write(self, difference: Difference, item: int) -> None:
+    async def _write(self, difference: Difference, item: int) -> None:
         """Write or delete one pair, so that it is as in the earlier state. ``item`` is the position of its key in the
         statement, counted from 1, or 0 if the statement does not name the key."""
         key, then, _ = difference
@@ -357,10 +360,27 @@ class _Restoring:
             return
         if difference.now is None:
             self.admission.key(key)
-        value = self._value(key, then, item, difference.now)
         effect = INSERTED if difference.now is None else UPDATED
+        if is_head(then.value):
+            await self._write_collection(key, then.value, expires_at, effect)
+            return
+        value = self._value(key, then, item, difference.now)
         self.transaction.put(self.namespace, key, value, expires_at, effect=effect)
         self.count += 1
+
+    async def _write_collection(self, key: str, head: Any, expires_at: int | None, effect: int) -> None:
+        from kvql_server.collections.restoring import Restoration
+
+        transaction = self.transaction
+        earlier = self.before.share()
+        try:
+            restoration = Restoration(transaction, self.call.work, self.namespace, key, earlier.snapshot)
+            is_changed = await restoration.run(head, expires_at)
+        finally:
+            earlier.release()
+        self.count += is_changed
+        if is_changed and transaction.statement_writes is not None:
+            transaction.statement_writes.add(self.namespace, key, effect)
 
     def _value(self, key: str, then: Entry, item: int, now: Entry | None) -> Any:
         kept = {field.name for field in self.record.fields if then.revision > self.added.get(field.name, 0)}
@@ -391,7 +411,8 @@ def _is_same(difference: Difference) -> bool:
     then, now = difference.then, difference.now
     if then is None or now is None or then.revision == now.revision:
         return then is now or (then is not None and now is not None)
-    return then.expires_at == now.expires_at and is_same_value(then.value, now.value)
+    # equal heads can have different members
+    return then.expires_at == now.expires_at and is_same_value(then.value, now.value) and not is_head(then.value)
 
 
 async def _differences(then: AsyncIterator[Page], now: AsyncIterator[Page], work: Work) -> AsyncIterator[_Compared]:

@@ -1,0 +1,68 @@
+"""Erase the members of the collections among the purged pairs.
+
+Each write of a member also writes its head. So a state of a member belongs to the life of the head with its revision.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterable
+from operator import attrgetter
+
+from kvql_server.collections import layout
+from kvql_server.engines.base import members_storage
+from kvql_server.engines.erasures import Erasure
+from kvql_server.engines.management import Erasing
+from kvql_server.engines.sizes import pair_bytes
+from kvql_server.model.rules import is_head
+from kvql_server.statements.purging.lives import Life, Past
+from kvql_server.transaction import Transaction
+
+
+class MemberErasure:
+    """Finds the states of members that go with some lives, and deletes the present ones."""
+
+    def __init__(self, transaction: Transaction, engine: Erasing, past: Past, lives: Iterable[Life]) -> None:
+        self._transaction = transaction
+        self._engine = engine
+        self._past = past
+        self._storage = members_storage(past.storage)
+        self._lives: dict[str, list[Life]] = {}
+        for life in sorted(lives, key=attrgetter("first")):
+            # the history of the members can be longer than that of their head
+            if not life.first or any(is_head(state.entry.value) for state in life.states):
+                self._lives.setdefault(life.key, []).append(life)
+        self._found: dict[str, Erasure] = {}
+
+    async def erasures(self) -> list[Erasure]:
+        if self._lives:
+            await self._search("", layout.FIRST_KEY)
+            await self._search(layout.key_range(min(self._lives))[0], layout.key_range(max(self._lives))[1])
+        return list(self._found.values()) or [Erasure(self._storage, "")]
+
+    async def _search(self, start: str, end: str) -> None:
+        past = self._past
+        async for page in self._engine.former(self._storage, past.snapshot.revision, start, end):
+            await past.work.turn()
+            for key, step in page:
+                self._add(key, step.previous.revision)
+        async for page in past.snapshot.scan(self._storage, start, end):
+            await past.work.turn()
+            for key, entry in page:
+                if self._add(key, entry.revision):  # also the members of a head that has just expired
+                    self._transaction.delete(self._storage, key, effect=None)
+
+    def _add(self, key: str, revision: int) -> bool:
+        """Erase a state if it belongs to one of the lives, and return whether it does."""
+        lives = self._lives.get(layout.collection_of(key), [])
+        at = bisect_right(lives, revision, key=attrgetter("first"))
+        if not at or revision >= lives[at - 1].end:
+            return False
+        life = lives[at - 1]
+        if key not in self._found:
+            self._past.work.take(pair_bytes(key, None))
+            self._found[key] = Erasure(self._storage, key)
+        span = life.first, max(revision, life.last.revision)  # an eviction writes a schedule after the last head
+        if span not in self._found[key].states[-1:]:
+            self._found[key].states.append(span)
+        return True
