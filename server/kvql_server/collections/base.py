@@ -371,4 +371,7 @@ async def find(
         return None, None
     if writes and (reach := transaction.reach(namespace)) is not None and not reach.may_write(key):
         raise denied(namespace, key)
-    return record, await transaction.get(namespace, key)
+    entry = await transaction.get(namespace, key)
+    if not writes and (marks := call.access.catalog.caches.get(transaction.storage(namespace))) is not None:
+        marks.note(key, entry is not None)
+    return record, entry

@@ -25,6 +25,7 @@ from kvql_server.transaction import Transaction
 EVICTED: Final = 0
 """In a schedule, this time says that the head must go too, unless it was written since."""
 LOOK_US: Final = 1_000_000
+_FEW_STEPS: Final = 8
 _COMMIT_BYTES: Final = 2 << 20
 _BEFORE_ALL: Final = 1
 """A snapshot at this time also shows the pairs that have expired, but are not removed yet."""
@@ -143,26 +144,24 @@ async def _reschedule(engine: Engine, head: Unchanged, time: int | None) -> bool
         return type(await transaction.commit()) is int
 
 
-async def _remove_all(engine: Engine, removal: Removal | None, pause: Pause) -> bool:
-    """Take all steps with one collection. Return whether there were any."""
-    steps = 0
-    while removal is not None and (removal := await _remove_some(engine, removal)) is not None:
-        steps += 1
-        if steps > 2:  # a small collection goes before another request sees the namespace above its limit
-            await pause()
-    return steps > 0
-
-
 async def evict(engine: Engine, head: Unchanged, pause: Pause) -> bool:
     """Remove a whole collection as if it had expired. Return False if its head has changed."""
     if not await _reschedule(engine, head, EVICTED):
         return False
-    return await _remove_all(engine, Removal(head.namespace, head.key), pause)
+    steps = 0
+    removal = await _remove_some(engine, Removal(head.namespace, head.key))
+    while removal is not None:
+        steps += 1
+        if steps > _FEW_STEPS:  # a small collection goes before another request sees the namespace above its limit
+            await pause()
+        removal = await _remove_some(engine, removal)
+    return steps > 0
 
 
-async def remove_due(engine: Engine, storage: str, pause: Pause) -> None:
-    """Remove the members of some expired collections now, because a write needs their space."""
+async def remove_few(engine: Engine, storage: str) -> None:
+    """Remove some expired members at once, because a write needs their space."""
     with closing(engine.snapshot()) as snapshot:
         due, _ = await _scheduled(snapshot, storage)
-    for removal in due:
-        await _remove_all(engine, removal, pause)
+    for _ in range(_FEW_STEPS):
+        if due and not engine.expire_due() and (rest := await _remove_some(engine, due.pop())) is not None:
+            due.append(rest)

@@ -60,6 +60,11 @@ class Head(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
 _decode: Final = msgspec.json.Decoder(Head).decode
 
 
+def members_bytes(value: Any) -> int:
+    """Return the size of the members that go with the value of a pair; 0 unless it is a head."""
+    return Head.of(value).bytes if is_head(value) else 0
+
+
 def summary(value: Any) -> Any:
     """Return the value that users see for a head. Other values stay as they are."""
     return Json("{" + value.text[value.text.rindex(_SUMMARY) :]) if is_head(value) else value

@@ -23,9 +23,12 @@ from typing import Final, NamedTuple
 from kvql.errors import Error
 from kvql_server.catalog.caches import Marks
 from kvql_server.catalog.records import Quota
+from kvql_server.collections.heads import members_bytes
 from kvql_server.engines.base import EngineError, Page, Pause, Unchanged
 from kvql_server.engines.management import ManagedEngine, file_reading
 from kvql_server.engines.sizes import pair_bytes
+from kvql_server.executor import on_demand
+from kvql_server.model.rules import is_head
 from kvql_server.system.logs import logger
 
 MARKED_SHARE: Final = 0.8
@@ -48,6 +51,7 @@ class Candidate(NamedTuple):
     revision: int
     key: str
     size: int
+    is_collection: bool
 
 
 class Queue:
@@ -99,7 +103,9 @@ class Queue:
             self._looks -= 1 + size // _LOOK_BYTES
             if entry.revision <= newest and key not in self._keys and key not in self._marks:
                 self._keys.add(key)
-                heappush(self._heap, Candidate(entry.revision, key, size))
+                heappush(
+                    self._heap, Candidate(entry.revision, key, size + members_bytes(entry.value), is_head(entry.value))
+                )
 
     async def _read_page(self) -> Page | None:
         files = file_reading(self._engine)
@@ -150,7 +156,7 @@ class Evictor:
             if is_long:
                 await pause()
             self.marks.keep_newest(int(max(self._size()[0] - 1, 0) * MARKED_SHARE))
-            removed = await self._evict_some(quota, newest)
+            removed = await self._evict_some(quota, newest, pause)
             is_long = removed >= COMMIT_PAIRS
             if removed:
                 useful_lap = queue.laps
@@ -160,7 +166,7 @@ class Evictor:
                 self.marks.keep_newest(len(self.marks) // 2)
                 useful_lap = queue.laps
 
-    async def _evict_some(self, quota: Quota, newest: int) -> int:
+    async def _evict_some(self, quota: Quota, newest: int, pause: Pause) -> int:
         """Choose pairs for one commit, remove them, and return their number."""
         roomy = quota._replace(max_keys=_less_spare(quota.max_keys), max_bytes=_less_spare(quota.max_bytes))
         victims: dict[str, Candidate] = {}
@@ -176,7 +182,7 @@ class Evictor:
                 size += victim.size
                 self._leaving_pairs += 1
                 self._leaving_bytes += victim.size
-            removed = await self._remove(list(victims.values())) if victims else []
+            removed = await self._remove(list(victims.values()), pause) if victims else []
         finally:
             self._leaving_pairs -= len(victims)
             self._leaving_bytes -= size
@@ -184,9 +190,13 @@ class Evictor:
         self.marks.note_evicted(removed, self._size()[0])
         return len(removed)
 
-    async def _remove(self, victims: list[Candidate]) -> list[str]:
+    async def _remove(self, victims: list[Candidate], pause: Pause) -> list[str]:
         """Remove those pairs that are unchanged since the hand found them, and return their keys."""
-        removed = await self._engine.evict([Unchanged(self._storage, one.key, one.revision) for one in victims])
+        plain = [Unchanged(self._storage, one.key, one.revision) for one in victims if not one.is_collection]
+        removed = await self._engine.evict(plain) if plain else []
+        for head in [Unchanged(self._storage, one.key, one.revision) for one in victims if one.is_collection]:
+            if await on_demand.expiring.evict(self._engine, head, pause):
+                removed.append(head)
         return [pair.key for pair in removed]
 
     def _exceeds(self, quota: Quota) -> bool:

@@ -6,7 +6,9 @@ from collections import Counter
 from collections.abc import Iterable
 from contextlib import closing
 
-from kvql_server.engines.base import SYSTEM_NAMESPACE, Clear, Put, PutRun, Write
+from kvql_server.collections.heads import members_bytes
+from kvql_server.collections.layout import FIRST_KEY
+from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Clear, Put, PutRun, Write
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.sizes import pair_bytes
 
@@ -32,7 +34,9 @@ class Growth:
             if isinstance(write, Clear):
                 last.pop(write.namespace, None)
                 self._clear(engine, write.namespace)
-            else:
+            elif not (write.namespace.endswith(MEMBERS) and write.key < FIRST_KEY):  # EXPIRE needs no space
+                if isinstance(write, Put):
+                    self.written_bytes[write.namespace] += members_bytes(write.value)
                 size = pair_bytes(write.key, write.value) if isinstance(write, Put) else 0
                 last.setdefault(write.namespace, {})[write.key] = size
         with closing(engine.snapshot()) as snapshot:
@@ -43,12 +47,14 @@ class Growth:
                     for key, entry in zip(new, entries, strict=False)
                     if entry is not None
                 ]
+                self.bytes[name.removesuffix(MEMBERS)] += sum(new.values()) - sum(size for _, size in old)
+                self.removes |= any(not new[key] for key, _ in old)
+                if name.endswith(MEMBERS):  # a collection is one key, and its head has counted all its bytes
+                    continue
                 puts = sum(size > 0 for size in new.values())
                 self.written_pairs[name] += puts
                 self.written_bytes[name] += sum(new.values())
                 self.pairs[name] += puts - len(old)
-                self.bytes[name] += sum(new.values()) - sum(size for _, size in old)
-                self.removes |= any(not new[key] for key, _ in old)
 
     async def add_most(self, engine: ManagedEngine, run: PutRun) -> None:
         """Count the most that a run can add. Any of its statements may fail, so none makes space for another."""
@@ -69,7 +75,7 @@ class Growth:
             self._cleared.add(name)
             pairs, size = engine.size(name)
             self.pairs[name] -= pairs
-            self.bytes[name] -= size
+            self.bytes[name.removesuffix(MEMBERS)] -= size
             self.removes |= pairs > 0
 
     @property

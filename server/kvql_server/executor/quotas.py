@@ -16,7 +16,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Catalog, Quota
-from kvql_server.engines.base import Pause, Put, Write
+from kvql_server.engines.base import MEMBERS, Pause, Put, Write, members_storage
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.executor import on_demand
@@ -50,16 +50,20 @@ class Quotas:
 
     def size(self, storage: str) -> tuple[int, int]:
         """Return the pairs and the bytes that count for the quota of a namespace."""
-        return self._engine.size(storage)
+        pairs, size = self._engine.size(storage)
+        if self._catalog.has_collections:
+            size += self._engine.size(members_storage(storage))[1]
+        return pairs, size
 
     def fits(self, writes: Sequence[Write]) -> bool:
         """Return whether these writes would stay within all quotas even if each put were new. This reads no pair."""
         sizes: dict[str, tuple[int, int]] = {}
         for write in writes:
-            if isinstance(write, Put) and (quota := self._catalog.quotas.get(write.namespace)) is not None:
-                pairs, size = sizes.get(write.namespace) or self.size(write.namespace)
-                sizes[write.namespace] = pairs + 1, size + pair_bytes(write.key, write.value)
-                if not quota.allows(*sizes[write.namespace]):
+            storage = write.namespace.removesuffix(MEMBERS)
+            if isinstance(write, Put) and (quota := self._catalog.quotas.get(storage)) is not None:
+                pairs, size = sizes.get(storage) or self.size(storage)
+                sizes[storage] = pairs + 1, size + pair_bytes(write.key, write.value)
+                if not quota.allows(*sizes[storage]):
                     return False
         return not self._unfinished
 

@@ -52,6 +52,8 @@ class Space:
         self.limit(max_bytes)
         self._dropped_bytes = 0
         """The size, in bytes, of the pairs in dropped namespaces when it was last measured."""
+        self._histories: dict[str, list[str]] = {}
+        """For each namespace at that time: its storage, and that of its members if it has any."""
         self._was_full = False
         self._disk_look_s = 0.0
 
@@ -75,6 +77,8 @@ class Space:
         commit."""
         if self.fits(writes):
             return
+        if self._catalog.has_collections:
+            await self._remove_expired_members(writes)
         is_near, concerns = self._is_near(_size(writes) if self._max_bytes else 0), self._quotas.concern(writes)
         if is_near or concerns:
             growth = on_demand.growth.Growth()
@@ -83,6 +87,12 @@ class Space:
                 self._check(growth)
             if concerns:
                 self._quotas.check(growth)
+
+    async def _remove_expired_members(self, writes: Sequence[Write]) -> None:
+        """Free a little space in the namespaces with quotas. In a program, the next sweep may be far away."""
+        for storage in {write.namespace for write in writes} & self._catalog.quotas.keys():
+            if self._engine.size(members_storage(storage))[0]:
+                await on_demand.expiring.remove_few(self._engine, storage)
 
     @asynccontextmanager
     async def admitted(self, pages: Callable[[], Iterable[Sequence[Write]]], pause: Pause) -> AsyncIterator[None]:
@@ -179,6 +189,7 @@ class Space:
         kept = self._catalog.dropped_storages
         spare = Counter[str]()
         self._dropped_bytes = 0
+        self._histories = {}
         for name, pairs, history in self._engine.usage():
             storage = name.removesuffix(MEMBERS)
             if storage in kept:
@@ -186,6 +197,7 @@ class Space:
                 spare[storage] += pairs + history
             elif storage != SYSTEM_NAMESPACE:
                 spare[storage] += history
+                self._histories.setdefault(storage, []).append(name)
         return spare
 
     async def make_room(self) -> bool:
@@ -234,9 +246,8 @@ class Space:
         """Delete some history of a namespace, or everything if the namespace was dropped. Returns False if nothing can
         be deleted now."""
         if storage not in self._catalog.dropped_storages:
-            self._engine.trim_history(storage)
-            if self._catalog.has_collections:
-                self._engine.trim_history(members_storage(storage))
+            for name in self._histories.get(storage, ()):
+                self._engine.trim_history(name)
             return True
         return await self._remove_early(storage, "max_bytes is reached")
 
