@@ -22,7 +22,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import denied
-from kvql_server.request.context import Call
+from kvql_server.request.context import Call, value_limit
 from kvql_server.transaction import Transaction
 
 C = TypeVar("C", bound="Collection")
@@ -265,21 +265,23 @@ class Collection:
             await self._pairs.set_expiry(time)
             await self.save()
 
-    async def fill_from(self, source: Collection) -> None:
+    async def fill_from(self, source: Collection, facts: str = "") -> None:
         """Make this missing collection a copy of another one of its kind, with its time of expiry."""
         await self.begin()
         async for page in source.pages():
             await self._add_all(page)
         self.head = replace(source.head, bytes=self.head.bytes)
-        await self.save()
+        await self.save(facts)
         await self.expire_at(source.expires_at)
 
     async def begin(self, values: Iterable[Any] = ()) -> None:
         """Get ready to add members, and check their values. ``save`` must follow."""
         if not self.exists:
             await self._create()
+        assert self._record is not None
+        limit = value_limit(self.call, self._record)
         for item, value in enumerate(values, 1):
-            if (error := rules.value_error(value, False, item)) is not None:
+            if (error := rules.value_error(value, False, item, (), limit)) is not None:
                 raise error
 
     async def _create(self) -> None:
@@ -306,8 +308,8 @@ class Collection:
             await self._pairs.set_expiry(self.expires_at)
         self.exists = True
 
-    def _add(self, place: str, value: Any) -> None:
-        self._pairs.put(place, value)
+    def _add(self, place: str, value: Any, facts: str = "") -> None:
+        self._pairs.put(place, value, facts)
         count_in(self.head, self.key, place, value)
 
     def _remove(self, place: str, value: Any) -> None:
@@ -316,8 +318,8 @@ class Collection:
         if place[0] != layout.SCORE:
             self.head.size -= 1
 
-    def _replace(self, place: str, old: Any, value: Any) -> None:
-        self._pairs.put(place, value)
+    def _replace(self, place: str, old: Any, value: Any, facts: str = "") -> None:
+        self._pairs.put(place, value, facts)
         self.head.bytes += pair_bytes(place, value) - pair_bytes(place, old)
 
     async def _add_all(self, members: Iterable[Placed]) -> None:
@@ -332,7 +334,7 @@ class Collection:
             if not number % PAGE:
                 await self._pairs.make_room()
 
-    async def save(self) -> None:
+    async def save(self, facts: str = "") -> None:
         """Write the head. Only a stream exists without members."""
         head = self.head
         if head.bytes > self._saved_bytes and not self.transaction.abilities.commits_bulk:
@@ -341,7 +343,7 @@ class Collection:
         if not head.size:
             head.low = head.high = ""
         if head.size or self.kind == STREAM:
-            self.transaction.writing.put_head(self.namespace, self.key, head.value, self.expires_at)
+            self.transaction.writing.put_head(self.namespace, self.key, head.value, self.expires_at, facts)
             return
         self.transaction.writing.put_head(self.namespace, self.key, None, None)
         if self.expires_at is not None:
@@ -372,6 +374,6 @@ async def find(
     if writes and (reach := transaction.reach(namespace)) is not None and not reach.may_write(key):
         raise denied(namespace, key)
     entry = await transaction.get(namespace, key)
-    if not writes and (marks := call.access.catalog.caches.get(transaction.storage(namespace))) is not None:
-        marks.note(key, entry is not None)
+    if not writes and (marks := call.marks(transaction, namespace)) is not None:
+        marks.note(key, entry)
     return record, entry

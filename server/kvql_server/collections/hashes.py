@@ -56,8 +56,8 @@ class Hash(Collection):
         """Return up to ``count`` different fields at random, with their values."""
         return _items(await self._sample(FIELD, count))
 
-    async def set(self, values: Mapping[bytes, bytes]) -> int:
-        """Write fields, and return how many were new."""
+    async def set(self, values: Mapping[bytes, bytes], facts: str = "") -> int:
+        """Write fields, and return how many were new. An increment passes ``facts.ADDED``."""
         size = self.size
         async for fields in self.call.work.pieces(list(values)):
             await self.begin([*fields, *[values[field] for field in fields]])
@@ -66,9 +66,9 @@ class Hash(Collection):
             for place, field, old in zip(places, fields, await self._get(places), strict=True):
                 value = pack([field, values[field]])
                 if old is None:
-                    self._add(place, value)
+                    self._add(place, value, facts)
                 else:
-                    self._replace(place, old, value)
+                    self._replace(place, old, value, facts)
         if values:
             await self.save()
         return self.size - size

@@ -28,10 +28,17 @@ async def open_any(
     return CLASSES[Head.of(entry.value).kind](transaction, call, namespace, key, record, entry)
 
 
-async def copy(source: Collection, namespace: str, key: str) -> None:
-    """Replace the value of another key by a copy of a collection. To rename it, delete its head afterwards."""
+async def copy(source: Collection, namespace: str, key: str, facts: str = "") -> None:
+    """Replace the value of another key by a copy of a collection."""
     transaction = source.transaction
     record, entry = await find(transaction, source.call, namespace, key, writes=True)
     if entry is not None:
         transaction.delete(namespace, key, effect=None)
-    await type(source)(transaction, source.call, namespace, key, record, None).fill_from(source)
+    await type(source)(transaction, source.call, namespace, key, record, None).fill_from(source, facts)
+
+
+async def rename(source: Collection, key: str) -> None:
+    """Move a collection to another key of its namespace. The history links the two keys, for PURGE."""
+    transaction = source.transaction
+    await copy(source, source.namespace, key, await transaction.writing.facts_of_move(source.namespace, source.key))
+    transaction.delete(source.namespace, source.key)

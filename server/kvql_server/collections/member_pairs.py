@@ -89,9 +89,11 @@ class MemberPairs:
         async for page in snapshot.scan(self.storage, start, end, order):
             yield page
 
-    def put(self, place: str, value: Any) -> None:
+    def put(self, place: str, value: Any, facts: str = "") -> None:
         self._watch.changed.add(self.key)
-        self._transaction.writing.put(self.storage, self._prefix + place, value, None, is_checked=True, effect=None)
+        self._transaction.writing.put(
+            self.storage, self._prefix + place, value, None, is_checked=True, effect=None, facts=facts
+        )
 
     def delete(self, place: str) -> None:
         self._watch.changed.add(self.key)

@@ -83,8 +83,8 @@ class SortedSet(Collection):
         places = [place for _, place in score_pairs]
         return scored(zip(places, await self._get(places), strict=True))
 
-    async def add(self, scores: Mapping[bytes, float]) -> int:
-        """Add members or change their scores, and return how many were new."""
+    async def add(self, scores: Mapping[bytes, float], facts: str = "") -> int:
+        """Add members or change their scores, and return how many were new. An increment passes ``facts.ADDED``."""
         if any(map(math.isnan, scores.values())):
             raise errors.error(errors.INVALID, "a score cannot be NaN")
         size = self.size
@@ -96,9 +96,10 @@ class SortedSet(Collection):
                 place = layout.ranked_place(scores[member], member)
                 if place == old:
                     continue
-                if old is not None:
-                    self._remove(old, value_of(member))
-                self._add(place, value_of(member))
+                if old is None:
+                    self._add(place, value_of(member), facts)
+                else:
+                    self._move(old, place, value_of(member), facts)
                 is_changed = True
         if is_changed:
             await self.save()
@@ -120,13 +121,21 @@ class SortedSet(Collection):
         if bytes_of(value) != bytes_of(member.value):
             await self.remove([bytes_of(member.value)])
 
-    def _add(self, place: str, value: Any) -> None:
+    def _add(self, place: str, value: Any, facts: str = "") -> None:
         super()._add(place, value)
-        super()._add(*score_pair(place, value))
+        super()._add(*score_pair(place, value), facts)
+
+    def _move(self, old: str, place: str, value: Any, facts: str) -> None:
+        self._remove_ranked(old, value)
+        super()._add(place, value)
+        self._replace(score_pair(place, value)[0], old, place, facts)
 
     def _remove(self, place: str, value: Any) -> None:
-        super()._remove(place, value)
+        self._remove_ranked(place, value)
         super()._remove(*score_pair(place, value))
+
+    def _remove_ranked(self, place: str, value: Any) -> None:
+        super()._remove(place, value)
         # a bound must not keep the bytes of a deleted member on the disk
         if place.startswith(self.head.low):
             self.head.low = self.head.low[:SCORE_END]

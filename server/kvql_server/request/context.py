@@ -21,8 +21,10 @@ from kvql.result import Result
 from kvql.stepping import step as step
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Access, Principal
+from kvql_server.catalog.records import MAX_VALUE_BYTES, Namespace
 from kvql_server.engines.base import EngineError, PutRun, Write
 from kvql_server.engines.management import ManagedEngine
+from kvql_server.model import rules
 from kvql_server.request.errors import engine_error, memory_error
 from kvql_server.request.origin import Origin
 from kvql_server.request.search_path import NO_SESSION, SearchPath
@@ -54,6 +56,8 @@ PIECE_ROWS: Final = 256
 SPILLING_S: Final = 600.0
 CHECK_S: Final = 0.5
 """The time, in seconds, after which the rights of a user are checked again while rows are sent."""
+_ENVELOPE_BYTES: Final = 72 << 10
+"""The part of a message that an answer may need besides one value."""
 SOURCES_MAX: Final = 100
 """The maximum number of sources in one FROM clause."""
 SUBQUERIES_MAX: Final = 1_000
@@ -495,6 +499,20 @@ class Call(Struct, eq=False):
     def expires_at(self, ttl_ms: int) -> int | None:
         """Return when a pair that is written now expires, in microseconds since 1970; None if ``ttl_ms`` is 0."""
         return self.clock.now() + ttl_ms * 1000 if ttl_ms else None
+
+
+def value_limit(call: Call, record: Namespace) -> rules.ValueLimit:
+    """Return the limit for TEXT and BYTES in a namespace. A server takes no value that it could not send back."""
+    size = record.options.get(MAX_VALUE_BYTES)
+    if size is None:
+        return rules.USUAL_LIMIT
+    limits = [rules.LARGEST_LIMIT if size == rules.LARGEST_LIMIT.size else rules.ValueLimit(size)]
+    if (of_engine := call.engine.abilities.value_bytes_max) is not None:
+        limits.append(rules.ValueLimit(of_engine, " in this kind of store", rules.LARGEST_LIMIT.hint))
+    if call.is_served:
+        sent = max(call.settings.message_bytes_max - _ENVELOPE_BYTES, rules.USUAL_LIMIT.size)
+        limits.append(rules.ValueLimit(sent, " with this server's message_bytes_max", "raise this setting"))
+    return min(limits)
 
 
 Statement = Callable[[Transaction, Call], Awaitable[Result]]

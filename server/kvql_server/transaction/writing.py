@@ -234,14 +234,14 @@ class Writing:
             self.head_watches[storage] = HeadWatch()
         return self.head_watches[storage]
 
-    def put_head(self, namespace: str, key: str, value: Json | None, expires_at: int | None) -> None:
+    def put_head(self, namespace: str, key: str, value: Json | None, expires_at: int | None, facts: str = "") -> None:
         """Write a head that agrees with its members, or delete it. The write does not count as a change."""
         watch = self.watch_heads(self._names.storage(namespace))
         was_touched = watch.has(key)
         if value is None:
             self.delete(namespace, key, effect=None)
         else:
-            self.put(namespace, key, value, expires_at, effect=None)
+            self.put(namespace, key, value, expires_at, effect=None, facts=facts)
         watch.changed.add(key)
         if not was_touched:  # otherwise it stays, because this write may be taken back alone
             watch.discard(key)

@@ -116,7 +116,14 @@ class Rig:
             ]
         return list(checking.disagreements(*sides))
 
+    async def expire_heads(self) -> None:
+        if self.executor.peers is not None:
+            await self.engine.expire()
+        while self.engine.expire_due():
+            pass
+
     async def tick(self, seconds: float = 0) -> None:
         self.clock.advance(seconds)
-        while await self.executor.tick() or self.engine.expire_due():
+        await self.expire_heads()
+        while await self.executor.tick():
             pass

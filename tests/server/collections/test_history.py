@@ -29,8 +29,7 @@ async def pop(rig: Rig, key: str) -> int:
 async def rename(rig: Rig, key: str, new: str) -> int:
     async def function(transaction: Any, call: Any) -> None:
         transaction.writes.record(texts.plain("t", "rename"))
-        await kinds.copy(await kinds.open_any(transaction, call, "t", key, writes=True), "t", new)
-        transaction.delete("t", key)
+        await kinds.rename(await kinds.open_any(transaction, call, "t", key, writes=True), new)
 
     await rig.within(function)
     return rig.revision
@@ -75,6 +74,26 @@ async def test_a_later_score_is_a_conflict_of_one_member(rig: Rig, action: str, 
         await rig.run(f"RESTORE REVISION {revision}")
     await rig.run(f"RESTORE REVISION {revision} ON CONFLICT {action}")
     assert await rig.contents() == {"z": {LONG: score, b"b": 2}}
+
+
+async def test_merge_keeps_later_increments(rig: Rig) -> None:
+    await rig.do("zset", "z", "add", {LONG: 10, b"set": 10})
+    await rig.do("hash", "h", "set", {b"n": b"10", b"f": b"0.1"})
+    revision = (await rig.run("DELETE z, h")).revision
+    for number in (1, 2):
+        await rig.do("zset", "z", "add", {LONG: number}, "+")
+        await rig.do("hash", "h", "set", {b"n": b"%d" % number, b"f": b"0.%d" % number}, "+")
+    await rig.do("zset", "z", "add", {b"set": 3})
+    await rig.run(f"RESTORE REVISION {revision} ON CONFLICT MERGE")
+    assert await rig.contents() == {"z": {LONG: 12, b"set": 3}, "h": {b"n": b"12", b"f": b"0.3"}}
+
+
+async def test_a_large_hash_comes_back_beside_a_later_small_one(rig: Rig) -> None:
+    await rig.do("hash", "h", "set", {b"old": b"1"})
+    revision = (await rig.run("DELETE h")).revision
+    await rig.run('PUT h {"new": 2}')
+    await rig.run(f"RESTORE REVISION {revision}")
+    assert await rig.contents() == {"h": {b"old": b"1", b"new": b"2"}}
 
 
 async def test_a_skipped_rename_keeps_the_only_copy(rig: Rig) -> None:

@@ -124,20 +124,20 @@ async def _change(
     name = key_of(key)
     entry = await pairs.get(name)
     if entry is not None and is_head(entry.value):
-        return await _change_members(await pairs.open(Hash, key, writes=True), function, named)
+        return await _change_members(await pairs.open(Hash, key, writes=True), function, named, kind)
     value = _json_of(entry)
     bytes_max = pairs.hash_bytes_max
     if not _are_texts(named):
         if bytes_max is None:
             raise errors.error(errors.INVALID, "with columns or indexes, the name of a field must be UTF-8 text")
-        return await _change_members(await _converted(pairs, key, entry), function, named)
+        return await _change_members(await _converted(pairs, key, entry), function, named, kind)
     if _is_long(value, 2 * len(named)):
         result, new = await pairs.call.work.aside(lambda: _changed(value, function))
     else:
         result, new = _changed(value, function)
     if new is not None:
         if bytes_max is not None and 4 * len(new.text) > bytes_max and encoded_size(new) > bytes_max:
-            return await _change_members(await _converted(pairs, key, entry), function, named)
+            return await _change_members(await _converted(pairs, key, entry), function, named, kind)
         if value is None or new.text != value.text:
             is_short = len(named) <= AT_ONCE_MAX and sum(map(len, named)) <= _NAMES_BYTES
             facts = _facts(kind, named) if is_short else _VAGUE[kind].value
@@ -157,7 +157,7 @@ async def _converted(pairs: Pairs, key: bytes, entry: Entry | None) -> Hash:
     return members
 
 
-async def _change_members(members: Hash, function: Callable[[Fields], T], named: Sequence[bytes]) -> T:
+async def _change_members(members: Hash, function: Callable[[Fields], T], named: Sequence[bytes], kind: Kind) -> T:
     """Do the same as ``_change`` for a collection. The function sees only the fields that it names."""
     work = members.call.work
     before: dict[bytes, bytes] = {}
@@ -171,7 +171,8 @@ async def _change_members(members: Hash, function: Callable[[Fields], T], named:
         return function(fields), _shown(fields)
 
     result, after = await work.aside(change) if len(named) > AT_ONCE_MAX else change()
-    await members.set({name: data for name, data in after.items() if data != before.get(name)})
+    changed = {name: data for name, data in after.items() if data != before.get(name)}
+    await members.set(changed, kind.value if kind is Kind.ADDED else "")
     await members.remove([name for name in before if name not in after])
     return result
 

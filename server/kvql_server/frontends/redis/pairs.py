@@ -22,12 +22,11 @@ from kvql_server.frontends.redis.values import WRONG_TYPE, key_of
 from kvql_server.model import rules
 from kvql_server.model.facts import KEPT
 from kvql_server.model.key_ranges import Reach, denied
-from kvql_server.request.context import Call
+from kvql_server.request.context import Call, value_limit
 from kvql_server.sql.history import texts
 from kvql_server.statements.key_rule import padded
 from kvql_server.statements.keys import AT_ONCE_MAX
 from kvql_server.statements.write import writes
-from kvql_server.statements.write.admission import value_limit
 from kvql_server.statements.write.runs import Run
 from kvql_server.transaction import Transaction
 
@@ -316,8 +315,7 @@ class Pairs:
     async def rename(self, key: str, entry: Entry, new_key: str) -> None:
         """Give a pair that was read another key. This replaces a pair with that key."""
         if (collection := await self.collection_of(key, entry, writes=True)) is not None:
-            await kinds.copy(collection, self.namespace, new_key)
-            await self.delete((key,))
+            await kinds.rename(collection, new_key)
             return
         facts = await self.transaction.writing.facts_of_move(self.namespace, padded(self._record, (key,))[0])
         await self.delete((key,))

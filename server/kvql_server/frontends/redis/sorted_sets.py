@@ -14,6 +14,7 @@ from kvql_server.frontends.redis.picking import Scan, at_random, random_count_of
 from kvql_server.frontends.redis.replies import NO_ARRAY, Blocked, Couples, Refusal, Score, score_text
 from kvql_server.frontends.redis.strings import SYNTAX
 from kvql_server.frontends.redis.values import key_of, position_of
+from kvql_server.model.facts import ADDED
 
 _FLAGS: Final = frozenset({b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"})
 _ENDS: Final = (b"MIN", b"MAX")
@@ -151,7 +152,7 @@ async def zadd(pairs: Pairs, key: bytes, *arguments: bytes) -> Any:
             if new is not None and new != old:
                 written[member] = new
                 changed += 1
-        added += await members.add(written)
+        added += await members.add(written, ADDED if b"INCR" in flags else "")
     if b"INCR" in flags:
         return None if new is None else Score(new)
     return changed if b"CH" in flags else added

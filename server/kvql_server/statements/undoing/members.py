@@ -9,21 +9,26 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import deque
 from collections.abc import AsyncIterator, Sequence
+from decimal import Decimal
 from operator import attrgetter
 from typing import Any, Final
 
 from kvql.names import counted, short
 from kvql.result import Notice
+from kvql.values.json_text import is_object
 from kvql_server.collections import heads, layout
 from kvql_server.collections.base import Collection
+from kvql_server.collections.hashes import Hash
 from kvql_server.collections.heads import Head
 from kvql_server.collections.kinds import CLASSES
 from kvql_server.collections.member_pairs import PAGE, Placed
 from kvql_server.engines.base import Entry, members_storage
 from kvql_server.model import statement_lines
-from kvql_server.model.redis_texts import value_of
+from kvql_server.model.facts import Kind
+from kvql_server.model.redis_texts import bytes_of, bytes_of_field, field_of, value_of
 from kvql_server.model.rules import is_head
 from kvql_server.model.sameness import is_same_value
+from kvql_server.sql.history.row_facts import FactReader
 from kvql_server.statements.undoing.catalogs import Relation
 from kvql_server.statements.undoing.commits import Commits
 from kvql_server.statements.undoing.report import Conflict, Report
@@ -48,6 +53,13 @@ def _is_same(one: Entry | None, other: Entry | None) -> bool:
     return is_same_value(one.value, other.value)
 
 
+def _is_small_hash(value: Any) -> bool:
+    """Return whether a value is an object as Redis's commands write it, which a large hash can hold without loss."""
+    if not is_object(value) or is_head(value):
+        return False
+    return all(field_of(bytes_of_field(field)) == field for field in value.load().values())
+
+
 def meets_head(episodes: Sequence[Episode], now: Entry | None) -> bool:
     entries = [now, *[one.before for one in episodes], *[one.after for one in episodes]]
     return any(entry is not None and is_head(entry.value) for entry in entries)
@@ -64,6 +76,8 @@ class CollectionUndo:
         self._record = relation.record
         self._storage = members_storage(relation.storage)
         self._pages = Trails(commits, self._storage).episodes()
+        self._later = Trails(commits, self._storage)
+        self._facts = FactReader(self._transaction.snapshot, self._storage, commits.before, commits.call.work, ())
         self._waiting = deque[_Changed]()
         self._returned = 0
         self._has_missed = False
@@ -76,7 +90,9 @@ class CollectionUndo:
         kinds = [_kind_of(side) for one in episodes for side in (one.before, one.after)]
         kind = _kind_of(before) if before is not None else next(filter(None, kinds), "")
         present = now
-        if not kind or (now is not None and _kind_of(now) != kind):
+        if kind == heads.HASH and episodes[-1].after is None and now is not None and _is_small_hash(now.value):
+            present = await self._as_collection(key, now.value, now.expires_at)
+        elif not kind or (now is not None and _kind_of(now) != kind):
             if not self._may_replace(key, episodes, now):
                 return False
             self._transaction.delete(self._name, key, effect=None)
@@ -94,6 +110,14 @@ class CollectionUndo:
         if is_changed:
             await self._count(key, now)
         return True
+
+    async def _as_collection(self, key: str, document: Any, expires_at: int | None) -> Entry | None:
+        """Convert a small hash that was begun after the deletion of a large one, so that both can be merged."""
+        self._transaction.delete(self._name, key, effect=None)
+        made = Hash(self._transaction, self._commits.call, self._name, key, self._record, None)
+        await made.set({name.encode(): bytes_of_field(field) for name, field in document.load().items()})
+        await made.expire_at(expires_at)
+        return await self._transaction.get(self._name, key)
 
     def _may_replace(self, key: str, episodes: Sequence[Episode], now: Entry | None) -> bool:
         """Decide about a key whose type changes. Nothing of its present value can stay."""
@@ -138,6 +162,13 @@ class CollectionUndo:
         async for page in self._changed_members(collection):
             present = await collection.entries_at([place for place, _ in page])
             for (place, changes), now in zip(page, present, strict=True):
+                if (
+                    now is not None
+                    and self._report.merges
+                    and await self._keep_additions(collection, place, changes, now, episodes)
+                ):
+                    is_changed = True
+                    continue
                 target = self._target(collection, place, changes, now, episodes)
                 if not _is_same(target, now):
                     await self._write(collection, place, now, target)
@@ -177,10 +208,7 @@ class CollectionUndo:
         """Return the state that a member gets."""
         target = now
         for change in reversed(changes):
-            head = of_head[max(0, bisect_right(of_head, change.since, key=attrgetter("since")) - 1)]
-            # a pair without its head is no member, but is left of a collection that had expired
-            was_member = _kind_of(head.before) == collection.kind and not self._has_expired(head)
-            before = change.before if was_member else None
+            before = self._before(collection, change, of_head)
             if _is_same(before, change.after):
                 continue
             if _is_same(target, before):
@@ -190,6 +218,40 @@ class CollectionUndo:
             else:
                 break
         return target
+
+    def _before(self, collection: Collection, change: Episode, of_head: Sequence[Episode]) -> Entry | None:
+        """Return a member before a change. A pair without its head is only left of a collection that had expired."""
+        head = of_head[max(0, bisect_right(of_head, change.since, key=attrgetter("since")) - 1)]
+        return change.before if _kind_of(head.before) == collection.kind and not self._has_expired(head) else None
+
+    async def _keep_additions(
+        self, collection: Collection, place: str, changes: list[Episode], now: Entry, of_head: Sequence[Episode]
+    ) -> bool:
+        """Give a score or a field its old number with the later additions. Return False unless there were only such."""
+        if place[0] not in (layout.SCORE, layout.FIELD) or not await self._was_only_added(collection, place, changes):
+            return False
+        try:
+            total = _number_in(now)
+            for change in changes:
+                total += _number_in(self._before(collection, change, of_head)) - _number_in(change.after)
+        except ArithmeticError:  # an old value is no number, or two infinities meet
+            return False
+        old = await self._placed(collection, place, now, is_present=True)
+        if place[0] == layout.SCORE:
+            await collection.exchange(old, (layout.ranked_place(float(total), bytes_of(old[1])), old[1]))
+        else:
+            field, _ = layout.unpack(old[1])
+            await collection.exchange(old, (place, layout.pack([field, f"{total.normalize():f}".encode()])))
+        return True
+
+    async def _was_only_added(self, collection: Collection, place: str, changes: list[Episode]) -> bool:
+        key = collection.key + layout.SEPARATOR + place
+        steps = [step for step in await self._later.of(key) if step.revision > changes[0].until]
+        steps = [step for step in steps if not self._commits.is_chosen(step.revision)]
+        for step in steps:
+            if (await self._facts.of(key, step.revision, step.before, step.after)).kind_at(()) is not Kind.ADDED:
+                return False
+        return bool(steps)
 
     def _overwrites(self, key: str, place: str, now: Entry | None) -> bool:
         if now is None:
@@ -246,6 +308,15 @@ def _member_in(key: str, place: str, value: Any) -> Any:
     member = layout.decode(key + layout.SEPARATOR + place, value)
     assert member is not None
     return member.member
+
+
+def _number_in(entry: Entry | None) -> Decimal:
+    """Return a score, or the number in a field. A missing member counts as 0."""
+    if entry is None:
+        return Decimal(0)
+    if isinstance(entry.value, bytes):
+        return Decimal(layout.unpack(entry.value)[1].decode(errors="replace"))
+    return Decimal(layout.score_at(str(entry.value)))
 
 
 def _expiry(collection: Collection, episodes: Sequence[Episode]) -> int | None:

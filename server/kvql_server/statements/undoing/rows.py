@@ -18,6 +18,7 @@ from kvql_server.engines.base import Change, Entry
 from kvql_server.model import rules
 from kvql_server.model.facts import Kind
 from kvql_server.model.sameness import is_same_value
+from kvql_server.request.context import value_limit
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.key_rule import rule_of, words_only
 from kvql_server.statements.undoing import cells
@@ -33,7 +34,6 @@ from kvql_server.statements.undoing.pairs import GONE, Outcome, PairMerge
 from kvql_server.statements.undoing.report import Conflict, Report, Tally
 from kvql_server.statements.undoing.trails import Episode, Trails, is_successor
 from kvql_server.statements.undoing.values import Documents, Rows, Span
-from kvql_server.statements.write.admission import value_limit
 from kvql_server.transaction import scratch
 from kvql_server.transaction.spilled_reading import stored_entries
 from kvql_server.transaction.statement_writes import INSERTED, UPDATED

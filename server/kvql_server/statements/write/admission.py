@@ -4,37 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Container, Sequence
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from kvql import errors
 from kvql.values.json_text import is_json_null
-from kvql_server.catalog.records import MAX_VALUE_BYTES, Namespace
+from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Engine
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import denied
-from kvql_server.request.context import Call
+from kvql_server.request.context import Call, value_limit
 from kvql_server.statements.key_rule import rule_of, words_only
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
     from kvql_server.statements.constraints.rules import Completer
-
-_ENVELOPE_BYTES: Final = 72 << 10
-"""The part of a message that an answer may need besides one value."""
-
-
-def value_limit(call: Call, record: Namespace) -> rules.ValueLimit:
-    """Return the limit for TEXT and BYTES in a namespace. A server takes no value that it could not send back."""
-    size = record.options.get(MAX_VALUE_BYTES)
-    if size is None:
-        return rules.USUAL_LIMIT
-    limits = [rules.LARGEST_LIMIT if size == rules.LARGEST_LIMIT.size else rules.ValueLimit(size)]
-    if (of_engine := call.engine.abilities.value_bytes_max) is not None:
-        limits.append(rules.ValueLimit(of_engine, " in this kind of store", rules.LARGEST_LIMIT.hint))
-    if call.is_served:
-        sent = max(call.settings.message_bytes_max - _ENVELOPE_BYTES, rules.USUAL_LIMIT.size)
-        limits.append(rules.ValueLimit(sent, " with this server's message_bytes_max", "raise this setting"))
-    return min(limits)
 
 
 def stored(value: Any) -> Any:

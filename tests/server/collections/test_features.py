@@ -1,0 +1,186 @@
+"""Collections with limits, rights, other sessions, fast paths and tools."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+from kvql_server.catalog import users
+from kvql_server.catalog.auth import LOCAL, Principal
+from kvql_server.collections import expiring
+from kvql_server.engines.base import Delete, Put, Unchanged
+from kvql_server.engines.mongodb.engine import MongoEngine
+from kvql_server.executor import Lane
+from kvql_server.system.clock import ManualClock
+from kvql_server.system.settings import Settings
+from kvql_server.tools import commands
+
+import kvql
+from kvql.errors import Error
+from tests.folders import as_server
+from tests.hash_tables import commit
+from tests.server.collections.rig import Rig
+from tests.server.engines.mongodb.fake import Connection, FakeMongo, Faults
+from tests.server.frontends.redis.conftest import door as door
+from tests.server.frontends.redis.wire import Door, request
+from tests.servers import hashed
+
+KILOBYTE = "x" * 1000
+
+
+async def test_a_quota_counts_one_key_and_all_bytes(rig: Rig) -> None:
+    await rig.run("ALTER NAMESPACE t SET (max_keys = 1, max_bytes = 4200)")
+    await rig.push("q", *[KILOBYTE] * 3)
+    with pytest.raises(Error, match="of 4,200 bytes"):
+        await rig.push("q", KILOBYTE)
+    await rig.run("EXPIRE q 1s")
+    rig.clock.advance(2)
+    await rig.push("r", *[KILOBYTE] * 3)
+    assert list(await rig.contents()) == ["r"]
+
+
+async def test_eviction_takes_a_whole_collection_but_never_for_its_own_push(rig: Rig) -> None:
+    await rig.run("ALTER NAMESPACE t SET (max_bytes = 6000, evict = TRUE)")
+    await rig.push("old", KILOBYTE, KILOBYTE)
+    await rig.run("PUT plain 1")
+    for _ in range(4):
+        await rig.push("q", KILOBYTE)
+    with pytest.raises(Error, match="has room for 6,000 bytes"):
+        await rig.push("q", KILOBYTE)
+    assert await rig.contents() == {"plain": 1, "q": [KILOBYTE] * 4}
+    assert len(await rig.member_keys()) == 4
+
+
+async def test_an_interrupted_eviction_ends_unless_the_collection_was_written(rig: Rig) -> None:
+    for key in ("idle", "busy"):
+        await expiring._reschedule(rig.engine, Unchanged("t", key, await rig.push(key, 1)), expiring.EVICTED)
+    await rig.push("busy", 2)
+    await rig.tick()
+    assert await rig.contents() == {"busy": [1, 2]}
+    assert len(await rig.member_keys()) == 2
+
+
+@pytest.mark.long
+async def test_rights_on_a_prefix_cover_the_members(rig: Rig) -> None:
+    await users.apply(rig.engine, [users.Listed("ann", hashed("word"), ())])
+    await rig.run("GRANT WRITE ON NAMESPACE t WHERE key LIKE 'ann:%' TO ann")
+    others = await rig.push("bob:q", 1)
+    rig.principal = Principal("ann")
+    await rig.push("ann:q", 2)
+    deletion = (await rig.run("EXPIRE ? 1h", "ann:q")).revision + 1
+    await rig.run("DELETE FROM t WHERE key IS NOT NULL")
+    await rig.run(f"RESTORE REVISION {deletion}")
+    assert await rig.contents() == {"ann:q": [2]}
+    for denied in (rig.do("list", "bob:q", "pop"), rig.run(f"RESTORE REVISION {others}")):
+        with pytest.raises(Error, match="permission denied"):
+            await denied
+    rig.principal = LOCAL
+    assert await rig.contents() == {"ann:q": [2], "bob:q": [1]}
+
+
+@pytest.mark.parametrize("is_first", [True, False])
+@pytest.mark.parametrize("statement", ["UPSERT q 1", "TRUNCATE NAMESPACE t"])
+async def test_a_blind_write_conflicts_with_a_new_collection(rig: Rig, statement: str, is_first: bool) -> None:
+    if not is_first:
+        await rig.push("earlier", 1)
+    await rig.run(f"BEGIN; {statement}")
+    blind = rig.lane
+    rig.lane = Lane("t")
+    await rig.push("q", "a")
+    rig.lane = blind
+    with pytest.raises(Error, match="could not serialize"):
+        await rig.run("COMMIT")
+
+
+async def test_no_column_or_constraint_meets_a_collection(rig: Rig) -> None:
+    await rig.push("q", 1)
+    for change in ("ADD COLUMN n int", "ADD CHECK (size > 0)"):
+        with pytest.raises(Error):
+            await rig.run(f"ALTER TABLE t {change}")
+    await rig.run("DROP NAMESPACE t PURGE; CREATE TABLE t (n int)")
+    with pytest.raises(Error, match="has columns"):
+        await rig.push("q", 1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("item", "count"), [(1, 16), (KILOBYTE * 990, 12)], ids=["writes", "bytes"])
+async def test_in_mongodb_a_full_collection_can_be_deleted(item: object, count: int) -> None:
+    clock = ManualClock()
+    engine = await MongoEngine.open(Connection(FakeMongo(), Faults()), clock)
+    rig = Rig(engine, clock, Settings(transaction_writes_max=20))
+    await rig.executor.start()
+    await rig.push("q", *[item] * count)
+    with pytest.raises(Error, match="is full") as caught:
+        await rig.push("q", item)
+    assert caught.value.sqlstate == "53400"
+    await rig.run("BEGIN; DELETE q; COMMIT")
+    assert not await rig.member_keys()
+    await engine.close()
+
+
+@pytest.mark.long
+async def test_chains_runs_and_flushes_of_redis_clients_leave_no_members(door: Door) -> None:
+    wire = await door.log_in()
+    for pipeline in (["INCR n", "DEL q"], ["INCR n", "SET q 1"], ["SET a 1", "SET q 1"] * 20, ["FLUSHDB"]):
+        await wire("RPUSH", "q", "old")
+        wire.send(b"".join([request(*line.split()) for line in pipeline]))
+        for _ in pipeline:
+            await wire.reply()
+        assert door.here.engine.size("main/members")[0] == 0, pipeline
+        await wire("DEL", "q")
+
+
+async def filled(folder: Path, keys: str, *, expires: bool = False) -> Rig:
+    clock = ManualClock()
+    rig = Rig(as_server(folder, clock=clock), clock)
+    await rig.executor.start()
+    await rig.run(f"CREATE NAMESPACE t WITH (history = '36500d', default_ttl = {'1s' if expires else 'NULL'})")
+    for key in keys:
+        await rig.push(key, 1, 2)
+    return rig
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("how", ["alone", "in a transaction", "by expiry"])
+async def test_a_program_leaves_no_members(tmp_path: Path, how: str) -> None:
+    await (await filled(tmp_path, "abcdef", expires=how == "by expiry")).engine.close()
+
+    def program() -> None:
+        with kvql.connect(tmp_path, namespace="t", autocommit=how != "in a transaction") as con:
+            for key in "uvwxyzabcdef":  # the first ones prepare the statement
+                con.execute("UPSERT ? 1", (key,))
+            con.execute("VACUUM") if con.autocommit else con.commit()
+
+    await asyncio.to_thread(program)
+    engine = as_server(tmp_path)
+    assert engine.size("t/members")[0] == 0
+    await engine.close()
+
+
+@pytest.mark.long
+async def test_verify_finds_orphans_and_missing_members(tmp_path: Path) -> None:
+    rig = await filled(tmp_path, "abc")
+    commit(rig.engine, Put("t", "a", 1), Delete("t/members", (await rig.member_keys())[2]))
+    await rig.engine.close()
+    done = CliRunner().invoke(commands.verify, [str(tmp_path)])
+    assert done.exit_code == commands.DAMAGED
+    assert done.output.splitlines()[-3:-1] == [
+        "COLLECTION t, key a: it has members, but no head",
+        "COLLECTION t, key b: its head counts 2 members, but it has 1",
+    ]
+
+
+@pytest.mark.long
+async def test_a_copy_of_an_earlier_store_has_the_members(tmp_path: Path) -> None:
+    rig = await filled(tmp_path / "store", "q")
+    revision = (await rig.run("DELETE q")).revision - 1
+    await rig.engine.close()
+    arguments = [str(tmp_path / "store"), str(tmp_path / "copy"), "--as-of", str(revision)]
+    done = await asyncio.to_thread(CliRunner().invoke, commands.backup, arguments)
+    assert done.exit_code == 0, done.output
+    copy = Rig(as_server(tmp_path / "copy", clock=rig.clock), rig.clock)
+    await copy.push("q", 3)
+    assert await copy.contents() == {"q": [1, 2, 3]}
+    await copy.engine.close()
