@@ -208,6 +208,8 @@ class Collection:
     async def remove_placed(self, members: Sequence[Placed]) -> None:
         """Remove different members that ``pages`` or ``between`` has returned."""
         if members:
+            if len(members) < self.size:
+                await self._raise_low()
             await self._remove_all(members)
             await self.save()
 
@@ -233,10 +235,14 @@ class Collection:
             taken += page[: count + 1 - len(taken)]
             if len(taken) >= count:
                 break
+        if not taken:
+            message = f"the members of key {quote(self.key)} are missing"
+            raise errors.error(errors.CORRUPTED, message, hint="run kvql-server verify")
         # the next member, if the page had it; a search for it might pass many deleted pairs
         self._move_bound(taken[-1][0], reverse=reverse)
         del taken[count:]
-        await self.remove_placed(taken)
+        await self._remove_all(taken)
+        await self.save()
         return taken
 
     async def drop(self, count: int, *, reverse: bool = False) -> None:
@@ -251,6 +257,11 @@ class Collection:
             if count <= 0:
                 break
         await self.save()
+
+    async def _raise_low(self) -> None:
+        """Move the lower bound to the first member. Many queues read their first job, and then remove it by name."""
+        if self.head.low and not self._pairs.is_written and (page := await anext(self.pages(), None)):
+            self._move_bound(page[0][0], reverse=False)
 
     def _move_bound(self, place: str, *, reverse: bool) -> None:
         if reverse:

@@ -17,6 +17,7 @@ Placed = tuple[str, Any]
 """The place of a member, and the value of its pair."""
 PAGE: Final = 256
 _FIRST_PAGE: Final = 4
+_SHORT_PAGES: Final = 3
 _NO_SHIELD: Final = nullcontext()
 
 
@@ -32,6 +33,10 @@ class MemberPairs:
         self._prefix = key + layout.SEPARATOR
         self.storage = members_storage(storage)
         self.key = key
+
+    @property
+    def is_written(self) -> bool:
+        return self.key in self._watch.changed or self.storage in self._transaction.writes.cleared
 
     async def get(self, places: Sequence[str]) -> list[Any]:
         """Return the values at some places; None for missing ones."""
@@ -55,16 +60,17 @@ class MemberPairs:
         order: Order = "reverse" if reverse else "key"
         start = self._prefix + start
         end = self._prefix + end
-        is_written = self.key in self._watch.changed or self.storage in self._transaction.writes.cleared
-        if is_written:
+        if self.is_written:
             pages = self._transaction.look(self.storage, start, end, order)
         else:
             pages = self._committed(start, end, order)
+        count = 0
         cut = len(self._prefix)
         async for page in pages:
             if len(page):
                 yield [(key[cut:], entry.value) for key, entry in page]
-            if len(page) > PAGE // 2:
+            count += 1
+            if count > _SHORT_PAGES:
                 self._work.lengthen()
             await self._work.turn()
 
@@ -75,7 +81,7 @@ class MemberPairs:
         limit = _FIRST_PAGE
         while direct is not None and limit < PAGE:
             try:
-                keys, entries, following = direct.page(self.storage, start, end, order, limit)
+                keys, entries, following = direct.short_page(self.storage, start, end, order, limit)
             except Unusual:
                 break
             yield Page(keys, entries)

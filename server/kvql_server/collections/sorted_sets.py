@@ -99,6 +99,7 @@ class SortedSet(Collection):
                 if old is None:
                     self._add(place, value_of(member), facts)
                 else:
+                    await self._raise_low()
                     self._move(old, place, value_of(member), facts)
                 is_changed = True
         if is_changed:

@@ -27,6 +27,11 @@ class Direct(Protocol):
     ) -> tuple[Sequence[str], Sequence[Entry], str | None]:
         """Return the keys and entries of the next pairs, and the key at which to go on, or None at the end."""
 
+    def short_page(
+        self, namespace: str, start: str, end: str | None, order: Order, limit: int
+    ) -> tuple[Sequence[str], Sequence[Entry], str | None]:
+        """Do the same as ``page`` for a few pairs. A server also reads them from files in the system's cache."""
+
     def find(self, namespace: str, search: Search) -> Found | None:
         """Find pairs by an index, as ``Snapshot.find`` does."""
 

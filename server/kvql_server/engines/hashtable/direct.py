@@ -103,6 +103,19 @@ class Direct:
             page, following = table.page(start, end, order, limit, self.revision, self.time)
         return page.keys, page.entries, following
 
+    def short_page(
+        self, namespace: str, start: str, end: str | None, order: Order, limit: int
+    ) -> tuple[Sequence[str], Sequence[Entry], str | None]:
+        table = self._table(namespace)
+        if table is None or table.in_layers is None:
+            return self.page(namespace, start, end, order, limit)
+        read = partial(table.short_page, start, end, order, limit, self.revision, self.time)
+        with self._shield, self.store.mutex:
+            page, following = self.store.threads.read_cached(read) if self.store.threads.may_wait else read()
+            table.in_layers.read += _LOOK_UP_PAIRS
+            self.store.want(table)
+        return page.keys, page.entries, following
+
     def find(self, namespace: str, search: Search) -> Found | None:
         """Find pairs by an index, as ``Snapshot.find`` does."""
         table = self._table(namespace)

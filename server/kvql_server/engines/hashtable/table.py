@@ -267,6 +267,14 @@ class Table:
             following = keys[-1] + "\0" if keys else None
         return self.pairs(keys, revision, time), following
 
+    def short_page(
+        self, start: str, end: str | None, order: Order, limit: int, revision: int, time: int
+    ) -> tuple[Page, str | None]:
+        """Do the same as :meth:`page` for a table in layers, but merge only ``limit`` keys of each block."""
+        sources: list[Source] = [partial(_cut_run, source) for source in self.sources()]
+        keys, entries, following = merged(sources, start, end, limit, reverse=order == "reverse")
+        return seen(Page(keys, entries), revision, time), following
+
     async def stored(self, threads: Threads, read: Callable[[Levels], T], *, is_short: bool = False) -> T | None:
         """Read the layers of this table while other requests run. The result fits the present ``entries``. It is None
         if the table is loaded."""
@@ -312,6 +320,12 @@ class Table:
         for _ in range(min(limit, len(self.entries))):
             part(self.entries.popitem()[1])
         return bool(self.entries)
+
+
+def _cut_run(source: Source, start: str, end: str | None, reverse: bool, limit: int) -> Run:
+    keys, entries, more = source(start, end, reverse, limit)
+    kept = slice(-limit, None) if reverse else slice(limit)
+    return keys[kept], entries[kept], more or len(keys) > limit
 
 
 def seen(page: Page, revision: int, time: int) -> Page:
