@@ -12,6 +12,7 @@ from kvql_server.engines.errors import Unusual
 from kvql_server.engines.sizes import run_bytes
 from kvql_server.request.context import Work
 from kvql_server.transaction import Transaction
+from kvql_server.transaction.write_set import has_none
 
 Placed = tuple[str, Any]
 """The place of a member, and the value of its pair."""
@@ -43,12 +44,17 @@ class MemberPairs:
         return [None if entry is None else entry.value for entry in await self.entries(places)]
 
     async def entries(self, places: Sequence[str]) -> list[Entry | None]:
+        reading = self._transaction.reading
+        writes = self._transaction.writes
         found: list[Entry | None] = []
         for at in range(0, len(places), PAGE):
             if at:
                 await self._work.turn()
             keys = [self._prefix + place for place in places[at : at + PAGE]]
-            found += await self._transaction.reading.look_up(self.storage, keys)
+            if self.storage in writes.cleared or not has_none(writes.of(self.storage), keys):
+                found += await reading.look_up(self.storage, keys)
+            else:  # in one read of the layers
+                found += await reading.stored(self.storage, keys)
         return found
 
     async def pages(

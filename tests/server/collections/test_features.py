@@ -173,14 +173,14 @@ async def test_verify_finds_orphans_and_missing_members(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-async def test_a_copy_of_an_earlier_store_has_the_members(tmp_path: Path) -> None:
-    rig = await filled(tmp_path / "store", "q")
-    revision = (await rig.run("DELETE q")).revision - 1
-    await rig.engine.close()
+def test_a_copy_of_an_earlier_store_has_the_members(tmp_path: Path) -> None:
+    with kvql.connect(tmp_path / "store", autocommit=True) as con:
+        con.execute("PUSH q 1, 2")
+        [(revision,)] = con.execute("SELECT key.revision FROM main")
+        con.execute("DELETE q")
     arguments = [str(tmp_path / "store"), str(tmp_path / "copy"), "--as-of", str(revision)]
-    done = await asyncio.to_thread(CliRunner().invoke, commands.backup, arguments)
+    done = CliRunner().invoke(commands.backup, arguments)
     assert done.exit_code == 0, done.output
-    copy = Rig(as_server(tmp_path / "copy", clock=rig.clock), rig.clock)
-    await copy.push("q", 3)
-    assert await copy.contents() == {"q": [1, 2, 3]}
-    await copy.engine.close()
+    with kvql.connect(tmp_path / "copy", autocommit=True) as con:
+        con.execute("PUSH q 3")
+        assert con.execute("SELECT value FROM MEMBERS OF main").fetchall() == [(1,), (2,), (3,)]
