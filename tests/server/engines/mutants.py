@@ -327,8 +327,7 @@ MUTANTS: Final = (
         "etcd",
     ),
     Mutant(
-        "a decimal comes back from the log as text", "disk.record", "_plain_decimal", "type(write.value) is Decimal",
-        "0"
+        "a decimal comes back from the log as text", "disk.record", "_logged", "type(value) is Decimal", "0"
     ),
     # ── time ──────────────────────────────────────────────────────────────────────────────────────────────────────
     Mutant(

@@ -220,7 +220,9 @@ class _Judge:
             if not is_first:
                 return {path: Kind.SET_IF_CHANGED}
             # only an operand may treat NULL as zero; on its own, this fills a gap
-            return {} if depth > 1 and self._answer(node.children[1], True) else None
+            default = bare(node.children[1])
+            is_constant = default.op in (pb.OP_CONSTANT, pb.OP_JSON_ARRAY, pb.OP_JSON_OBJECT) and not default.children
+            return {} if depth > 1 and is_constant and self._answer(default, True) else None
         return None
 
     def _of_case(self, node: Node, path: Path, depth: int) -> Parts | None:
@@ -280,17 +282,24 @@ def _continued(inner: Parts, outer: Parts) -> Parts | None:
 def _probes(writes: Sequence[Write], judge: _Judge) -> Iterator[_Probe]:
     for write in writes:
         wanted = [_Probe(bare(step), _name) for step in write.steps if isinstance(step, Node)]
+        computed = {probe.node for probe in wanted}
         if write.value is not None and write.value.children and judge.reads(write.value, ()):
             nodes = walk([write.value], lambda node: node.op not in QUERIES and node.op not in WILDCARDS)
             wanted += [probe for node in nodes if len(node.children) > 1 for probe in _of_operands(node)]
-            yield from _of_bounds(write, judge)
-        # these cannot fail, also not in a branch that the row does not take
-        yield from [probe for probe in wanted if _is_simple(probe.node)]
+            always = list(islice(walk([write.value], _computes_operands), _PROBES_MAX))
+            computed.update(always)
+            yield from _of_bounds(always, tuple([step for step in write.steps if type(step) is str]), judge)
+        # a probe must not cause an error or a notice in a branch that the row does not take
+        for probe in wanted:
+            if probe.node.op == pb.OP_CONSTANT or (probe.node.op == pb.OP_COLUMN and probe.node in computed):
+                yield probe
 
 
-def _is_simple(node: Node) -> bool:
-    is_subquery = node.reference is not None and node.reference.slot.is_checked
-    return node.op in (pb.OP_CONSTANT, pb.OP_COLUMN) and not is_subquery
+def _computes_operands(node: Node) -> bool:
+    """Return True only for an operator that always computes all its operands."""
+    if node.op in (pb.OP_ADD, pb.OP_SUBTRACT, pb.OP_CONCAT, pb.OP_INDEX) or _is_object(node) or bare(node) is not node:
+        return True
+    return _function(node) in (*_BOUNDS, *_SETTERS, *_BY_NAME, _PATCH)
 
 
 def _of_operands(node: Node) -> list[_Probe]:
@@ -309,16 +318,9 @@ def _of_operands(node: Node) -> list[_Probe]:
     return [_Probe(second, _is_nothing)] if function in _DEFAULTS else []
 
 
-def _of_bounds(write: Write, judge: _Judge) -> Iterator[_Probe]:
-    """Compare each bounded sum with its result. This computes it again, so leave out what a row may not compute."""
-
-    def is_always_computed(node: Node) -> bool:
-        is_plain = node.op in (pb.OP_ADD, pb.OP_SUBTRACT, pb.OP_CONCAT) or _is_object(node) or bare(node) is not node
-        return is_plain or _function(node) in (*_BOUNDS, *_SETTERS, _PATCH)
-
-    assert write.value is not None
-    path = tuple([step for step in write.steps if type(step) is str])
-    for node in islice(walk([write.value], is_always_computed), _DEPTH_MAX):
+def _of_bounds(nodes: Sequence[Node], path: Path, judge: _Judge) -> Iterator[_Probe]:
+    """Compare each bounded sum with its result. This computes it again."""
+    for node in nodes:
         if _function(node) in _BOUNDS and not node.contains & (VOLATILE | EFFECT):
             own = [child for child in node.children if judge.reads(child, path)]
             if len(own) == 1 and own[0].children:

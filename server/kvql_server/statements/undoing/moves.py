@@ -16,6 +16,8 @@ from kvql.values import Json, display
 from kvql_server.catalog import layouts
 from kvql_server.catalog.records import FOREIGN_KEY, PRIMARY_KEY
 from kvql_server.engines.base import Entry
+from kvql_server.sql.history.recorded import statements_of
+from kvql_server.sql.history.row_facts import Move
 from kvql_server.statements.undoing import cells
 from kvql_server.statements.undoing.catalogs import Id, Relation
 from kvql_server.statements.undoing.commits import Commits
@@ -54,14 +56,12 @@ async def skip_together(commits: Commits, report: Report, undo: PairUndo) -> Non
                 found.setdefault(content, []).append(key)
                 contents.setdefault(key, []).append(content)
                 titles[key] = undo.values.title(None, entry)
-    for move in await Trails(commits, undo.id[0]).facts.moves(commits.before, commits.last):
-        revision, old_key, new_key = move
-        if commits.is_chosen(revision):
-            work.take(_ROW_BYTES)
-            sources[move] = [old_key]
-            destinations[move] = [new_key]
-            contents.setdefault(old_key, []).append(move)
-            contents.setdefault(new_key, []).append(move)
+    for move in await _changes_of_keys(commits, undo.id):
+        work.take(_ROW_BYTES)
+        sources[move] = [move.old_key]
+        destinations[move] = [move.new_key]
+        contents.setdefault(move.old_key, []).append(move)
+        contents.setdefault(move.new_key, []).append(move)
     waiting = list(undo.skipped)
     while waiting:
         await work.turn()
@@ -72,6 +72,16 @@ async def skip_together(commits: Commits, report: Report, undo: PairUndo) -> Non
                     waiting.append(key)
                     reason = "its row has moved to or from a skipped key"
                     report.withdraw((undo.id, key), Conflict(undo.name, reason, key, titles.get(key, "")))
+
+
+async def _changes_of_keys(commits: Commits, id: Id) -> list[Move]:
+    """Return the recorded moves of the commits. For an undo, these are the moves that it has taken back."""
+    facts = Trails(commits, id[0]).facts
+    found = [move for move in await facts.moves(commits.before, commits.last) if commits.is_chosen(move.revision)]
+    for _, lines in commits.traces.statements():
+        for undone in [one.undone for one in statements_of(lines) if one.undone and one.is_whole]:
+            found += await facts.moves(undone.start - 1, undone.stop - 1)
+    return found
 
 
 async def _episodes(commits: Commits, id: Id) -> AsyncIterator[tuple[str, Episode]]:

@@ -66,6 +66,8 @@ def store(shared):
         ("n = greatest(n, 7)", "~.n"),
         ("n = CASE WHEN n > 0 THEN n - 1 ELSE n END", "~.n"),
         ("n = 1 - n, m = m + m", "~.n ~.m"),
+        ("n = coalesce(n, m) + 1", "~.n"),
+        ('tags = coalesce(tags, []) || ["y"]', ">.tags"),
         ("n = 2 * n + 1", "~.n"),
         ("n = coalesce(n, 100) + 1", "~.n"),
         ("n = (SELECT d.n * g FROM generate_series(2, 2) AS g)", "~.n"),
@@ -251,6 +253,19 @@ def test_a_commit_without_facts_is_judged_by_its_statements(store, monkeypatch, 
 def test_recorded_statements(text, expected):
     [write] = statements_of(line_of(["t"], text))
     assert {name: getattr(write, name) for name in expected} == expected
+
+
+def test_a_branch_that_is_not_taken_gets_no_notice(store):
+    store("UPDATE d SET n = coalesce(n, absent) + 1, name = coalesce(name, name || absent) WHERE key = 'a'")
+    assert store.notices == []
+
+
+@pytest.mark.long
+def test_a_key_that_an_undo_has_changed_back_is_not_doubled(store):
+    store("CREATE TABLE m (id text PRIMARY KEY, n int); INSERT INTO m VALUES ('old', 1)")
+    change = store.revision_of("UPDATE m SET id = 'new', n = 2")
+    undo = store.revision_of(f"RESTORE REVISION {change}")
+    assert store(f"UPDATE m SET n = 3; RESTORE REVISION {undo} ON CONFLICT MERGE; SELECT * FROM m") == [("old", 3)]
 
 
 def test_any_name_fits_into_facts_and_their_length_is_limited():
