@@ -1,0 +1,97 @@
+"""The behaviour of collections that ``generated`` cannot compare: large ones, random choices, and KVQL's own rules."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.server.frontends.redis.wire import Door, request
+
+pytestmark = pytest.mark.long
+NUMBERS = [b"%d" % number for number in range(300)]
+TWICE = [number for number in NUMBERS for _ in range(2)]
+
+
+async def test_a_hash_outgrows_a_document_and_keeps_its_time_to_live(door: Door) -> None:
+    wire = await door.log_in()
+    await wire("HSET", "h", "n", 1, "binary", b"\xff")
+    await wire("EXPIRE h 5000")
+    wire.send(b"".join([request("HSET", "h", field, field * 400_000) for field in "abcd"]))
+    assert [await wire.reply() for _ in "abcd"] == [1, 1, 1, 1]
+    assert await wire("HMGET h a binary") == [b"a" * 400_000, b"\xff"]
+    assert [await wire("HINCRBY h n 2"), await wire("HLEN h"), await wire("TYPE h")] == [3, 6, b"hash"]
+    assert await wire("TTL h") > 4000 and await wire("MEMORY USAGE h") > 1_600_000
+
+
+async def test_with_an_index_a_hash_stays_a_document(door: Door) -> None:
+    wire = await door.log_in()
+    await wire("HSET", "h", "a", "a" * 600_000)
+    await wire("KVQL", "CREATE INDEX by_n ON main (n)")
+    assert (await wire("HSET", "h", "b", "b" * 600_000)).startswith("ERR")
+    assert "must be UTF-8 text" in await wire("HSET", "h", b"\xff", 1)
+    assert await wire("HKEYS h") == [b"a"]
+
+
+@pytest.mark.parametrize(
+    ("add", "scan", "pick"),
+    [("SADD", "SSCAN", "SRANDMEMBER"), ("ZADD", "ZSCAN", "ZRANDMEMBER"), ("HSET", "HSCAN", "HRANDFIELD")],
+)
+async def test_scans_and_random_choices(door: Door, add: str, scan: str, pick: str) -> None:
+    wire = await door.log_in()
+    await wire("KVQL", "CREATE NAMESPACE main WITH (max_hash_bytes = 100)")
+    assert await wire(add, "k", *TWICE) == len(NUMBERS)
+    cursor, found = await wire(scan, "k", 0)
+    assert 0 < int(cursor) < 2**53
+    while cursor != b"0":
+        cursor, more = await wire(scan, "k", cursor, "COUNT", 70)
+        found += more
+    assert sorted(found, key=int) == (NUMBERS if add == "SADD" else TWICE)
+    assert await wire(pick, "k") in NUMBERS
+    assert len({*await wire(pick, "k", 200)} & {*NUMBERS}) == 200
+    repeated = await wire(pick, "k", -700)
+    assert len(repeated) == 700 and {*repeated} <= {*NUMBERS}
+
+
+async def test_ranks_and_ranges_across_pages(door: Door) -> None:
+    wire = await door.log_in()
+    await wire("ZADD", "z", *TWICE)
+    for rank in (0, 7, 150, 290, 299):
+        assert [await wire("ZRANK", "z", rank), await wire("ZREVRANK", "z", rank)] == [rank, 299 - rank]
+    assert await wire("ZRANK z 7 WITHSCORE") == [7, b"7"]
+    assert await wire("ZRANGE z (9 inf BYSCORE LIMIT 90 150") == NUMBERS[100:250]
+    script = "redis.setresp(3) return redis.call('zrange', 'z', 5, 5, 'withscores')[1][2].double"
+    assert await wire("EVAL", script, 0) == 5
+
+
+async def test_a_rough_trim_removes_whole_hundreds(door: Door) -> None:
+    wire = await door.log_in()
+    ids = [await wire("XADD s MAXLEN ~ 10 * n 1") for _ in range(115)]
+    assert [id for id, _ in await wire("XRANGE s - +")] == ids[100:]
+
+
+@pytest.mark.parametrize(
+    ("first", "second"), [("RPUSH k a", "LSET k 0 b"), ("ZADD k 1 a", "ZINCRBY k 1 a"), ("SADD k a b", "SPOP k")]
+)
+async def test_watch_notices_a_changed_member(door: Door, first: str, second: str) -> None:
+    wire = await door.log_in()
+    assert [await wire(command) for command in (first, "WATCH k", second, "MULTI", "DEL k", "EXEC")][-1] is None
+
+
+async def test_the_key_of_a_queue_with_a_priority_of_celery(door: Door) -> None:
+    wire = await door.log_in()
+    key = b"celery\x06\x163"
+    assert await wire("LPUSH", key, "job") == 1
+    assert await wire("KEYS celery*") == [key]
+    assert await wire("BRPOP", "celery", key, 1) == [key, b"job"]
+
+
+async def test_a_refused_command_is_logged_once_without_its_data(door: Door, caplog: pytest.LogCaptureFixture) -> None:
+    wire = await door.log_in()
+    for _ in range(2):
+        await wire("PFADD secret a")
+        await wire("CLIENT TRACKING on")
+        await wire("EVAL", "redis.pcall('setbit', 'secret', 1, 1)", 0)
+        await wire("SADD", "secret\n", "a")
+        await wire("LPOP secret -1")  # Redis refuses this, too
+    logged = [line.partition(" of user ann")[0] for line in caplog.messages if "was refused" in line]
+    assert logged == [f"the Redis command {name}" for name in ("PFADD", "CLIENT TRACKING", "SETBIT", "SADD")]
+    assert "secret" not in caplog.text
