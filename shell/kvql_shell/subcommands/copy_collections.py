@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pickle
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from hashlib import blake2b
 from tempfile import TemporaryFile
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from kvql import ast
 from kvql.errors import Error
@@ -28,6 +28,25 @@ def rows_of(client: Client, head: Row) -> Iterator[Row]:
         client.exports = False
     yield from map(Row._make, result.rows)
     yield from members.closing_rows(head)
+
+
+def rows_of_redis(head: Row, reply: Sequence[Any]) -> Iterator[Row]:
+    """Yield the rows for the reply with all members of a value in Redis."""
+    from kvql_server.collections.rows import document_of
+    from kvql_server.model.redis_texts import value_of
+
+    if head.type == "LIST":
+        yield from (head._replace(value=value_of(item)) for item in reply)
+    elif head.type == "SET":
+        yield from (head._replace(member=value_of(member)) for member in reply)
+    elif head.type == "STREAM":
+        yield from (head._replace(member=id.decode(), value=document_of(fields)) for id, fields in reply)
+    else:
+        for member, data in zip(map(value_of, reply[::2]), reply[1::2], strict=True):
+            if head.type == "HASH":
+                yield head._replace(member=member, value=value_of(data))
+            else:
+                yield head._replace(member=member, score=float(data) + 0.0)  # the addition turns -0 into 0
 
 
 def copy(rows: Iterable[Row], present: Iterable[Row], target: Client) -> bool:

@@ -14,10 +14,12 @@ import sys
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
 from tempfile import TemporaryFile
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from kvql_server.model.redis_texts import bytes_of_key, text_of_key
 
 from kvql import ast, errors
 from kvql.errors import Error
@@ -46,6 +48,7 @@ _EXPIRY: Final = timedelta(seconds=5)
 _MICROS_MAX: Final = to_micros(datetime.max.replace(tzinfo=UTC))
 _OF_PAIRS: Final = frozenset({"0A", "22", "23", "53", "54", errors.TYPE_MISMATCH, errors.WRONG_OBJECT})
 """The errors, and classes of errors, that concern a single pair. All others end the copy."""
+_NATIVE: Final = "?collections=native keeps its type"
 _READ: Final = "SELECT {0}key, {0}value, key.expires_at, key.type WHERE key = ''"
 _KEYS: Final = "SELECT {0}key WHERE key = ''"
 _WRITE: Final = """INSERT ({0}key, {0}value, key.expires_at) VALUES ('', '', NULL)
@@ -63,8 +66,12 @@ class Pair(NamedTuple):
     """The ``key.type`` of a collection, whose value is only its summary."""
 
     @property
+    def size(self) -> int:
+        return encoded_size(self.value) if self.original is None else self.original.size
+
+    @property
     def head(self) -> members.Row:
-        return members.Row(self.key.decode(), self.collection, None, None, self.value, self.expires_at)
+        return members.Row(text_of_key(self.key), self.collection, None, None, self.value, self.expires_at)
 
 
 class Pass(NamedTuple):
@@ -95,12 +102,12 @@ class _Side:
     def text(self, key: bytes) -> str | None:
         """Return the text for a key in statements, or None if the key cannot exist here."""
         try:
-            return key.decode() if self.redis is None else self.redis.text_of(key)
+            return text_of_key(key) if self.redis is None else self.redis.text_of(key)
         except UnicodeDecodeError:
             return None
 
     def _key(self, text: str) -> bytes:
-        return text.encode() if self.redis is None else self.redis.bytes_of_text(text) or b""
+        return bytes_of_key(text) if self.redis is None else self.redis.bytes_of_text(text) or b""
 
     def among(self, keys: Iterable[bytes]) -> ast.Expression:
         texts = [text for text in map(self.text, keys) if text is not None] or [""]
@@ -117,13 +124,24 @@ class _Side:
         if self.redis is None:
             rows = self.client.run(changed(self._read, where=self.among(keys))).rows
             return {
-                key.encode(): Pair(key.encode(), value, ends, None, kind if kind in members.TYPES else "")
+                bytes_of_key(key): Pair(bytes_of_key(key), value, ends, None, kind if kind in members.TYPES else "")
                 for key, value, ends, kind in rows
             }
         return {
-            key: one if isinstance(one, str) else _pair_of(key, one)
+            key: one if isinstance(one, str) else _pair_of(key, one, as_bytes=as_bytes)
             for key, one in self.redis.originals(self.client.namespace, keys, as_bytes=as_bytes)
         }
+
+    def rows_of(self, pair: Pair) -> tuple[Iterable[members.Row], str]:
+        """Return the rows of a collection, and a description of what they lack."""
+        if self.redis is None or pair.original is None:
+            return copy_collections.rows_of(self.client, pair.head), ""
+        rows = copy_collections.rows_of_redis(pair.head, pair.original.state[1])
+        if pair.collection != "STREAM":
+            return rows, ""
+        last_id, has_groups = self.redis.stream_state(self.client.namespace, pair.key)
+        change = "a stream loses its consumer groups, which KVQL does not have" if has_groups else ""
+        return chain(rows, [pair.head._replace(member=last_id)]), change
 
 
 class Copy:
@@ -156,7 +174,7 @@ class Copy:
                     pairs += len(here)
                     written += self._copy(here, rejected, converted)
                     progress.step(len(some))
-                    size = 1 + sum([encoded_size(pair.value) for pair in here.values() if isinstance(pair, Pair)])
+                    size = 1 + sum([pair.size for pair in here.values() if isinstance(pair, Pair)])
                     self._at_once = max(1, min(PAGE, 2 * self._at_once, self._at_once * _READ_BYTES_MAX // size))
             self._is_empty = False
             is_kept = not (pairs or self._allow_empty) and has_pairs(self._target.client)
@@ -176,11 +194,16 @@ class Copy:
                     raise _refused(pair)
                 if isinstance(other, str):
                     raise _refused(f"the pair in the target cannot be compared: {other}")
+                if self._target.text(key) is None:
+                    raise errors.error(errors.INVALID, "a key must be UTF-8 text")
                 if pair.collection:
-                    collections += self._copy_collection(pair, other)
+                    rows, change = self._source.rows_of(pair)
+                    collections += self._copy_collection(pair, rows, other)
+                    changes[key] = change
                     continue
                 made, changes[key] = self._for_target(pair, other)
                 if other is None or not _equal(made, other):
+                    self._clear_for(made, other)
                     different.append(made)
             except Error as e:
                 if not _is_of_pair(e):
@@ -190,7 +213,13 @@ class Copy:
         converted.update([change for key, change in changes.items() if change and key not in failed])
         return collections + len(different) - len(failed)
 
-    def _copy_collection(self, pair: Pair, other: Pair | None) -> bool:
+    def _clear_for(self, pair: Pair, other: Pair | None) -> None:
+        """Delete a collection of the target that a plain value replaces. ON CONFLICT cannot update it."""
+        if other is not None and other.collection:
+            client = self._target.client
+            client.run(ast.Delete(ast.Name(client.namespace), self._target.among((pair.key,))))
+
+    def _copy_collection(self, pair: Pair, rows: Iterable[members.Row], other: Pair | None) -> bool:
         """Write a collection if it differs in the target, and return whether it did."""
         if self._target.redis is not None:
             raise _refused(f"the key is a {pair.collection}; only strings are copied into a Redis")
@@ -198,7 +227,7 @@ class Copy:
         present: Iterable[members.Row] = ()
         if other is not None and other.collection and _expire_together(pair, other):
             present = copy_collections.rows_of(target, other.head)
-        return copy_collections.copy(copy_collections.rows_of(self._source.client, pair.head), present, target)
+        return copy_collections.copy(rows, present, target)
 
     def _for_target(self, pair: Pair, other: Pair | None) -> tuple[Pair, str]:
         """Return the pair as the target will store it, and how this changes its form. Raise an error if it would get
@@ -214,16 +243,14 @@ class Copy:
             if not self._nulls or (other is not None and _equal(pair, other)):
                 return pair, ""
             return pair._replace(value=with_nulls(pair.value, self._nulls, self._target.definition.fields)), ""
-        if self._target.text(pair.key) is None:
-            raise errors.error(errors.INVALID, "a key must be UTF-8 text")
         if self._source.redis.plain and original.kind in ("sorted set", "stream"):
-            raise _refused(f"Redis clients cannot use a {original.kind} in KVQL; without values=text it becomes JSON")
+            raise _refused(f"Redis clients cannot use a {original.kind} that has become JSON; {_NATIVE}")
         if type(pair.value) is Json:
             pair = pair._replace(value=Json.parse(pair.value.text))
         change = original.changes(pair.value)
         if change is None:
             raise _refused(original.loses)
-        return pair, change
+        return pair, change if original.kind in ("string", "hash") else f"{change}; {_NATIVE}"
 
     def _put(self, pairs: Sequence[Pair], rejected: Rejected) -> set[bytes]:
         """Write pairs, and return the keys of those that the target refuses."""
@@ -286,11 +313,12 @@ def _equal(one: Pair, other: Pair) -> bool:
     return is_unordered or display(one.value) == display(other.value)
 
 
-def _pair_of(key: bytes, original: Original) -> Pair | str:
+def _pair_of(key: bytes, original: Original, *, as_bytes: bool) -> Pair | str:
     micros = original.expires_at
     if micros is not None and micros > _MICROS_MAX:
         return "the pair expires later than a TIMESTAMP can show"
-    return Pair(key, original.value, None if micros is None else from_micros(micros), original)
+    collection = original.key_type if original.value is None and not as_bytes else ""
+    return Pair(key, original.value, None if micros is None else from_micros(micros), original, collection)
 
 
 def _is_of_pair(error: Error) -> bool:

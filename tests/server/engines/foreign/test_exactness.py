@@ -17,6 +17,7 @@ from kvql.values import Json
 from tests.golden.harness import in_process
 from tests.server.engines.foreign.redis_process import WRITABLE, Redis
 from tests.server.engines.foreign.test_copying import copied, run
+from tests.servers import ADMIN, PASSWORD, Server
 
 pytestmark = pytest.mark.long
 PICKLE = b"\x80\x04K\x01."
@@ -44,17 +45,16 @@ def test_a_copy_has_the_same_bytes_or_rejects_the_pair(store: Redis, tmp_path: P
         {"a\tb": 1, b"\xff": 2, r"App\x41\Model": 3, "binary": PICKLE, "text": r"\x80", "twice": '{"a":1,"a":2}'}
     )
     client.hset("value", "f", PICKLE)
-    client.hset("name", PICKLE, 1)
     client.hset("lines", mapping={"a\nb": "c\td", r"\x41": r"\x80"})
     client.rpush("list", PICKLE)
     client.set("late", 1, ex=10**15)
     done = run(store.url(0, options), "./new")
     assert done.returncode == exits.FAILED and "verified" not in done.stderr and "has changed" not in done.stderr
-    assert reasons().keys() == {r"a\x09b", r"\xff", "value", "name", "list", "late", *([] if options else ["twice"])}
-    assert "not UTF-8" in reasons()["value"] and "UTF-8" in reasons()[r"\xff"]
+    assert reasons().keys() == {r"a\x09b", r"\xff", "list", "late", *([] if options else ["twice"])}
+    assert "not UTF-8" in reasons()["list"] and "UTF-8" in reasons()[r"\xff"]
     assert copied(tmp_path / "new") == {
         r"App\x41\Model": 3, "binary": PICKLE, "text": r"\x80", "lines": {"a\nb": "c\td", r"\x41": r"\x80"},
-        **({"twice": '{"a":1,"a":2}'} if options else {}),
+        "value": {"f": {"$base64": "gARLAS4="}}, **({"twice": '{"a":1,"a":2}'} if options else {}),
     }  # fmt: skip
 
 
@@ -74,9 +74,53 @@ def test_a_copy_names_each_change_of_a_type(store: Redis, tmp_path: Path) -> Non
     assert copied(tmp_path / "typed")["empty"] == []
 
     done = run(store.url(0, "?values=text"), "./text")
-    assert done.returncode == exits.FAILED and "converted: a list becomes a JSON array" in done.stderr
+    assert done.returncode == exits.FAILED and "a list becomes a JSON array; ?collections=native" in done.stderr
     assert reasons().keys() == {"zset", "stream", "empty"}
     assert copied(tmp_path / "text") == {"list": ["a", 1], "set": ["a", "b"], "object": '{"a":1e2}', "array": "[1,2]"}
+
+
+def contents(client: Any) -> dict[bytes, Any]:
+    reads = {
+        b"string": client.get,
+        b"hash": client.hgetall,
+        b"set": client.smembers,
+        b"list": lambda key: client.lrange(key, 0, -1),
+        b"zset": lambda key: client.zrange(key, 0, -1, withscores=True),
+        b"stream": lambda key: (client.xrange(key), client.xinfo_stream(key)["last-generated-id"]),
+    }
+    return {key: (reads[client.type(key)](key), client.ttl(key) > 0) for key in client.keys("*")}
+
+
+def test_a_whole_redis_arrives_with_native_collections(
+    store: Redis, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    client = store.client()
+    odd = [PICKLE, "", "007", 7, "a\0b", '{"a":1}']
+    client.rpush("celery\x06\x163", *odd, *range(600))
+    client.sadd("_kombu.binding", *odd)
+    client.zadd("zset", dict(zip(odd, [0.1, float("inf"), float("-inf"), -0.0, 1e300, 2], strict=True)))
+    client.hset("values", mapping=dict(enumerate(odd)))
+    client.hset("names", mapping=dict.fromkeys(odd, PICKLE))
+    client.hset("unacked", mapping=dict.fromkeys("abc", "x" * 400_000))
+    ids = [client.xadd("stream", {one: one}) for one in odd]
+    client.xdel("stream", ids[-1])
+    client.xgroup_create("empty", "group", mkstream=True)
+    client.set("result", '{"a":1}')
+    client.expire("zset", 5_000)
+    server = Server(tmp_path / "server", arguments=("--redis", "127.0.0.1:0")).start()
+    try:
+        monkeypatch.setenv("KVQL_PASSWORD", PASSWORD)
+        arguments = store.url(0, "?collections=native"), f"{server.url}/main", "--ca", str(server.ca), "--replace"
+        with redis.Redis("127.0.0.1", server.redis_port, username=ADMIN, password=PASSWORD) as copy:
+            copy.rpush("result", "old")
+            copy.sadd("_kombu.binding", "old")
+            copy.set("zset", "old")
+            done = run(*arguments)
+            assert done.returncode == exits.FINE, done.stderr
+            assert "1 pair was converted: a stream loses its consumer groups" in done.stderr
+            assert contents(copy) == contents(client)
+    finally:
+        server.stop()
 
 
 def test_the_comparison_does_not_trust_the_conversion() -> None:

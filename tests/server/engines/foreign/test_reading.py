@@ -9,8 +9,8 @@ from decimal import Decimal
 from typing import Any
 
 import pytest
+from kvql_server.engines.foreign.redis import reading
 from kvql_server.engines.foreign.redis.link import Link
-from kvql_server.engines.foreign.redis.reading import ITEMS_MAX
 from kvql_server.statements.read import planned
 
 import kvql
@@ -92,9 +92,22 @@ def test_expiry_and_size(store: Redis) -> None:
         assert 7_000 < seconds.total_seconds() <= 7_200
 
 
-def test_values_that_are_too_large_are_left_out_with_a_notice(store: Redis) -> None:
+@pytest.mark.parametrize("is_in_use", [False, True])
+def test_a_long_queue(store: Redis, monkeypatch: pytest.MonkeyPatch, is_in_use: bool) -> None:
     client = store.client()
-    client.rpush("large", *range(ITEMS_MAX + 1))
+    client.rpush("queue", *[f'{{"task": {n % 2}, "body": "{"x" * 100}"}}' for n in range(10_002)])
+    if is_in_use:
+        watch = Link.watch
+        monkeypatch.setattr(Link, "watch", lambda link, key: watch(link, key) and client.rpoplpush(key, key))
+    with store.connect() as connection:
+        query = "SELECT job.task, count(*) FROM db0 AS q, unnest(q.value) AS job WHERE q.key = 'queue' GROUP BY 1"
+        assert rows(connection, query) == [(0, 5_001), (1, 5_001)]
+
+
+def test_values_that_are_too_large_are_left_out_with_a_notice(store: Redis, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(reading, "ITEMS_MAX", 10_000)
+    client = store.client()
+    client.rpush("large", *range(10_001))
     client.set("small", 1)
     store.large.add("large")
     with store.connect() as connection:

@@ -113,7 +113,8 @@ async def test_cancel_ends_a_wait_and_frees_its_memory(door: Door) -> None:
     worker = await waiting(door, "BLPOP jobs 0")
     [session] = [one.session for one in door.server.connections]
     root = await door.log_in("root")
-    await root("KVQL", f"CANCEL SESSION {session.id}")
+    await root("KVQL", "SHOW SESSIONS")
+    await root("KVQL", f"CANCEL {session.number}")
     assert (await worker.reply()).endswith("(57014)")
     assert session.account.used == 0
     assert await worker("BLPOP jobs 0.001") is None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 import time
 from collections.abc import Collection, Iterator, Sequence
@@ -11,7 +12,7 @@ from redis.exceptions import ResponseError
 
 from kvql import errors
 from kvql.result import Notice
-from kvql.values import Value
+from kvql.values import VALUE_BYTES_MAX, Json, Value, encoded_size
 from kvql_server.engines.base import Absent, Delete, Page, Put, Unchanged
 from kvql_server.engines.foreign import EXPIRES_AT, VALUE, ForeignEntry
 from kvql_server.engines.foreign.redis import originals, writing
@@ -21,6 +22,7 @@ from kvql_server.engines.foreign.redis.link import BYTES_MAX, Address, Link
 from kvql_server.engines.foreign.redis.originals import Original
 from kvql_server.engines.foreign.redis.reading import Reader
 from kvql_server.engines.foreign.redis.texts import Values, bytes_of_text, pattern_of, text_of
+from kvql_server.model.redis_texts import field_of
 
 SCAN_COUNT: Final = 1_000
 """The number of keys that one SCAN looks at. Redis answers nobody else for about 0.3 ms meanwhile."""
@@ -185,13 +187,25 @@ class RedisStore:
     ) -> Iterator[tuple[bytes, Original | str]]:
         """Yield the pairs with these keys that exist. For a pair that cannot be read exactly, yield the reason. With
         ``as_bytes``, the values are not converted, so that none fails for its content."""
-        values = _Unconverted(text_of, plain=True) if as_bytes else Values(_exact_text, plain=self.plain)
+        values = _Unconverted(text_of, plain=True) if as_bytes else _Copied(self._address)
         reader = Reader(self._link(namespace), frozenset((VALUE, EXPIRES_AT)), values, exact=True)
+        if self._address.native:
+            reader.items_max = math.inf
         skipped: dict[bytes, str] = {}
         reader.on_skip = skipped.__setitem__
         for entries in reader.pages(keys, exist=False):
             yield from ((key, Original(entry.state, entry.value, entry.expires_at)) for key, entry in entries.items())
         yield from skipped.items()
+
+    def stream_state(self, namespace: str, key: bytes) -> tuple[str, bool]:
+        """Return the highest id that a stream ever had, and whether it has consumer groups."""
+        link = self._link(namespace)
+        reply, kind = link.ask([("XINFO", "STREAM", key), ("TYPE", key)])
+        if kind != b"stream":
+            raise errors.error(errors.NOT_SUPPORTED, "the stream was deleted while it was read")
+        link.checked([reply])
+        figures = dict(zip(reply[::2], reply[1::2], strict=True))
+        return figures[b"last-generated-id"].decode(), figures[b"groups"] > 0
 
     def close(self) -> None:
         for link in self._links.values():
@@ -204,6 +218,35 @@ class _Unconverted(Values):
 
     def of(self, kind: bytes, reply: Any) -> Value:
         return self.of_string(reply) if kind == b"string" else None
+
+
+class _Copied(Values):
+    """Makes the values for a copy into KVQL. Those that must become collections get None."""
+
+    def __init__(self, address: Address) -> None:
+        super().__init__(_exact_text, plain=address.plain)
+        self._native = address.native
+
+    def of(self, kind: bytes, reply: Any) -> Value:
+        if kind == b"hash":
+            return self._document(reply)
+        if kind != b"string" and self._native:
+            return None
+        try:
+            return super().of(kind, reply)
+        except Unreadable as e:
+            raise Unreadable(f"{e}; ?collections=native keeps them") from None
+
+    def _document(self, items: Sequence[bytes]) -> Json | None:
+        fields: dict[str, Any] = {}
+        for name, data in zip(items[::2], items[1::2], strict=True):
+            value = self.of_string(data)
+            try:
+                fields[name.decode()] = field_of(data) if type(value) is bytes else value
+            except UnicodeDecodeError:
+                return None
+        document = Json.dump(fields)
+        return document if encoded_size(document) <= VALUE_BYTES_MAX else None
 
 
 def _exact_text(data: bytes) -> str:

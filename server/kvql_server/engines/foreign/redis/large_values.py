@@ -40,7 +40,7 @@ return most
 """
 """Returns the size of the largest item of a value. Redis evicts nothing while a script runs."""
 _EXAMINED_MAX: Final = 32 << 20
-"""The maximum size of a value that this script reads. Redis answers nobody else meanwhile."""
+"""The maximum size of a value that this script, or one command, reads. Redis answers nobody else meanwhile."""
 
 
 class Unreadable(Exception):
@@ -88,6 +88,11 @@ def read(link: Link, value: Measured) -> Any:
         if link.one("TYPE", value.key) != value.kind:
             return None
         before = reply
+    # a queue in use never rests, so it is read with one command if Redis can afford the reply
+    is_queue = value.kind in (b"list", b"zset", b"stream")
+    if is_queue and value.size is not None and value.size <= min(_EXAMINED_MAX, (link.room() or 0) / 2):
+        command, arguments = READS[value.kind]
+        return link.typed([(command, value.key, *arguments)])[0]
     raise Unreadable("large values that keep changing are not read")
 
 

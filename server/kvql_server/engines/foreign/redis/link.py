@@ -48,6 +48,8 @@ class Address:
     """The pause between two pages of a scan."""
     plain: bool = False
     """Whether values have the types that KVQL's server gives to those of Redis clients."""
+    native: bool = False
+    """Whether a copy makes collections of lists, sets, sorted sets and streams, instead of JSON."""
 
     @classmethod
     def parse(cls, url: str) -> Address:
@@ -59,7 +61,8 @@ class Address:
             writable = {"yes": True, "no": False}[options.pop("write", "no")]
             scan_max = int(options.pop("scan_max", SCAN_MAX))
             pace_s = parse_interval(options.pop("pace", "0s")).total_seconds()
-            plain = {"text": True, "typed": False}[options.pop("values", "typed")]
+            native = {"native": True, "json": False}[options.pop("collections", "json")]
+            plain = {"text": True, "typed": False}[options.pop("values", "text" if native else "typed")]
             arguments: dict[str, Any] = {name: value for name, value in options.items() if name.startswith("ssl_")}
             arguments |= {name: _BOOLEANS[options[name].lower()] for name in _SWITCHES if name in options}
             arguments |= {name: os.path.abspath(options[name]) for name in _PATHS if options.get(name)}
@@ -67,7 +70,9 @@ class Address:
         except (ValueError, KeyError, Error):
             raise _invalid("it is written redis://user@host:6379/0?write=yes") from None
         if unknown := options.keys() - arguments.keys():
-            raise _invalid(f'"{min(unknown)}" is not known; the options are write, scan_max, pace and values')
+            raise _invalid(
+                f'"{min(unknown)}" is not known; the options are write, scan_max, pace, values and collections'
+            )
         if parts.scheme == "rediss":  # before version 6, redis-py does not check the name by default
             arguments.setdefault("ssl_check_hostname", arguments.get("ssl_cert_reqs") != "none")
         elif arguments:
@@ -86,7 +91,7 @@ class Address:
             host = parts.hostname or "localhost"
             arguments |= {"host": host, "port": port}
             shown = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-        return cls(arguments, kind, f"redis {shown}", database, writable, scan_max, pace_s, plain)
+        return cls(arguments, kind, f"redis {shown}", database, writable, scan_max, pace_s, plain, native)
 
 
 def _invalid(hint: str) -> Error:

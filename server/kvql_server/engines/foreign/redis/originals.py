@@ -28,6 +28,16 @@ class Original(NamedTuple):
         return _name_of(parts_of(self.state)[0])
 
     @property
+    def key_type(self) -> str:
+        """The ``key.type`` of a collection with the same content."""
+        return parts_of(self.state)[0].decode().upper()
+
+    @property
+    def size(self) -> int:
+        """The number of bytes that were read."""
+        return _size_of(self.state)
+
+    @property
     def loses(self) -> str:
         """The reason to give if no copy has the same content."""
         return LOSES
@@ -39,6 +49,10 @@ class Original(NamedTuple):
     def has_content_of(self, other: Original) -> bool:
         """Return whether both pairs have the same type and the same bytes."""
         return _content_of(self.state) == _content_of(other.state)
+
+
+def _size_of(reply: Any) -> int:
+    return len(reply) if type(reply) is bytes else sum(map(_size_of, reply))
 
 
 def _name_of(kind: bytes) -> str:

@@ -24,10 +24,10 @@ from kvql_server.engines.foreign.redis.large_values import ITEM_BYTES, READS, Me
 from kvql_server.engines.foreign.redis.link import BYTES_MAX, Link
 from kvql_server.engines.foreign.redis.texts import Values, text_of
 
-ITEMS_MAX: Final = 10_000
-"""The maximum number of items of a list, set, sorted set or stream that is read."""
-FIELDS_MAX: Final = 100_000
-"""The same for a hash. A JSON object with more fields is larger than a value of KVQL can be."""
+ITEMS_MAX: Final = 1_000_000
+"""The maximum number of items of a value that a query reads. The whole value must fit into the memory."""
+_MEASURED_MAX: Final = 10_000
+"""The number of items from which Redis estimates the size of a longer value."""
 _SHOWN: Final = 3
 """The maximum number of keys that a notice names."""
 _ENTRY_BYTES: Final = 512
@@ -46,6 +46,7 @@ class Reader:
         self._parts = parts
         self._exact = exact
         self.skips_expiring_fields = True
+        self.items_max: float = ITEMS_MAX
         self._entry = entry_type(parts)
         self._has_others = False
         """Whether the last keys had values that are not strings."""
@@ -100,11 +101,11 @@ class Reader:
         known = [(key, kind) for key, kind in kinds if kind in _COUNTS]
         for (key, kind), count in zip(known, link.typed([(_COUNTS[kind], key) for key, kind in known]), strict=True):
             found[key] = Measured(key, kind, count or 0, 0)
-        wanted = [one for one in found.values() if one.items and not _unread(one)]
+        wanted = [one for one in found.values() if one.items and not _unread(one, self.items_max)]
         usages: list[Any] = []
-        # MEMORY USAGE looks at every item, and Redis answers nobody else meanwhile
-        for group in large_values.groups([one.items * BYTES_MAX // ITEMS_MAX for one in wanted]):
-            usages += link.ask([("MEMORY", "USAGE", one.key, "SAMPLES", 0) for one in wanted[group]])
+        # MEMORY USAGE looks at the items, and Redis answers nobody else meanwhile
+        for group in large_values.groups([one.items * BYTES_MAX // _MEASURED_MAX for one in wanted]):
+            usages += link.ask([("MEMORY", "USAGE", one.key, "SAMPLES", _MEASURED_MAX) for one in wanted[group]])
         is_refused = any(isinstance(usage, ResponseError) for usage in usages)
         instead = 0 if is_refused and link.room() == math.inf else None
         for one, usage in zip(wanted, usages, strict=True):
@@ -163,13 +164,15 @@ class Reader:
 
     def _read_others(self, wanted: Sequence[Measured]) -> dict[bytes, tuple[Any, Any]]:
         """Return the state and the value of the pairs that exist and can be read."""
-        small = [one for one in wanted if one.size is not None and one.size <= BYTES_MAX and not _unread(one)]
+        small = [
+            one for one in wanted if one.size is not None and one.size <= BYTES_MAX and not _unread(one, self.items_max)
+        ]
         commands = [(READS[one.kind][0], one.key, *READS[one.kind][1]) for one in small]
         replies = dict(zip(small, self._link.typed(commands), strict=True))
         found = {}
         for one in wanted:
             try:
-                if why := _unread(one):
+                if why := _unread(one, self.items_max):
                     raise Unreadable(why)
                 reply = replies[one] if one in replies else large_values.read(self._link, one)
                 if reply or (reply == [] and one.kind == b"stream" and not one.items):  # only a stream can be empty
@@ -233,13 +236,11 @@ class Reader:
         self._first.clear()
 
 
-def _unread(value: Measured) -> str:
+def _unread(value: Measured, items_max: float) -> str:
     """Return why a value is not read at all, or an empty text."""
     if value.kind not in READS:
         return f"values of the type {value.kind.decode()} cannot be read"
-    if value.kind == b"hash":
-        return f"hashes with more than {FIELDS_MAX:,} fields are not read" if value.items > FIELDS_MAX else ""
-    return f"values with more than {ITEMS_MAX:,} items are not read" if value.items > ITEMS_MAX else ""
+    return f"values with more than {items_max:,} items are not read" if value.items > items_max else ""
 
 
 def _places(wanted: Any, replies: list[Any]) -> set[int]:
