@@ -28,6 +28,8 @@ DEPTH_MAX: Final = 4
 COLUMNS_MAX: Final = 256
 _MEMBERS_FREE: Final = 32
 """So many members of an object get columns, however rare they are."""
+_NARROW_BYTES: Final = 64
+"""A column is wide if it has more bytes for each row. Queries mostly filter and group by the narrow ones."""
 _WORDS_MAX: Final = 6
 _PLAIN: Final = frozenset({Json, str, int, bool, type(None)})
 """The types of values that their JSON text tells apart from all others."""
@@ -151,14 +153,23 @@ def plain_pieces(values: Sequence[Any]) -> Sequence[bytes] | None:
 
 
 def columns_of(values: Sequence[Any], complete: list[Steps]) -> Iterator[tuple[Steps, Packed | None]]:
-    """Yield the columns for the values of some pairs, and for their frequent fields. A column that would be nearly as
-    large as the values is None. Add to ``complete`` the objects all of whose members were yielded."""
+    """Yield the columns for the values of some pairs, and for their frequent fields. Wide columns may together take a
+    third of the size of the values; further ones are None. Add to ``complete`` the objects all of whose members
+    were yielded."""
     texts, left = texts_of(values), COLUMNS_MAX
     bytes_max = max(sum(map(len, texts)) // 3, 48 * len(values))
+    wide_bytes = 0
 
     def worthwhile(lines: Lines) -> Packed | None:
+        nonlocal wide_bytes
         column = Packed.of(lines)
-        return column if len(column.pieces.text) <= bytes_max else None
+        size = len(column.pieces.text)
+        is_wide = size > _NARROW_BYTES * len(values)
+        if size + (wide_bytes if is_wide else 0) > bytes_max:
+            return None
+        if is_wide:
+            wide_bytes += size
+        return column
 
     def most(average: float) -> int:
         return min(left, max(_MEMBERS_FREE, int(4 * average)))

@@ -23,9 +23,9 @@ if TYPE_CHECKING:
     from kvql_server.engines.hashtable.store import Store
 
 _LOOK_UP_PAIRS: Final = 32
-"""The number of pairs that can be loaded in the time of one look-up in the layers."""
+"""The number of small pairs that can be loaded in the time of one look-up in the layers."""
 _LOADED_MAX: Final = 100_000
-"""Look-ups load no larger table, because the statement would wait for more than a tenth of a second."""
+"""Look-ups load no table of more weight, because the statement would wait for more than a tenth of a second."""
 
 
 class Direct:
@@ -73,13 +73,13 @@ class Direct:
                     entry = self.store.threads.read_cached(partial(table.in_layers.get, key))
                 except Unusual:
                     return cast(Entry | None, self._from_file(namespace, key))
-                table.in_layers.read += _LOOK_UP_PAIRS
+                table.in_layers.read += table.loadable(_LOOK_UP_PAIRS)
                 self.store.want(table)
             elif entry is None:
                 with self._shield:
                     entry = table.in_layers.get(key)
-                    table.in_layers.read += _LOOK_UP_PAIRS
-                    if table.live <= min(table.in_layers.read, _LOADED_MAX):
+                    table.in_layers.read += table.loadable(_LOOK_UP_PAIRS)
+                    if table.live <= table.in_layers.read and table.weight <= _LOADED_MAX:
                         with self.store.mutex:
                             self.store.want(table)
         if type(entry) is Entry and entry.revision <= self.revision:

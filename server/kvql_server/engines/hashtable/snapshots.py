@@ -31,6 +31,8 @@ KEYED_PAGE_PAIRS: Final = 1024
 faster: they follow the order in which the pairs are in memory."""
 FIRST_PAGE_PAIRS: Final = 256
 """The number of pairs that a scan reads first. It is small, so that the first rows of a query arrive early."""
+_FIRST_PAGE_BYTES: Final = 24 << 10
+"""The same in bytes, if the pairs must be read from files."""
 NONE_OPEN: Final = -1
 TRIM_STEP: Final = 512
 _CHANGES: Final = 256
@@ -113,6 +115,8 @@ class Snapshot(base.Snapshot):
                 yield page
             return
         limit = FIRST_PAGE_PAIRS
+        if table.in_layers is not None and order in ("key", "reverse"):  # a LIMIT may end the scan soon
+            limit = min(limit, 1 + _FIRST_PAGE_BYTES * table.live // max(1, table.bytes))
         lower, upper = start, end
         while True:
             run = await table.fetch_page(self._store.threads, lower, upper, order, limit)
@@ -126,7 +130,7 @@ class Snapshot(base.Snapshot):
                 upper = following
             else:
                 lower = following
-            limit = KEYED_PAGE_PAIRS
+            limit = min(4 * limit, KEYED_PAGE_PAIRS)
 
     async def _scan_any(self, table: Table, *, with_keys: bool) -> AsyncIterator[Page]:
         # Copy the references to all pairs, so that the table can change during the scan. A million pairs take 10 ms.

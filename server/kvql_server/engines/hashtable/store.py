@@ -206,7 +206,7 @@ class Store:
         missing = [key for key in keys if key not in table.entries and in_layers.cached(key) is None]
         if not missing:
             return {}
-        in_layers.read += WAIT_PAIRS + LOOK_UP_PAIRS * len(missing)
+        in_layers.read += max(len(missing), table.loadable(WAIT_PAIRS + LOOK_UP_PAIRS * len(missing)))
         self.want(table)
         look_up = partial(in_layers.look_up_all, missing)
         found = await table.stored(self.threads, look_up, is_short=len(missing) <= FEW_KEYS)

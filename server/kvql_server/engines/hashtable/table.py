@@ -30,6 +30,7 @@ T = TypeVar("T")
 REMOVED_MAX: Final = 10_000
 """The number of removed keys that a table remembers. It may remember more while an old snapshot is open."""
 HOLDS_KEYS: Final = 16
+_SMALL_PAIR_BYTES: Final = 512
 _PAGE_PAIRS: Final = 1024
 REVISION_MAX: Final = 2**63
 ALWAYS: Final = -(2**63)
@@ -221,6 +222,15 @@ class Table:
         while table is not None and table.born > revision:
             table = table.older
         return table
+
+    @property
+    def weight(self) -> int:
+        """The number of small pairs that take as long to load as this table."""
+        return max(self.live, self.bytes // _SMALL_PAIR_BYTES, 1)
+
+    def loadable(self, small_pairs: int) -> int:
+        """Return how many pairs of this table can be loaded in the time of so many small ones."""
+        return max(1, small_pairs * self.live // self.weight)
 
     def is_plain(self, revision: int) -> bool:
         """Return whether a snapshot of ``revision`` sees the newest state of all pairs, so that none needs a check."""

@@ -16,9 +16,10 @@ FAN: Final = 4
 """The number of levels of similar size that are merged."""
 SMALL_LAYERS: Final = 8
 """The number of small layers of similar size that become one."""
-DEAD_SHARE: Final = 1 / 4
+DEAD_SHARE: Final = 1 / 3
 TIGHT_SHARE: Final = 1 / 32
 """The share of dead bytes from which a layer is rewritten: usually, and on a disk that is nearly full."""
+_URGENT_SHARE: Final = 1 / 2
 _SMALL_BYTES: Final = 16 << 10
 """All levels or layers up to this size count as similar, and fewer dead bytes cause no merge."""
 
@@ -67,7 +68,7 @@ class Choice:
         if self._stack.needs_map:
             return Job()
         return (
-            self.dead(TIGHT_SHARE if self.is_tight else 2 * DEAD_SHARE)
+            self.dead(TIGHT_SHARE if self.is_tight else _URGENT_SHARE)
             or self.deep()
             or self._small()
             or self.dead(DEAD_SHARE)
