@@ -30,6 +30,7 @@ from kvql_server.catalog.throttle import host_of
 from kvql_server.catalog.tokens import Claims
 from kvql_server.engines import base
 from kvql_server.executor import Lane, Pages, Work, engine_error, groups
+from kvql_server.executor.short_reads import ShortReads
 from kvql_server.frontends.grpc.lanes import (
     LaneState,
     forget_many,
@@ -86,6 +87,7 @@ class Session(OpenSession):
         self._engine = service.engine
         self._settings = service.settings
         self._scheduler = service.scheduler
+        self._short_reads = ShortReads(service.executor, service.newest)
         self.claims = claims
         self.peer = peer
         self._id = new_session()
@@ -270,6 +272,9 @@ class Session(OpenSession):
             self._refuse(request, errors.error(errors.SHUTTING_DOWN, "the server is shutting down"))
             return
         work = self._executor.work(request.deadline_ms, self.account)
+        if state.task is None and (result := self._short_reads.read(request, state.lane, self.principal, work)):
+            await self._answer_at_once(state, request, work, result)
+            return
         # if servers share the store, every request waits for it, and must not stop the other lanes meanwhile
         waits = self._executor.peers is not None
         is_large = is_large or waits or is_long(request) or self._executor.takes_long(request, state.lane)
@@ -379,6 +384,12 @@ class Session(OpenSession):
             error = e if isinstance(e, Error) else unforeseen("a request")
             self._service.note(self.principal.name, self.peer, asked, error, state.lane)
             self._fail(state, request, work, error, number)
+
+    async def _answer_at_once(self, state: LaneState, request: pb.Request, work: Work, result: Result) -> None:
+        try:
+            await self._answer(state, request, work, result, 0, True)
+        except Error as e:
+            self._fail(state, request, work, e, 0)
 
     def _fail(self, state: LaneState, request: pb.Request, work: Work, error: Error, number: int) -> None:
         self._saw(work)
