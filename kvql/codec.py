@@ -28,6 +28,9 @@ from kvql.values.times import FIRST, INFINITY, LAST, MINUS_INFINITY, is_infinite
 
 NULL, FALSE, TRUE, INTEGER, DECIMAL, FLOAT, TEXT, BYTES, TIMESTAMP, JSON, INTERVAL, EXPRESSION = range(12)
 
+_ONE_TEXT: Final = bytes([TEXT])
+_ONE_JSON: Final = bytes([JSON])
+
 TYPE_OF_CODE: Final[dict[int, Type]] = {
     TRUE: Type.BOOLEAN, FALSE: Type.BOOLEAN, INTEGER: Type.INTEGER, DECIMAL: Type.DECIMAL, FLOAT: Type.FLOAT,
     TEXT: Type.TEXT, BYTES: Type.BYTES, TIMESTAMP: Type.TIMESTAMP, JSON: Type.JSON, INTERVAL: Type.INTERVAL,
@@ -117,6 +120,14 @@ def encode_rows(rows: Sequence[tuple[Any, ...]], width: int, into: pb.Rows | Non
     """Encode some rows of a result as a protobuf message, column by column. Each row has ``width`` values."""
     out = pb.Rows() if into is None else into
     out.SetInParent()
+    if len(rows) == 1:  # as for each GET
+        add = out.columns.add
+        for value in rows[0]:
+            if type(value) is str:
+                add(types=_ONE_TEXT, texts=(value,))
+            else:
+                encode_values((value,), add())
+        return out
     columns = list(zip(*rows, strict=True)) if rows else [()] * width
     for column in columns:
         encode_values(column, out.columns.add())
@@ -154,12 +165,17 @@ _MANY: Final = 8
 _WITHOUT_TEXT: Final = bytes(set(range(256)) - {DECIMAL, TEXT, JSON})
 
 
-def decode_values(values: pb.Values, *, expressions: bool = False, intervals: bool = False) -> list[Any]:
+def decode_values(
+    values: pb.Values, *, expressions: bool = False, intervals: bool = False, trusted: bool = False
+) -> list[Any]:
     """Return the values of a message, in order.
 
-    Raise error 22023 for an expression or an interval, unless the caller allows it.
+    Raise error 22023 for an expression or an interval, unless the caller allows it. ``trusted`` means that KVQL has
+    made the texts of the JSON values, so that they need no check.
     """
     types = values.types
+    if trusted and types in (_ONE_TEXT, _ONE_JSON) and (texts := values.texts):
+        return [texts[0] if types == _ONE_TEXT else Json(texts[0])]
     if not types and not values.ByteSize():
         return []
     count = len(types)
@@ -170,6 +186,8 @@ def decode_values(values: pb.Values, *, expressions: bool = False, intervals: bo
         if len(payloads) == count and len(values.ListFields()) == 2:
             if convert is None:
                 return [payloads[0]] if count == 1 else in_parts(payloads)
+            if kind == JSON and trusted:
+                return list(map(Json, payloads))
             return list(Json.parse_many(payloads) if kind == JSON and count >= _MANY else map(convert, payloads))
     kinds = set(types)
     if count >= _MANY and kinds <= {INTEGER, TEXT, *_CONSTANTS}:
@@ -179,7 +197,7 @@ def decode_values(values: pb.Values, *, expressions: bool = False, intervals: bo
         if len(out) < count:
             raise _malformed("fewer payloads than types")
     else:
-        out = list(_decode_mixed(values, kinds))
+        out = list(_decode_mixed(values, kinds, trusted))
     used = dict.fromkeys(("integers", "texts", "floats", "blobs", "expressions"), 0)
     for kind in kinds:
         if kind in _READERS:
@@ -208,7 +226,7 @@ def in_parts(items: Sequence[Any]) -> list[Any]:
     return out
 
 
-def _decode_mixed(values: pb.Values, kinds: set[int]) -> Iterator[Any]:
+def _decode_mixed(values: pb.Values, kinds: set[int], trusted: bool) -> Iterator[Any]:
     sources = {
         "integers": iter(values.integers),
         "texts": iter(values.texts),
@@ -223,7 +241,9 @@ def _decode_mixed(values: pb.Values, kinds: set[int]) -> Iterator[Any]:
             readers[kind] = (sources[name], convert)
         elif kind not in _CONSTANTS:
             raise _malformed(f"unknown type {kind}")
-    if JSON in kinds and values.types.count(JSON) >= _MANY:
+    if trusted:
+        readers[JSON] = (sources["texts"], Json)
+    elif JSON in kinds and values.types.count(JSON) >= _MANY:
         codes = values.types.translate(None, _WITHOUT_TEXT)
         documents = Json.parse_many([text for text, code in zip(values.texts, codes, strict=False) if code == JSON])
         readers[JSON] = (sources["texts"], lambda _: next(documents))
@@ -252,9 +272,11 @@ def decode_header(header: pb.RowsHeader) -> tuple[ResultColumn, ...]:
     return tuple(map(column_of, header.names, map(TYPE_OF_CODE.get, header.types), declared))
 
 
-def decode_rows(rows: pb.Rows) -> list[tuple[Any, ...]]:
-    """Return the rows of a result, or of a part of it, that a protobuf message contains."""
-    return list(zip(*[decode_values(c, intervals=True) for c in rows.columns], strict=True))
+def decode_rows(rows: pb.Rows, *, trusted: bool = False) -> list[tuple[Any, ...]]:
+    """Return the rows of a result, or of a part of it, that a protobuf message contains.
+
+    A client passes ``trusted``, because its server has checked each JSON value."""
+    return list(zip(*[decode_values(c, intervals=True, trusted=trusted) for c in rows.columns], strict=True))
 
 
 # ── positions of watches ──────────────────────────────────────────────────────────────────────────────────────────

@@ -38,7 +38,10 @@ class Handled:
         if not others:
             return others is not None
         if hasattr(part, "ListFields"):
-            return others.isdisjoint([field.name for field, _ in part.ListFields()])
+            for field, _ in part.ListFields():  # noqa: SIM110 - each GET gets here, and a generator is slower
+                if field.name in others:
+                    return False
+            return True
         return all(getattr(part, name) == part._defaults.get(name, _REQUIRED) for name in others)
 
     def _others_of(self, kind: Any) -> frozenset[str] | None:

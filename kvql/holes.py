@@ -32,13 +32,19 @@ class Place(NamedTuple):
             return decode_values(held, expressions=self.name == "values", intervals=True)
         return list(held) if self.name == "keys" else [held]
 
-    def write(self, values: Sequence[Any]) -> None:
-        """Replace the values of the holes, and leave the expressions among them as they are."""
-        held = getattr(self.message, self.name)
+    def write(self, values: Sequence[Any], copy: pb.Request | None = None) -> None:
+        """Replace the values of the holes, or those at the same place in a ``copy`` of the request. Leave the
+        expressions among them as they are."""
+        message = self.message
+        if copy is not None:
+            message = copy
+            for step in self.path:
+                message = message[step] if isinstance(step, int) else getattr(message, step)
+        held = getattr(message, self.name)
         if self.name == "keys":
             held[:] = values
         elif self.name not in ("constants", "values"):
-            setattr(self.message, self.name, values[0])
+            setattr(message, self.name, values[0])
         elif not held.expressions:
             held.Clear()
             encode_values(values, held)
@@ -47,13 +53,6 @@ class Place(NamedTuple):
             made = encode_values(values)
             made.ClearField("expressions")
             held.MergeFrom(made)
-
-    def within(self, request: pb.Request) -> Place:
-        """Return the same place in a copy of the request."""
-        message: Any = request
-        for step in self.path:
-            message = message[step] if isinstance(step, int) else getattr(message, step)
-        return Place(message, self.name, self.path)
 
 
 def _clear(values: pb.Values) -> None:

@@ -45,6 +45,7 @@ T = TypeVar("T")
 _unchanged: Final = unchanged
 """The pickled stores of earlier releases contain this name."""
 _UNANSWERED: Final = (errors.CANNOT_CONNECT, errors.CONNECTION_LOST, errors.OUTCOME_UNKNOWN, errors.LOGIN_FAILED)
+_READING: Final = Block()
 _CONNECT_S: Final = 10.0
 _DIRECT: Final = (0, 0.0, 0)
 """The result of ``Replica.state`` for a store that reads from the server."""
@@ -243,7 +244,21 @@ class Store(Pairs[V], MutableMapping[str, V]):
         if held.blocks or held.undone or self._replica is not None or self._local is not threading.local:
             with self._connection(writes=writes) as connection:
                 return work(connection, *arguments)
-        return self._pool._call(_call_alone, held, writes, work, arguments)
+        return self._pool._call(self._call_alone, (work, arguments, writes))
+
+    def _call_alone(self, connection: Connection, call: tuple[Callable[..., T], tuple[Any, ...], bool]) -> T:
+        """Run an operation outside all blocks. It starts no task, so it needs little of ``_borrow``."""
+        work, arguments, writes = call
+        blocks = self._held.blocks
+        block = Block()
+        blocks[block] = connection  # a finalizer that uses the store must not wait for this connection
+        try:
+            if writes:
+                block.cover_task()
+            return work(connection, *arguments)
+        finally:
+            block.is_open = False
+            del blocks[block]
 
     def _waiting_rows(self, statement: str, parameters: Given) -> list[Row]:
         with self._connection(writes=True) as connection, self._pool._waiting(connection):
@@ -264,10 +279,23 @@ class Store(Pairs[V], MutableMapping[str, V]):
         return self._decode(stored)
 
     def _stored(self, key: str) -> Any:
+        held = self._held
         replica = self._replica
-        if replica is not None and not self._held.blocks and (found := replica.find(key)) is not None:
-            return found[0].load() if found else MISSING
+        if not held.blocks:
+            if replica is None and not held.undone and self._local is threading.local:
+                return self._pool._call(self._read_alone, key)
+            if replica is not None and (found := replica.find(key)) is not None:
+                return found[0].load() if found else MISSING
         return self._call(self._read, key, writes=False)
+
+    def _read_alone(self, connection: Connection, key: str) -> Any:
+        """Do what ``_call_alone`` does, with fewer steps for the most frequent operation."""
+        blocks = self._held.blocks
+        blocks[_READING] = connection
+        try:
+            return self._read(connection, key)
+        finally:
+            del blocks[_READING]
 
     def __contains__(self, key: object) -> bool:
         text = checked_key(key)
@@ -521,19 +549,3 @@ class _Transaction(Attempts[Connection]):
             raise
         self._lent.close()
         return repeats
-
-
-def _call_alone(
-    connection: Connection, held: Held, writes: bool, work: Callable[..., T], arguments: tuple[Any, ...]
-) -> T:
-    """Run an operation outside all blocks. It starts no task, so it needs little of ``Store._borrow``."""
-    blocks = held.blocks
-    block = Block()
-    blocks[block] = connection  # a finalizer that uses the store must not wait for this connection
-    try:
-        if writes:
-            block.cover_task()
-        return work(connection, *arguments)
-    finally:
-        block.is_open = False
-        del blocks[block]

@@ -191,8 +191,8 @@ class ConnectionPool:
                 if self._returned.empty():
                     self._returned.put(None)
 
-    def _call(self, work: Callable[..., T], *arguments: Any) -> T:
-        """Return ``work(connection, *arguments)``. It must leave the settings alone, and begin no transaction.
+    def _call(self, work: Callable[[Connection, Any], T], argument: Any) -> T:
+        """Return ``work(connection, argument)``. It must leave the settings alone, and begin no transaction.
 
         So an idle connection needs no commit and no reset afterwards, which would cost more than a read."""
         if not process.SAME[0]:
@@ -208,8 +208,8 @@ class ConnectionPool:
             connection = loan.connection
             if connection is None:
                 with self._lend(None, None) as connection:
-                    return work(connection, *arguments)
-            result = work(connection, *arguments)
+                    return work(connection, argument)
+            result = work(connection, argument)
             returned = time.monotonic(), connection
             with self._lock:
                 has_surplus = idle and len(idle) >= self._min_size and idle[0][0] < returned[0] - IDLE_S

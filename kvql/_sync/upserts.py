@@ -13,7 +13,8 @@ from kvql.client.sync import Client
 from kvql.compiler.bulk import compiled_pairs
 from kvql.errors import Error
 from kvql.files.splitting import Parts
-from kvql.values import Json, from_python
+from kvql.values import from_python
+from kvql.values.json_text import length_of
 
 _PAIRS_MAX: Final = 1000
 """One statement may change so many pairs in every engine."""
@@ -38,8 +39,8 @@ class _Upserts:
     def __init__(self, client: Client, rows: Sequence[tuple[str, Any]]) -> None:
         self._client = client
         self._rows = rows
-        self._values: dict[int, Any] = {}
-        """The converted values of the current batch, by their positions."""
+        self._values: list[Any] = []
+        """The converted values by their positions. Those of earlier batches are None."""
         self._failures = Tally()
 
     def write(self) -> None:
@@ -49,8 +50,7 @@ class _Upserts:
                 self._each(batch)
             elif batch and (error := self._together(batch)) is not None:
                 self._in_parts(Parts(batch, error))
-            for at in batch:
-                self._values.pop(at, None)
+            self._values[batch.start : batch.stop] = [None] * len(batch)
         self._client.finish_load()
         if self._failures.error is not None:
             raise self._failures.first_error()
@@ -60,15 +60,17 @@ class _Upserts:
         size = 0
         for at, (key, given) in enumerate(self._rows):
             try:
-                value = self._values[at] = from_python(given)
-                own = len(key) + _length(value)
+                value = from_python(given)
+                own = len(key) + length_of(value)
             except Error:
+                value = None
                 own = _CHARACTERS_MAX + 1  # it goes alone, and gets its error then
             if size + own > _CHARACTERS_MAX or at - start == _PAIRS_MAX:
                 yield range(start, at)
                 start = at
                 size = 0
             size += own
+            self._values.append(value)
         yield range(start, len(self._rows))
 
     def _in_parts(self, parts: Parts) -> None:
@@ -79,9 +81,9 @@ class _Upserts:
                 parts.note(part, self._together(part))
 
     def _together(self, part: range) -> Error | None:
-        keys = [self._rows[at][0] for at in part]
+        keys = [key for key, _ in self._rows[part.start : part.stop]]
         try:
-            self._client.run(compiled_pairs(ast.Upsert(()), keys, [self._values[at] for at in part]))
+            self._client.run(compiled_pairs(ast.Upsert(()), keys, self._values[part.start : part.stop]))
         except Error as e:
             if e.sqlstate.startswith(_OF_PAIRS):
                 return e
@@ -97,9 +99,3 @@ class _Upserts:
             self._failures.blame(tally.error, part.start + (tally.error.statement or 0))
             self._failures.failed += tally.failed - 1
         return tally.row_count
-
-
-def _length(value: Any) -> int:
-    if type(value) is Json:
-        return len(value.text)
-    return len(value) if isinstance(value, str | bytes) else 8

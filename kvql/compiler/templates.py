@@ -120,6 +120,9 @@ class Template:
         elif self._width != (0 if given is None else -1 if kind is dict else None):
             return None
         try:
+            if len(self._parameters) == 1:  # before Python 3.12, a comprehension costs a call
+                convert, name = self._parameters[0]
+                return [convert(given[name])]
             return [convert(given[name]) for convert, name in self._parameters]
         except (Error, KeyError, TypeError):
             return None
@@ -139,7 +142,7 @@ class Template:
             own = own.copy()
             for at in found:
                 own[at] = next(rest)
-            place.within(request).write(own)
+            place.write(own, request)
         return request
 
 

@@ -90,7 +90,7 @@ class SessionExchange(Outgoing):
         if result.columns is not None:
             rows: list[Any] = []
             while len(self._chunks) > (0 if self.ended else ahead):
-                rows += decode_rows(self._take_chunk())
+                rows += decode_rows(self._take_chunk(), trusted=True)
             result.rows = rows
         return result
 
@@ -105,7 +105,7 @@ class SessionExchange(Outgoing):
                     raise self._failure
                 return []
             await self._wait()
-        return decode_rows(self._take_chunk())
+        return decode_rows(self._take_chunk(), trusted=True)
 
     def _take_chunk(self) -> pb.Rows:
         self._conversation.buffered -= 1

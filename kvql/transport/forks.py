@@ -85,9 +85,10 @@ def _before_exit() -> None:
     process.notice()
     if all(getattr(each, "closed", True) for each in list(_open)):
         return
+    harmless = {*sys.stdlib_module_names, "kvql", "kvql_server"}
     for kind in set(map(type, gc.get_objects())):
         package = str(kind.__module__).partition(".")[0]
-        if kind is GeneratorType or (hasattr(kind, "__del__") and package not in (*sys.stdlib_module_names, "kvql")):
+        if kind is GeneratorType or (hasattr(kind, "__del__") and package not in harmless):
             imports.keep_importable()
             return
 

@@ -71,7 +71,7 @@ class SharedCommand(Outgoing):
 
     def receive(self, response: pb.Response) -> None:
         if response.HasField("rows"):
-            self._rows += decode_rows(response.rows)
+            self._rows += decode_rows(response.rows, trusted=True)
         outcome = response.WhichOneof("outcome")
         if outcome == "error":
             self.fail(decode_error(response.error))

@@ -196,7 +196,7 @@ class StreamExchange(OwnStream):
                 raise decode_error(response.error)
             case "done":
                 finish(result, response.done)
-        return decode_rows(response.rows) if response.HasField("rows") else []
+        return decode_rows(response.rows, trusted=True) if response.HasField("rows") else []
 
     def abandon(self) -> None:
         self.stop()

@@ -116,7 +116,7 @@ class WatchExchange(OwnStream, Fetching):
         if response.HasField("rows_header") and self._request.watch.end_on_grant and not response.progress.now:
             self.stop()
             raise too_old("end_on_grant")
-        rows = decode_rows(response.rows) if response.HasField("rows") else []
+        rows = decode_rows(response.rows, trusted=True) if response.HasField("rows") else []
         return self._arrived(self._request, rows, response.progress if response.HasField("progress") else None)
 
     async def _resume(self, cause: Error) -> None:

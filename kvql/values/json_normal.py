@@ -25,6 +25,8 @@ _pieces: Any = json.JSONEncoder(ensure_ascii=False, allow_nan=False, check_circu
 if _make := getattr(json.encoder, "c_make_encoder", None):  # ``iterencode`` would call it again for each value
     _pieces = _make(None, None, json.encoder.encode_basestring, None, ": ", ", ", False, False, False)
 _LONG_NUMBER: Final = re.compile(rf"[0-9.]{{{DECIMAL_DIGITS_MAX}}}")
+_STRIDE: Final = 50
+_SAMPLED_NUMBER: Final = re.compile(rf"[0-9.]{{{DECIMAL_DIGITS_MAX // _STRIDE}}}")
 _LARGE_EXPONENT: Final = re.compile(r"E(?<=[0-9]E)[+-]?[0-9]{3}")
 _TOGETHER_MAX: Final = 1 << 17
 """The number of characters that are read in one step. No other thread can run meanwhile."""
@@ -41,7 +43,12 @@ def of_value(value: Any) -> str | None:
             text.encode()  # raises an error if the text contains a lone surrogate, which is not valid Unicode
     except ValueError:
         return None
-    return None if len(text) >= DECIMAL_DIGITS_MAX and _LONG_NUMBER.search(text) else text
+    return None if len(text) >= DECIMAL_DIGITS_MAX and _has_long_number(text) else text
+
+
+def _has_long_number(text: str) -> bool:
+    """Search a sample of the characters first, because the search of the whole text costs more than its decoding."""
+    return bool(_SAMPLED_NUMBER.search(text[::_STRIDE]) and _LONG_NUMBER.search(text))
 
 
 def _is_plain(value: Any, depth: int) -> bool:
@@ -121,7 +128,7 @@ class Reader:
         """Return whether valid JSON in the stored form is an object or array, and certainly within the limits."""
         if text[0] not in "{[" or ("E" in text and _LARGE_EXPONENT.search(text)):
             return False
-        if len(text) >= DECIMAL_DIGITS_MAX and _LONG_NUMBER.search(text):
+        if len(text) >= DECIMAL_DIGITS_MAX and _has_long_number(text):
             return False
         return text.count("{") + text.count("[") <= NESTING_MAX or _DEEP not in self._codec[2](text.encode(), indent=1)
 

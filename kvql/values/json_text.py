@@ -7,6 +7,7 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from datetime import date, datetime
 from decimal import Decimal, InvalidOperation
+from functools import cache
 from itertools import chain
 from json.encoder import encode_basestring
 from typing import Any, Final
@@ -88,7 +89,7 @@ class Json:
         A number with a fraction or an exponent becomes a float if the float prints as the same number. Otherwise it
         becomes a ``Decimal``.
         """
-        return _for_users(self.text)
+        return _for_users()(self.text)
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Json) and (self.text == other.text or self.load() == other.load())
@@ -172,7 +173,16 @@ def _reader(parse_float: Callable[[str], Any]) -> Callable[[str], Any]:
 
 
 _exact: Final = _reader(Decimal)
-_for_users: Final = _reader(unrounded)
+
+
+@cache
+def _for_users() -> Callable[[str], Any]:
+    import msgspec  # a program that only parses statements does without it
+
+    decode = msgspec.json.Decoder(float_hook=unrounded).decode
+    # use it only if this release of it keeps the integers just beyond 64 bits
+    large = [2**64, 2 * 10**19 - 1, -(2**63) - 1]
+    return decode if repr(decode(repr(large))) == repr(large) else _reader(unrounded)
 
 
 def _refuse_constant(name: str) -> Any:

@@ -67,14 +67,16 @@ def from_python(value: Any) -> Value | timedelta:
     bytearray and memoryview become BYTES. An object of a subclass, such as ``IntEnum`` or ``pandas.Timestamp``, becomes
     an object of the base class. Numbers and times of numpy become those of Python, and ``NaT`` and ``NA`` become None.
     """
-    made: Value | timedelta
-    match _TYPE_OF.get(type(value)):
+    made: Value | timedelta = value
+    kind = type(value)
+    if (kind is int and INTEGER_MIN <= value <= INTEGER_MAX) or (kind is str and value.isascii()):
+        return made  # the cases below are slower, because each looks up a member of an enum
+    match _TYPE_OF.get(kind):
         case Type.TEXT:
-            if not value.isascii():
-                check_text(value)
+            check_text(value)
             made = value
         case Type.INTEGER:
-            made = value if INTEGER_MIN <= value <= INTEGER_MAX else check_decimal(Decimal(value))
+            made = check_decimal(Decimal(value))
         case Type.TIMESTAMP:
             made = utc(value)
         case Type.DECIMAL:

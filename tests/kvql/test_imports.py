@@ -56,6 +56,15 @@ def test_a_program_loads_only_the_code_for_its_statement(
     assert sum(name.startswith("kvql") for name in loaded) <= most
 
 
+@pytest.mark.long
+def test_a_dict_that_is_only_read_loads_no_parser_even_at_its_exit(tmp_path: Path) -> None:
+    with kvql.open(tmp_path) as store:
+        store["a"] = "x" * 100_000  # enough for a layer, which has a finalizer
+    code = "import atexit, sys; atexit.register(lambda: print(*sys.modules)); import kvql"
+    loaded = run(f"{code}; store = kvql.open({str(tmp_path)!r}); store['a']; store.get('b')").split()
+    assert "kvql.mapping" in loaded and not {"kvql.parser", "kvql_server.sql.expressions", "asyncio"} & set(loaded)
+
+
 def test_a_timeout_does_not_count_imports() -> None:
     code = """if True:
         import sys, time, kvql
