@@ -54,6 +54,7 @@ from bench import (
     undo,
     watching,
     whole,
+    ycsb,
 )
 from bench.measure import Figure
 
@@ -87,6 +88,7 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
         local.processes,
         "elapsed time, one key in one folder; sqlite3 with WAL and `synchronous = FULL`. Slow syncs favour KVQL.",
     ),
+    "ycsb": (ycsb.measure, ycsb.METHOD),
     "crowd": (contention.crowd, contention.CROWD_METHOD),
     "folders": (folders.measure, folders.METHOD),
     "memory": (local.memory, "resident memory after reopening and loading the namespace; redis after loading."),
