@@ -15,7 +15,7 @@ from itertools import islice
 
 from kvql_server.collections.heads import Head, is_summary
 from kvql_server.collections.member_pairs import PAGE, MemberPairs
-from kvql_server.engines.base import Entry
+from kvql_server.engines.base import Entry, Put
 from kvql_server.model.rules import head_error, is_head
 from kvql_server.request.context import Work
 from kvql_server.transaction import Transaction
@@ -35,6 +35,8 @@ async def finish(transaction: Transaction, work: Work) -> None:
             for key, old in zip(page, olds, strict=True):
                 if key in watch.changed or (old is not None and is_head(old.value)):
                     found.append((key, old))
+                elif isinstance(write := transaction.writes.write(storage, key), Put) and is_head(write.value):
+                    raise head_error(transaction.name(storage))  # a statement has copied it without its members
         for key, old in found:  # only now, because a write may spill the keys that were being read
             await work.turn()
             await _follow(transaction, MemberPairs(transaction, work, storage, key), storage, old)

@@ -41,4 +41,6 @@ async def rename(source: Collection, key: str) -> None:
     """Move a collection to another key of its namespace. The history links the two keys, for PURGE."""
     transaction = source.transaction
     await copy(source, source.namespace, key, await transaction.writing.facts_of_move(source.namespace, source.key))
-    transaction.delete(source.namespace, source.key)
+    effect = transaction.writing.move_from(source.namespace, source.key)
+    if transaction.statement_writes is not None:
+        transaction.statement_writes.move_to(source.namespace, key, effect)

@@ -118,6 +118,7 @@ class MemberPairs:
 
     async def delete_all(self) -> None:
         transaction = self._transaction
+        self._work.lengthen()
         start, end = layout.key_range(self.key)
         if self.key in self._watch.changed:
             await self._delete_keys(self._own_keys(start, end))
@@ -136,8 +137,6 @@ class MemberPairs:
         return [write.key for _, writes in own.pages(start, end) for write in writes if isinstance(write, Put)]
 
     async def _delete_keys(self, keys: Sequence[str]) -> None:
-        if len(keys) > PAGE // 2:
-            self._work.lengthen()
         for at in range(0, len(keys), PAGE):
             await self.make_room()
             self._transaction.writing.delete_many(self.storage, keys[at : at + PAGE], is_checked=True, effect=None)

@@ -88,6 +88,8 @@ async def finish_write(transaction: Transaction, call: Call, result: Result, *, 
     - Chains decline it in ``chains.begin``.
     - Prepared statements without a request decline it in ``Repeated.update`` and ``InProcess._run_alone``. Inside
       BEGIN, ``InProcess._apply`` checks the constraints itself, and declines by returning False.
+
+    For collections, they decline only a write that meets a head: see ``collections.agreement``.
     """
     if transaction.has_checks:
         await on_demand.constraints.finish(transaction, call)

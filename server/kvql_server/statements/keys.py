@@ -198,10 +198,21 @@ async def rename(transaction: Transaction, call: Call) -> Result:
         raise missing(key, 1)
     if await transaction.get(namespace, new_key) is not None:
         raise exists(new_key, 2)
+    if rules.is_head(entry.value):
+        await _rename_collection(transaction, call, namespace, key, new_key)
+        return Result(row_count=1)
     facts = await transaction.writing.facts_of_move(namespace, key)
     effect = transaction.writing.move_from(namespace, key)
     transaction.writing.move_to(namespace, new_key, entry.value, entry.expires_at, effect, facts)
     return Result(row_count=1)
+
+
+async def _rename_collection(transaction: Transaction, call: Call, namespace: str, key: str, new_key: str) -> None:
+    from kvql_server.collections import kinds
+
+    source = await kinds.open_any(transaction, call, namespace, key, writes=True)
+    assert source is not None
+    await kinds.rename(source, new_key)
 
 
 async def expire(transaction: Transaction, call: Call) -> Result:

@@ -7,6 +7,8 @@ import pytest
 from kvql.errors import Error
 from tests.server.collections.rig import Rig
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.parametrize(
     "statement",

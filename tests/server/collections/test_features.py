@@ -10,6 +10,7 @@ from click.testing import CliRunner
 from kvql_server.catalog import users
 from kvql_server.catalog.auth import LOCAL, Principal
 from kvql_server.collections import expiring
+from kvql_server.collections.member_pairs import MemberPairs
 from kvql_server.engines.base import Delete, Put, Unchanged
 from kvql_server.engines.mongodb.engine import MongoEngine
 from kvql_server.executor import Lane
@@ -130,6 +131,24 @@ async def test_chains_runs_and_flushes_of_redis_clients_leave_no_members(door: D
             await wire.reply()
         assert door.here.engine.size("main/members")[0] == 0, pipeline
         await wire("DEL", "q")
+
+
+@pytest.mark.long
+async def test_others_go_on_while_a_short_command_deletes_many_members(
+    door: Door, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    wire = await door.log_in()
+    await wire("RPUSH", "q", *range(600))
+    yields = []
+    make_room = MemberPairs.make_room
+
+    async def noted(self: MemberPairs) -> None:
+        yields.append(self._work.yields)
+        await make_room(self)
+
+    monkeypatch.setattr(MemberPairs, "make_room", noted)
+    assert await wire("DEL", "q") == 1
+    assert yields[-1]
 
 
 async def filled(folder: Path, keys: str, *, expires: bool = False) -> Rig:

@@ -4,12 +4,8 @@ from __future__ import annotations
 
 from contextlib import closing
 from pathlib import Path
-from typing import Any
 
 import pytest
-from kvql_server.collections import kinds
-from kvql_server.collections.lists import List
-from kvql_server.sql.history import texts
 
 from kvql.errors import Error
 from tests.server.collections.rig import Rig
@@ -18,21 +14,17 @@ LONG = b"m" * 300
 
 
 async def pop(rig: Rig, key: str) -> int:
-    async def function(transaction: Any, call: Any) -> None:
-        transaction.writes.record(texts.plain("t", "lpop"))
-        await (await List.open(transaction, call, "t", key, writes=True)).pop()
-
-    await rig.within(function)
-    return rig.revision
+    return (await rig.run("POP ?", key)).revision
 
 
 async def rename(rig: Rig, key: str, new: str) -> int:
-    async def function(transaction: Any, call: Any) -> None:
-        transaction.writes.record(texts.plain("t", "rename"))
-        await kinds.rename(await kinds.open_any(transaction, call, "t", key, writes=True), new)
+    return (await rig.run("RENAME KEY ? TO ?", key, new)).revision
 
-    await rig.within(function)
-    return rig.revision
+
+async def test_an_undone_definition_keeps_the_watch_over_heads(rig: Rig) -> None:
+    revision = (await rig.run("ALTER NAMESPACE t SET (max_keys = 9)")).revision
+    await rig.run(f"PUSH q 1; RESTORE REVISION {revision}; DELETE q")
+    assert not await rig.member_keys()
 
 
 @pytest.mark.parametrize("accident", ["DELETE q", "TRUNCATE NAMESPACE t"])
@@ -117,6 +109,7 @@ async def test_expired_members_never_come_back(rig: Rig) -> None:
     assert not await rig.member_keys()
 
 
+@pytest.mark.long
 async def test_expiry_removes_members_in_steps_and_spares_a_restored_list(rig: Rig) -> None:
     await rig.push("q", *range(600))
     revision = (await rig.run("UPDATE t SET key.ttl = 1m")).revision
