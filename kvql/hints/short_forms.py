@@ -169,6 +169,8 @@ def _key_as_namespace(
         return None
     if error.sqlstate == errors.INVALID:
         is_likely = bool(re.search("[:/]", name.text))
+    elif getattr(holder, "members", False):
+        is_likely = True
     else:
         is_likely = statement.where is None and (not isinstance(statement, ast.Select) or _reads_fields(statement))
     if not is_likely or "RESTORE" in (error.hint or ""):  # a namespace of this name was dropped

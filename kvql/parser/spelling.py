@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+_RARE = ("POP", "PUSH")
+"""Keywords that lose a tie: POT is more likely to mean PUT than POP."""
+
 
 def close(word: str, keywords: Iterable[str]) -> str | None:
     """Return the keyword that the user probably meant, or None. Accept two typing errors, or one in a short word."""
@@ -12,7 +15,8 @@ def close(word: str, keywords: Iterable[str]) -> str | None:
     allowed = 1 if len(word) <= 3 else 2
     # compare only keywords of about the same length: the word may be very long, and then comparisons take much time
     near_by = [k for k in keywords if abs(len(k) - len(word)) <= allowed]
-    best = min(((distance(word, k), k[0] != word[0], abs(len(k) - len(word)), k) for k in near_by), default=None)
+    ranked = ((distance(word, k), k[0] != word[0], (abs(len(k) - len(word)), k in _RARE), k) for k in near_by)
+    best = min(ranked, default=None)
     if best is None:
         return None
     return best[3] if best[0] <= allowed and best[0] < len(best[3]) - 1 else None

@@ -18,6 +18,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.files.writers import delimited
 from kvql.result import Notice, Result, ResultColumn
+from kvql.transport.fetching import MEMBER_WIDTH
 from kvql.values import as_json
 from kvql.values.dates import as_texts
 from kvql_server.executor import Pages, Work
@@ -31,6 +32,7 @@ HELD_BYTES: Final = 1 << 20
 """The size up to which an answer is held back."""
 _PIECE_BYTES: Final = 1 << 17
 _EVENT: Final = '{"event":%s,"revision":%s,"key":%s,"old_value":%s,"value":%s,"by":%s}'
+_MEMBER_EVENT: Final = _EVENT[:-1] + ',"member":%s,"score":%s}'
 _STATUS: Final = {
     "02": 404, "08": 503, "23": 409, "25": 409, "28": 401, "3F": 404, "40": 409, "53": 429, "55": 409, "57": 503,
     "58": 500, "72": 410, "P0": 409, "XX": 500,
@@ -267,7 +269,8 @@ class EventStream(Answer):
 
     async def add(self, some: Events) -> None:
         for number, (row, position) in enumerate(some.events, 1):
-            await self._write(f"id: {position}\ndata: {_EVENT % tuple(map(self._value, row))}\n\n")
+            form, shown = (_MEMBER_EVENT, row[:-1]) if len(row) == MEMBER_WIDTH else (_EVENT, row)  # without its cursor
+            await self._write(f"id: {position}\ndata: {form % tuple(map(self._value, shown))}\n\n")
             if number % 64 == 0 or not self._parts:
                 await self._caller.work.turn()
         if not some.events:

@@ -25,7 +25,7 @@ from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, exactl
 from kvql_server.sql.expressions.library.signatures import ARRAY
 from kvql_server.sql.expressions.restrictions import MIRRORED
 from kvql_server.sql.expressions.runtime import ttl_of
-from kvql_server.sql.expressions.scope import type_of_field
+from kvql_server.sql.expressions.scope import FIELDS, type_of_field
 from kvql_server.sql.expressions.trees import VOLATILE, Node, Reference
 from kvql_server.sql.vectors.by_rows import ByRows, Make, Spent, operands, scratch
 from kvql_server.sql.vectors.dictionary import exact
@@ -177,7 +177,7 @@ class Program:
         slot, found, columns, _ = reference
         if (columns is None and not found.path) or found.column == "key":
             return OfSlot(slot)
-        if slot.is_checked or (columns is not None and "key.event" in columns):
+        if slot.is_checked or (columns is not None and ("key.event" in columns or FIELDS in columns)):
             return Opaque()
         if found.clock:
             builder = scratch(self._now)
@@ -231,7 +231,9 @@ class Program:
         ):
             return kind(below(node), ("", *steps), is_reported=True)
         slot, found, columns, _ = reference
-        if slot.is_checked or (columns is not None and (found.column != "value" or "key.event" in columns)):
+        if slot.is_checked or (
+            columns is not None and (found.column != "value" or "key.event" in columns or FIELDS in columns)
+        ):
             return kind(below(node), ("", *steps), is_reported=True)
         return kind(slot, (found.column, *found.path, *steps), is_reported=True)
 
