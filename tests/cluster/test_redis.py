@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -45,9 +46,15 @@ def test_a_client_before_and_after_a_takeover(pair: Pair) -> None:
     one.set("visits", 1)
     with pair.leader.connect("main") as connection:
         assert connection.execute("GET visits").fetchone() == ("visits", 1)
+        with ThreadPoolExecutor(1) as pool:
+            popping = pool.submit(one.blpop, "jobs", WAIT_S)
+            wait_until(lambda: one.info("clients")["blocked_clients"])
+            connection.execute("PUSH jobs 'a', 'b'")
+            assert popping.result() == (b"jobs", b"a")
     pair.leader.kill()
     wait_until(lambda: answers(one))
     assert one.incr("visits") == 2
+    assert one.lrange("jobs", 0, -1) == [b"b"]
     with contextlib.closing(client(pair)) as another:
         assert another.get("visits") == b"2"
     one.close()

@@ -1,4 +1,4 @@
-"""Types ``docs/guides/application-undo.md`` into two terminals. huey is installed already."""
+"""Types the guides with huey and with Celery into two terminals. Both libraries are installed already."""
 
 from __future__ import annotations
 
@@ -14,8 +14,7 @@ from tests.docs.test_tutorial import compare, run, steps
 from tests.servers import BIN
 from tools.processes import free_ports
 
-PAGE = (ROOT / "docs" / "guides" / "application-undo.md").read_text(encoding="utf-8")
-REVISION = re.compile(r"(?:(?<=revision   \| )|(?<=RESTORE REVISION ))\d+")
+REVISION = re.compile(r"(?:(?<=revision   \| )|(?<=RESTORE REVISION ))\d+|\d+(?= \| (?:\d{4}-|…))")
 
 
 def run_workers(terminal: pexpect.spawn, text: str) -> None:
@@ -33,12 +32,22 @@ def test_the_guide_works_as_printed(open_terminal, tmp_path):  # noqa: F811 - th
     needs.program("psql", "apt-get install postgresql-client")
     if not find_spec("huey"):
         needs.missing("huey is not installed; see tests/postgres_clients/requirements.txt")
-    server, client = open_terminal(), open_terminal()
+    follow("application-undo.md", open_terminal, tmp_path)
+
+
+@pytest.mark.long
+def test_the_guide_for_celery_works_as_printed(open_terminal, tmp_path):  # noqa: F811 - as above
+    follow("celery.md", open_terminal, tmp_path)
+
+
+def follow(guide, new_terminal, tmp_path):
+    server, client = new_terminal(), new_terminal()
     for terminal in (server, client):
         terminal.setwinsize(50, 200)
         run(terminal, f"cd; export PATH={BIN}:$PATH PAGER=cat")
-    ports = dict(zip(("7443", "5432"), free_ports(2), strict=True))
-    page = re.sub("|".join(ports), lambda port: str(ports[port[0]]), PAGE)
+    ports = dict(zip(("7443", "5432", "6380"), free_ports(3), strict=True))
+    page = (ROOT / "docs" / "guides" / guide).read_text(encoding="utf-8")
+    page = re.sub("|".join(ports), lambda port: str(ports[port[0]]), page)
     [revision] = set(REVISION.findall(page))
     for label, text in re.findall(r"^```(.+?)\n(.*?)^```", page, re.MULTILINE | re.DOTALL):
         if label == "sh server":

@@ -85,16 +85,19 @@ def copies(command: str, server: Server, new: str, password: str) -> None:
 def commands() -> str:
     """Return the list of commands as the page must contain it."""
     rows = []
+    plain = [command.name for command in COMMANDS.values() if command.chains]
     for names, example in translator.COMMANDS:
-        served = [f"{name} {example}".rstrip(" …") for name in names.split() if name.encode() in COMMANDS]
+        served = [f"{name} {example}".rstrip(" …") for name in names.split() if name in plain]
         if served:
-            advice = translator.translate(served[0], "main")
+            advice = translator.for_value(served[0], "main")
             assert advice is not None
             rows.append(f"| `{'`, `'.join(served)}` | `{advice.statement}` |".replace("||", r"\|\|"))
     translated = {name for names, _ in translator.COMMANDS for name in names.split()}
-    alone = [f"`{name.decode()}`" for name in COMMANDS if name.decode() not in translated]
+    alone = [f"`{name}`" for name in plain if name not in translated]
     others = fill(f"Other commands: {', '.join(alone)}.", 120)
-    return "\n".join(["| Redis | KVQL |", "|---|---|", *rows, "", others, ""])
+    names = [f"`{command.name}`" for command in COMMANDS.values() if not command.chains]
+    collections = fill(f"For collections: {', '.join(names)}.", 120)
+    return "\n".join(["| Redis | KVQL |", "|---|---|", *rows, "", others, "", collections, ""])
 
 
 def test_the_list_of_commands_is_complete() -> None:

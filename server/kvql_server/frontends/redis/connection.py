@@ -15,7 +15,7 @@ from kvql_server.frontends.redis.channels import Channels
 from kvql_server.frontends.redis.commands import COMMANDS, SUBSCRIBED, WITHOUT_LOGIN
 from kvql_server.frontends.redis.eager import begin
 from kvql_server.frontends.redis.pairs import Message
-from kvql_server.frontends.redis.replies import NESTED, Push, Refusal, encode, encode_in_pieces
+from kvql_server.frontends.redis.replies import NESTED, Push, Refusal, encode, encode_in_pieces, is_shutdown
 from kvql_server.frontends.redis.requests import TOO_LARGE, Malformed, Requests
 from kvql_server.frontends.redis.session import RUN_MAX, Session
 from kvql_server.frontends.shared.backend import unforeseen
@@ -125,7 +125,9 @@ class Connection(Stream):
         transport = self._transport
         if transport.is_closing():
             return
-        if error is not None:
+        # Celery's worker ends after an error in a wait, but connects again after a closed connection
+        is_waiting = self.is_blocked or len(self.channels) > 0
+        if error is not None and not (is_waiting and is_shutdown(error)):
             out: list[bytes] = []
             encode(error, out, resp3=False)
             transport.write(b"".join(out))
@@ -251,6 +253,9 @@ class Connection(Stream):
         else:
             assert session is not None
             replies = await session.answer(requests, at, command)
+            if command.blocks and is_shutdown(replies[0]):  # without a reply, as in ``close``
+                self.ends = True
+                return 1
         for number, reply in enumerate(replies, at):
             if isinstance(reply, Exception) and session is not None:
                 self.server.refusals.note(requests[number], reply, session.user)

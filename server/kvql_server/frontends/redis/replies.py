@@ -87,6 +87,10 @@ def error_text(error: Error | Refusal) -> str:
     return _CONTROL.sub(" ", text)  # the text can quote a key, which must not end the line
 
 
+def is_shutdown(reply: Any) -> bool:
+    return isinstance(reply, Error) and reply.sqlstate == errors.SHUTTING_DOWN
+
+
 def score_text(score: float) -> bytes:
     return b"%.17g" % score  # as in Redis 7.0
 

@@ -33,6 +33,8 @@ _CLUSTER: Final = frozenset({b"CLUSTER", b"READONLY", b"READWRITE", b"ASKING"})
 _SHOWN_MAX: Final = 64
 _NAME: Final = re.compile(rb"[A-Za-z][A-Za-z._-]{0,31}")
 _LOGGED_MAX: Final = 200
+_NOT_LOGGED: Final = ("KVQL", "CLIENT MAINT_NOTIFICATIONS")
+"""No library hides the errors of the first. redis-py tries the second on each connection, and Redis refuses it, too."""
 _OWN_RULES: Final = ("0A", "22", "23", "53", "54")
 """The classes of the errors with which KVQL refuses a command that Redis would carry out."""
 
@@ -63,7 +65,7 @@ class RefusalLog:
         if not all(map(_NAME.fullmatch, words)) or len(self._logged) >= _LOGGED_MAX:
             return
         name = b" ".join(words).decode().upper()
-        if name != "KVQL" and (name, why) not in self._logged:
+        if name not in _NOT_LOGGED and (name, why) not in self._logged:
             self._logged.add((name, why))
             _LOG.warning("the Redis command %s of user %s was refused: %s; this is logged only once", name, user, why)
 

@@ -152,6 +152,8 @@ class _Line:
             if not waiter.is_awake and seen != revision:
                 self.waiters[waiter] = revision
                 waiter.wake()
+            elif not waiter.is_awake:
+                waiter.is_exclusive = False  # it lacks the right, or wants another type, so it must not delay others
             if waiter.is_awake and waiter.is_exclusive:
                 return
 

@@ -182,6 +182,11 @@ def test_redis_clients(servers):
         assert one.incr("n") == number and other.get("n") == b"%d" % number
     assert other.eval("return redis.call('INCRBY', KEYS[1], 5)", 1, "n") == 15
     assert one.pipeline(transaction=False).incr("n").incr("n").get("n").execute() == [16, 17, b"17"]
+    with ThreadPoolExecutor(1) as pool:
+        popping = pool.submit(one.blpop, "jobs", WAIT_S)
+        wait_until(lambda: one.info("clients")["blocked_clients"])
+        other.rpush("jobs", "a")
+        assert popping.result() == (b"jobs", b"a")
     with pytest.raises(redis.ResponseError, match="PUBLISH is not supported"):
         one.publish("news", "hello")
     with one.pipeline() as pipeline:

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from kvql_server.frontends.redis.pairs import Pairs
 
+from kvql import errors
 from tests.server.frontends.redis.wire import Door, Wire, request
 from tests.servers import until
 
@@ -107,6 +108,16 @@ async def test_no_command_waits_in_a_transaction_or_script(door: Door) -> None:
     assert [await wire(command) for command in ("MULTI", "BZPOPMAX jobs 0", "EXEC")][-1] == [None]
     await wire("KVQL BEGIN")
     assert await wire("BLPOP jobs 0") is None
+
+
+async def test_a_shutdown_closes_waiting_clients_without_an_error(door: Door) -> None:
+    worker = await waiting(door, "BLPOP jobs 0")
+    subscriber = await door.log_in()
+    await subscriber("SUBSCRIBE news")
+    door.here.service.executor.watches.end_all(errors.error(errors.SHUTTING_DOWN, "the server is shutting down"))
+    assert await worker.ended() == b""
+    door.here.service.end_sessions()
+    assert await subscriber.ended() == b""
 
 
 async def test_cancel_ends_a_wait_and_frees_its_memory(door: Door) -> None:
