@@ -77,7 +77,7 @@ class MemberPairs:
                 yield [(key[cut:], entry.value) for key, entry in page]
             count += 1
             if count > _SHORT_PAGES:
-                self._work.lengthen()
+                self._lengthen()
             await self._work.turn()
 
     async def _committed(self, start: str, end: str, order: Order) -> AsyncIterator[Page]:
@@ -116,9 +116,15 @@ class MemberPairs:
         await self._work.turn()
         await self._transaction.writing.spill_ahead(PAGE, self._work)
 
+    def _lengthen(self) -> None:
+        self._work.lengthen()
+        writes = self._transaction.writes
+        if writes.held is None and not self._transaction.is_block:
+            writes.held = self._work.held
+
     async def delete_all(self) -> None:
         transaction = self._transaction
-        self._work.lengthen()
+        self._lengthen()
         start, end = layout.key_range(self.key)
         if self.key in self._watch.changed:
             await self._delete_keys(self._own_keys(start, end))
@@ -127,7 +133,9 @@ class MemberPairs:
             async for page in transaction.snapshot.scan(self.storage, start, end):
                 await self._work.turn()
                 if transaction.abilities.commits_bulk:  # an ordinary commit would keep the old values in memory
-                    transaction.writes.weigh(run_bytes((), [entry.value for entry in page.entries]))
+                    size = run_bytes(page.keys, [entry.value for entry in page.entries])
+                    transaction.writes.weigh(size)
+                    transaction.writes.members_bytes += size
                 await self._delete_keys(page.keys)
 
     def _own_keys(self, start: str, end: str) -> list[str]:

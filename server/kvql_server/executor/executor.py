@@ -297,6 +297,7 @@ class Executor:
         large. Returns whether there is more to delete now."""
         if self.sessions.temporary.is_due and await on_demand.sweeping.sweep(self):
             return True
+        sweeps_members &= self.hold.call is None  # a sweep would make the bulk commit of the holder fail again
         if sweeps_members and self.catalog.has_collections and await self.sweeper.step(self.clock.now()):
             return True
         if not self.catalog.ends:

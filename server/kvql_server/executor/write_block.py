@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict
+from kvql_server.engines.base import MEMBERS, SYSTEM_NAMESPACE, Conflict
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.request.context import Call
 from kvql_server.transaction import Transaction
@@ -40,7 +40,7 @@ class Hold:
         already blocks writes to a namespace."""
         import asyncio
 
-        storage = conflict.guard.namespace
+        storage = conflict.guard.namespace.removesuffix(MEMBERS)  # each writer of members also writes a head
         if self.call is None and storage != SYSTEM_NAMESPACE:
             self.call, self._storage, self._name = call, storage, transaction.name(storage)
             self._released = asyncio.Event()

@@ -148,8 +148,8 @@ class Work:
         self.scheduler: Scheduler | None = None
         """The scheduler that decides when a long request must let others run. None for short requests, and in a store
         that only this program uses."""
-        self.standby: Scheduler | None = None
-        """The scheduler that a short request gets if it turns out to be long."""
+        self.standby: tuple[Scheduler, Account] | None = None
+        """The arguments of ``share`` for a short request, in case it turns out to be long."""
         self.user = ""
         """The user who sent the request. Each user has one thread, for work that would block other requests for
         long."""
@@ -170,7 +170,7 @@ class Work:
     def lengthen(self) -> None:
         """Let other requests run from now on, because a request that looked short has met a large collection."""
         if self.standby is not None:
-            self.scheduler = self.standby
+            self.share(*self.standby)
             self.standby = None
 
     def take(self, size: int) -> None:

@@ -167,6 +167,7 @@ class WriteSet:
         "held",
         "is_full",
         "limits_spilled",
+        "members_bytes",
         "modes",
         "new_file",
         "on_spill",
@@ -201,6 +202,8 @@ class WriteSet:
         self._moved = _NONE_MOVED
         self._weight = 0
         """The sum for ``weigh`` since the last spill."""
+        self.members_bytes = 0
+        """The size of the members of deleted collections. Only a bulk commit does not load them all."""
         self.is_full = False
         """Whether a write was refused because the transaction would be too large."""
         self._taken = 0
@@ -435,12 +438,13 @@ class WriteSet:
 
     def take_back(self) -> bool:
         """Charge the user for having all writes in memory again. Return False if the limits do not allow it."""
-        if self._count > self.writes_max or self.bytes > self.bytes_max:
+        size = self.bytes + self.members_bytes
+        if self._count > self.writes_max or size > self.bytes_max:
             return False
         if self.held is not None:
-            if self.bytes - self._taken > self.held.left:
+            if size - self._taken > self.held.left:
                 return False
-            self.held.take(max(0, self.bytes - self._taken))
+            self.held.take(max(0, size - self._taken))
         return True
 
     # ── going back ────────────────────────────────────────────────────────────────────────────────────────────

@@ -27,6 +27,7 @@ from tests.server.engines.mongodb.fake import Connection, FakeMongo, Faults
 from tests.server.frontends.redis.conftest import door as door
 from tests.server.frontends.redis.wire import Door, request
 from tests.servers import hashed
+from tests.spilling import spill_early
 
 KILOBYTE = "x" * 1000
 
@@ -149,6 +150,28 @@ async def test_others_go_on_while_a_short_command_deletes_many_members(
     monkeypatch.setattr(MemberPairs, "make_room", noted)
     assert await wire("DEL", "q") == 1
     assert yields[-1]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("bytes_max", [10**6, 150_000])
+async def test_a_large_deletion_ends_beside_a_busy_queue(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bytes_max: int
+) -> None:
+    clock = ManualClock()
+    rig = Rig(as_server(tmp_path, clock=clock), clock, Settings(statement_bytes_max=bytes_max))
+    await rig.push("large", *range(600))
+    bulk_commits = spill_early(monkeypatch, 50_000)
+    deletion = asyncio.create_task(rig.run("DELETE large"))
+    pushed = 0
+    while not deletion.done():
+        await rig.push("busy", pushed)
+        pushed += 1
+        await asyncio.sleep(0)
+    await deletion
+    assert await rig.contents() == {"busy": list(range(pushed))}
+    assert not await rig.disagreements()
+    assert bulk_commits or bytes_max == 10**6
+    await rig.engine.close()
 
 
 async def filled(folder: Path, keys: str, *, expires: bool = False) -> Rig:

@@ -282,8 +282,11 @@ class Session(OpenSession):
             if needs_turns(request, state.lane):
                 work.scheduler, work.user = self._scheduler, self.user
             elif state.lane.transaction is None:
-                work.standby = self._scheduler
-            await self._carry_out(state, request, work)
+                work.standby = self._scheduler, self.account
+            try:
+                await self._carry_out(state, request, work)
+            finally:
+                work.free()
             return
         if (refusal := not_in_flight(request, self._works, self._settings.requests_in_flight_max)) is not None:
             self._refuse(request, refusal)

@@ -462,7 +462,7 @@ class Session(LaneSession):
         if long:
             work.share(self.backend.scheduler, self.account)
         else:
-            work.standby = self.backend.scheduler
+            work.standby = self.backend.scheduler, self.account
         self.work = work
 
     def _ended(self, work: Work) -> None:
