@@ -14,6 +14,7 @@ from pathlib import Path
 from bench import (
     aged,
     backup,
+    cache,
     catalog,
     cluster,
     columns,
@@ -89,6 +90,7 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
         "elapsed time, one key in one folder; sqlite3 with WAL and `synchronous = FULL`. Slow syncs favour KVQL.",
     ),
     "ycsb": (ycsb.measure, ycsb.METHOD),
+    "cache": (cache.measure, cache.METHOD),
     "crowd": (contention.crowd, contention.CROWD_METHOD),
     "folders": (folders.measure, folders.METHOD),
     "memory": (local.memory, "resident memory after reopening and loading the namespace; redis after loading."),

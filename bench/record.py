@@ -71,7 +71,7 @@ def steal(before: tuple[int, int]) -> float:
 def versions() -> str:
     """Return the versions of Python, the packages and the other databases."""
     parts = [f"Python {platform.python_version()}"]
-    for package in ("grpcio", "protobuf", "lark", "redis", "sqlglot", "numpy", "apsw", "duckdb"):
+    for package in ("grpcio", "protobuf", "lark", "redis", "sqlglot", "numpy", "apsw", "duckdb", "diskcache"):
         try:
             parts.append(f"{package} {version(package)}")
         except PackageNotFoundError:

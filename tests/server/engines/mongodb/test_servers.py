@@ -306,3 +306,21 @@ def test_what_does_not_map_is_refused_by_name(mongodb, tmp_path):
         assert "contains other data (orders)" in tool(*start, url, code=exits.FOLDER)
         client.newer.store.insert_one({"_id": "kvql", "format": 99})
     assert "has format 99" in tool(*start, mongodb.url("newer"), code=exits.DAMAGED)
+
+
+def test_both_servers_evict_from_one_cache(two):
+    one, other, name = two
+    one.execute(f"ALTER NAMESPACE {name} SET (max_keys = 10, evict = TRUE, max_value_bytes = '16MB')")
+    one.execute(f"CREATE INDEX by_value ON {name} (value)")
+
+    def write(connection, first):
+        for at in range(first, first + 12, 4):
+            connection.executemany("UPSERT ? ?", [(f"k{n}", n) for n in range(at, at + 4)])
+        connection.executescript("".join(f"INSERT INTO {name} VALUES ('i{first + n}', {n});" for n in range(12)))
+
+    with ThreadPoolExecutor(2) as threads:
+        list(threads.map(write, (one, other), (0, 100)))
+    one.execute("PUT last 1")
+    [(count,)] = rows(other, "COUNT")
+    assert 2 <= count <= 10 and rows(other, "SELECT count(*) WHERE value >= 0") == [(count,)]
+    assert rows(other, "GET last") == [("last", 1)]
