@@ -22,8 +22,8 @@ import kvql
 from bench.measure import Figure, compare, cpu_us
 
 METHOD: Final = (
-    "CPU time in a folder, with random keys and values of 1 kB; diskcache with `synchronous = FULL`. Skewed reads follow "
-    "Zipf's law with 0.99 over ten times the cache's pairs. The disk is the peak under values of 100 kB."
+    "CPU time in a folder, with random keys and values of 1 kB; diskcache with `synchronous = FULL`. Skewed reads "
+    "follow Zipf's law with 0.99 over ten times the cache's pairs. The disk is the peak under values of 100 kB."
 )
 ROUNDS: Final = 3
 _VALUE: Final = random.Random(0).randbytes(1000)

@@ -38,7 +38,7 @@ def cache():
 
 def test_a_cache_keeps_its_limit_until_another_is_passed(tmp_path):
     for given, kept in ((3700, 3), (None, 3), ("5kB", 4)):
-        with kvql.Cache(tmp_path, given) as cache, pickle.loads(pickle.dumps(cache)) as copy:
+        with kvql.Cache(tmp_path, given) as cache, pickle.loads(pickle.dumps(cache)) as copy:  # noqa: S301 - its own
             for key in "abcdef":
                 copy[key] = bytes(1000)
             assert list(cache) == list("abcdef")[-kept:]
