@@ -187,7 +187,7 @@ class Put(msgspec.Struct, frozen=True, gc=False, array_like=True):
     value: Any
     expires_at: int | None = None
     facts: str = ""
-    """What the write has done: see ``model.facts``. The engine keeps it with this step of the history, and never with
+    """A description of the write: see ``model.facts``. The engine keeps it with this step of the history, and never with
     the pair."""
 
 

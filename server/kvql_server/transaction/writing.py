@@ -123,7 +123,7 @@ class Writing:
         texts = [value.text for value in values] if set(map(type, values)) == {Json} else None
         size = sum(map(len, map(str.encode, texts)) if texts else map(encoded_size, values))
         before = self._writes.bytes
-        described = facts if facts and storage not in self._writes.cleared else repeat("")
+        described: Iterable[str] = facts if facts and storage not in self._writes.cleared else repeat("")
         self._writes.add_new(list(map(Put, repeat(storage), keys, values, ends, described)), keys, size)
         if effect == INSERTED and self._is_block and self._writes.held is None:
             # a program commits new pairs faster to the log, so they count a quarter

@@ -43,9 +43,9 @@ _PATCH: Final = "json_patch"
 
 
 class Write(NamedTuple):
-    """One assignment. ``steps`` lead to its place: names, computed subscripts, and anything else for array items."""
+    """One assignment. ``place`` has its names, computed subscripts, and anything else for array items."""
 
-    steps: Sequence[object]
+    place: Sequence[object]
     value: Node | None
     hidden: Sequence[Node] = ()
     """The subqueries of the value, if the planner has replaced them by their results."""
@@ -169,7 +169,7 @@ class _Judge:
 
     def assignment(self, write: Write) -> Parts:
         path: Path = ()
-        for step in write.steps:
+        for step in write.place:
             names = self._answer(step) if isinstance(step, Node) else _name(step)
             if names is None:  # it changes an array, which is one part, or a field that is not known
                 return {path: Kind.COMPUTED}
@@ -281,14 +281,14 @@ def _continued(inner: Parts, outer: Parts) -> Parts | None:
 
 def _probes(writes: Sequence[Write], judge: _Judge) -> Iterator[_Probe]:
     for write in writes:
-        wanted = [_Probe(bare(step), _name) for step in write.steps if isinstance(step, Node)]
+        wanted = [_Probe(bare(step), _name) for step in write.place if isinstance(step, Node)]
         computed = {probe.node for probe in wanted}
         if write.value is not None and write.value.children and judge.reads(write.value, ()):
             nodes = walk([write.value], lambda node: node.op not in QUERIES and node.op not in WILDCARDS)
             wanted += [probe for node in nodes if len(node.children) > 1 for probe in _of_operands(node)]
             always = list(islice(walk([write.value], _computes_operands), _PROBES_MAX))
             computed.update(always)
-            yield from _of_bounds(always, tuple([step for step in write.steps if type(step) is str]), judge)
+            yield from _of_bounds(always, tuple([step for step in write.place if type(step) is str]), judge)
         # a probe must not cause an error or a notice in a branch that the row does not take
         for probe in wanted:
             if probe.node.op == pb.OP_CONSTANT or (probe.node.op == pb.OP_COLUMN and probe.node in computed):

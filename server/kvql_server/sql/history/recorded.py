@@ -99,7 +99,7 @@ _STATEMENTS: Final = {
     "UPSERT": Recorded(deletes=False),
     "WITH": _UNKNOWN,
 }
-"""What a statement without a tree can have done, by its first two words or else by its first."""
+"""The possible effects of a statement without a tree, by its first two words or else by its first."""
 _WITH_TREES: Final = ("INSERT", "UPDATE", "DELETE", "MERGE", "WITH", "RESTORE")
 
 

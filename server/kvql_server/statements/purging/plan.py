@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from kvql_server.engines.erasures import OWN_COMMIT, Erasure
+from kvql_server.sql.history.row_facts import Move
 from kvql_server.statements.purging import moves
 from kvql_server.statements.purging.abilities import Abilities, abilities_of
 from kvql_server.statements.purging.lives import NOW, Cells, Life, Past, State
@@ -112,7 +113,7 @@ class Plan:
         created = {(life.created, life.key) for life in lives if life.created}
         states = [(life.key, state.entry.revision) for life in lives for state in life.states]
         overwritten = [(revision, key) for key, revision in past.overwritten.intersection(states)]
-        recorded = []
+        recorded: list[Move] = []
         for revision, keys in _by_revision([*created, *overwritten]):
             recorded += [move async for move in past.moves(revision) if move.new_key in keys]
         await past.load([move.old_key for move in recorded])
@@ -134,7 +135,7 @@ class Plan:
         later: dict[Life, None] = {}
         while lives and returns:
             await self._find_successors(lives)
-            following = []
+            following: list[Life | None] = []
             for life in lives:
                 await self.past.work.turn()
                 following += [self._successors[life], *self._copies(life)]
@@ -152,7 +153,7 @@ class Plan:
         past = self.past
         asked = {(life.end, life.key): life for life in lives if life not in self._successors}
         self._successors |= dict.fromkeys(asked.values())
-        found = []
+        found: list[Move] = []
         for revision, keys in _by_revision(end for end in asked if end[0] != NOW):
             found += [move async for move in past.moves(revision) if move.old_key in keys]
         await past.load([move.new_key for move in found])

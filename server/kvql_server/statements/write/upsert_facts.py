@@ -33,7 +33,7 @@ class UpsertFacts:
         """``is_inserted`` says whether an expression is what a new row gets at a path, as ``excluded.n`` is."""
         self._parts = effects.facts({}).parts
         self._steps: list[_Step] = []
-        values = {tuple(write.steps): bare(write.value) for write in effects.writes if write.value is not None}
+        values = {tuple(write.place): bare(write.value) for write in effects.writes if write.value is not None}
         for path, kind in self._parts.items():
             if kind not in (Kind.ADDED, Kind.APPENDED):
                 continue

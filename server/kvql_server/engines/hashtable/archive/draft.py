@@ -8,7 +8,7 @@ from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from itertools import accumulate, islice
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
 
@@ -16,11 +16,13 @@ from kvql_server.engines import threads
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import Files, write_all
 from kvql_server.engines.disk.log import FULL
-from kvql_server.engines.hashtable.archive import MAGIC
+from kvql_server.engines.hashtable.archive import FLOOR_BYTES, MAGIC
 from kvql_server.engines.hashtable.archive.encoding import BulkVolume, encode, sizes_of
-from kvql_server.engines.hashtable.archive.space import FLOOR_BYTES, Space
 from kvql_server.engines.hashtable.layers.file import Damaged
 from kvql_server.engines.journal_records import Step
+
+if TYPE_CHECKING:
+    from kvql_server.engines.hashtable.archive.space import Space
 
 VOLUME_BYTES = 3 << 20
 SMALL_BYTES = 16 << 10

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 from kvql_server.engines import base
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import Reader
-from kvql_server.engines.hashtable.archive import MAGIC
+from kvql_server.engines.hashtable.archive import FLOOR_BYTES, MAGIC
 from kvql_server.engines.hashtable.archive.reading import Archive
 from kvql_server.system.logs import logger
 
@@ -26,9 +26,8 @@ if TYPE_CHECKING:
     from kvql_server.engines.hashtable.archive.draft import Draft
 
 _OPENING_BYTES: Final = 2 << 20
-FLOOR_BYTES = 1 << 20
-FLOORS_BYTES = 8 << 20
-"""The most that stays of one history, and of all together."""
+FLOORS_BYTES: Final = 8 << 20
+"""The most that stays of all histories together."""
 
 
 class Space:
