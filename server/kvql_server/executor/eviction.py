@@ -39,6 +39,8 @@ SPARE_PAIRS: Final = 64
 COMMIT_PAIRS: Final = 512
 COMMIT_BYTES: Final = 2 << 20
 """The most that one commit removes, apart from its last pair."""
+_STEPS_AT_ONCE: Final = 12
+"""A longer eviction lets other requests run, although they then see the namespace above its limit."""
 _VAIN_LAPS: Final = 8
 """The laps without a removal after which marks give way. Two would do if no other process changed the pairs."""
 _LOOKS_PER_VICTIM: Final = 16
@@ -151,13 +153,13 @@ class Evictor:
     async def _evict(self, quota: Quota, newest: int, pause: Pause) -> None:
         queue = self._queue
         useful_lap = queue.laps
-        is_long = False
+        steps = 0
         while self._exceeds(quota):
-            if is_long:
+            steps += 1
+            if steps > _STEPS_AT_ONCE:
                 await pause()
             self.marks.keep_newest(int(max(self._size()[0] - 1, 0) * MARKED_SHARE))
             removed = await self._evict_some(quota, newest, pause)
-            is_long = removed >= COMMIT_PAIRS
             if removed:
                 useful_lap = queue.laps
             elif queue.laps > useful_lap + _VAIN_LAPS:  # only marked pairs and the new ones are left
