@@ -187,7 +187,7 @@ class Put(msgspec.Struct, frozen=True, gc=False, array_like=True):
     value: Any
     expires_at: int | None = None
     facts: str = ""
-    """A description of the write: see ``model.facts``. The engine keeps it with this step of the history, and never with
+    """Describes the write: see ``model.facts``. The engine keeps it with this step of the history, and never with
     the pair."""
 
 
