@@ -18,7 +18,7 @@ from kvql_server.statements.undoing.trails import Episode, Undone
 
 
 class Touch(NamedTuple):
-    """A write to one part. It may have left the value as it was. ``undone`` is set if the write is an undo."""
+    """A write to one part. If it has kept the value, both are the same object. An undo has ``undone``."""
 
     revision: int
     kind: Kind
@@ -92,7 +92,7 @@ async def summed(touches: Sequence[Touch], episodes: Sequence[Episode], turn: Pa
     effect = Effect()
     for number, (revision, kind, before, after, _) in enumerate(standing, 1):
         effect.kinds[kind] = revision
-        if not is_same_value(before, after):
+        if before is not after:
             effect.changed = revision
         if with_amounts and kind is Kind.ADDED:
             effect.amounts[counters.amount(before, after)] = revision

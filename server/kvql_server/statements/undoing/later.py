@@ -54,8 +54,8 @@ class Later:
         self._count = self._count_without_trail()
         self.is_empty = self._count == 0
         """Whether the entries show that nothing has written the pair since."""
-        self.undone: set[Path] = set()
-        """The parts that the episodes have changed."""
+        self.undone: dict[Path, Collection[str]] = {}
+        """The parts that the episodes have changed, with the names of their members."""
         self.whole: Episode | None = None
         """The oldest episode that goes back as a whole pair."""
         self.resembles_undone = False
@@ -189,7 +189,7 @@ class Later:
         """Return whether a part that has the episode's value simply gets its old one."""
         if self._is_counter(path):
             return await self.counts(path)
-        if self._is_too_long():
+        if self._is_too_long() or (self._count == 1 and await self._passes_over(path)):
             return True
         until = self.episode.until
         effect = await self._effect(path)
@@ -200,6 +200,14 @@ class Later:
             return False
         if kind in (Kind.SET, Kind.COMPUTED) or self._carried.get(path, 0) > until:
             self.doubt(path, "is undone, although written later")
+        return True
+
+    async def _passes_over(self, path: Path) -> bool:
+        """Return whether the facts alone show that nothing has written a part. This spares comparing the values."""
+        for step in await self._steps():
+            if (await self._facts(step)).named(path) is not None:
+                return False
+            self._reads |= (await self.rules.trails.statements(step.revision)).reads
         return True
 
     def _was_changed_in_place(self, path: Path) -> bool:
@@ -239,12 +247,17 @@ class Later:
         value = cells.as_value(effects.unnamed(facts, cells.as_part(made.value)))
         return WholeEntry(value, made.revision, 0, made.created_at, 0, "", "", None)
 
+    async def needs_pair(self) -> bool:
+        """Return whether the first later write is an UPDATE, which would not have made the pair."""
+        steps = await self._following()
+        return bool(steps) and (await self.rules.trails.statements(steps[0].revision)).updates
+
     async def would_create(self, path: Path) -> bool:
         """Return whether MERGE can tell what the later writes would have made of an object that did not exist."""
         if not self.rules.merges or not (steps := await self._following()):
             return False
-        if not path and (await self.rules.trails.statements(steps[0].revision)).updates:
-            return False  # an UPDATE would have found no row
+        if not path and await self.needs_pair():
+            return False
         for step in steps:
             await self.rules.turn()
             if not effects.is_made_by_fields(await self._facts(step), path):
@@ -306,13 +319,10 @@ class Later:
         is_overwritten = self.whole is not None and (last is None or last > self.whole.until)
         if is_overwritten or self._is_too_long():
             return self._doubt or "it is undone, although written later"
-        for path in sorted(self.undone):
-            is_innermost = cells.name_of(path[-1:]) in self._reads and not any(
-                len(other) > len(path) and other[: len(path)] == path for other in self.undone
-            )
-            if is_innermost:
+        for path, members in self.undone.items():
+            # an object is not read as a whole if the statement names one of its members
+            if cells.name_of(path[-1:]) in self._reads and self._reads.isdisjoint(members):
                 self.doubt(path, "was read by a later write")
-                break
         return self._doubt
 
     async def revisions(self, columns: Collection[str]) -> tuple[int, ...]:

@@ -78,7 +78,7 @@ class PairMerge:
         clash = await self._later_change(key, episode, values, now, is_same=is_same)
         if clash.conflict and await self._trails.is_transient(key, episode):
             return None
-        if clash.conflict and now is not None and self._rules.merges:
+        if self._rules.merges and now is not None and not later.is_empty:
             if before is not None and not is_same and (outcome := await self._revived(before, values, now, later)):
                 return outcome
             if before is None and after and is_same and (made := await values.as_created_later(after, now, later)):

@@ -19,7 +19,7 @@ _DOUBTS: Final = {
     Kind.ADDED: "has later additions to the undone value",
     Kind.APPENDED: "has later items beside the undone ones",
 }
-_COMPUTED: Final = "was computed from the undone value"
+_COMPUTED: Final = "has a later change that may depend on the undone value"
 
 
 class Part(NamedTuple):
@@ -31,22 +31,25 @@ class Part(NamedTuple):
 
 async def merged(path: Path, sides: Sides[Any], later: Later) -> Part:
     """Merge a part that the commits have changed."""
-    later.undone.add(path)
+    later.undone.setdefault(path, ())
     if later.is_empty:
         return Part(sides.before)
-    return await _by_members(path, sides, later) or await _as_one(path, sides, later)
+    if cells.is_object(sides.now) and (part := await _by_members(path, sides, later)):
+        return part
+    return await _as_one(path, sides, later)
 
 
 async def _by_members(path: Path, sides: Sides[Any], later: Later) -> Part | None:
-    """Return None unless the part is an object whose members can be merged separately."""
-    if path and not later.rules.is_deep:
-        return None
-    if not cells.is_object(sides.now) or not all(cells.is_object(side) or cells.is_null(side) for side in sides):
-        return None
+    """Return None unless the members of an object can be merged separately."""
     is_created = cells.is_null(sides.before)
+    if (path or is_created) and not later.rules.is_deep:
+        return None
+    if not all(cells.is_object(side) or cells.is_null(side) for side in sides):
+        return None
     if cells.is_null(sides.after) and not (later.rules.merges and await later.kind_at(path) is not Kind.SET):
         return None
     old, written, current = objects = [cells.members(side) for side in sides]
+    later.undone[path] = current.keys()
     members = {}
     clashes: list[Path] = []
     for name in tables.in_order(objects):

@@ -114,8 +114,9 @@ class Trails:
         self._statements: dict[str, Statements] = {}
         tables = [table for catalog in commits.catalogs for table in catalog.live.values()]
         self._names = {table.name for table in tables if table.storage == storage}
+        later = self._since if commits.is_mixed else commits.last  # a large accident need not be read again
         # the user may write all keys of the undone commits, and no other earlier key is ever shown
-        self.facts = FactReader(commits.transaction.snapshot, storage, self._since, self._work, self._names)
+        self.facts = FactReader(commits.transaction.snapshot, storage, later, self._work, self._names)
 
     def is_known(self, key: str) -> bool:
         """Return whether ``of`` has a trail without reading."""

@@ -153,7 +153,9 @@ class Documents:
         if cells.is_document(now.value):
             is_known = await later.would_create(())
         else:
-            is_known = await later.kind_at(()) in (Kind.ADDED, Kind.APPENDED)
+            is_known = await later.kind_at(()) in (Kind.SET, Kind.ADDED, Kind.APPENDED)
+            if await later.needs_pair():
+                later.doubt((), "was updated later, but would not exist without the undone commits")
         return await self._merged_values(Sides(None, after.value, now.value), later) if is_known else None
 
     async def without_counted(self, after: Entry, now: Entry, later: Later) -> Any:
@@ -366,7 +368,7 @@ class Rows(Documents):
             if old.get(name) == written.get(name):
                 continue
             is_as_written = name not in self._transformed and self._is_as_written(name, written, current)
-            is_cast = self._was_only_cast(name, old, written)
+            is_cast = name in self._retyped and self._was_only_cast(name, old, written)
             if is_cast and not is_as_written:
                 continue
             sides = Sides(old.get(name), (current if is_as_written else written).get(name), current.get(name))
