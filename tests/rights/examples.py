@@ -121,7 +121,7 @@ EVERYBODY: Final = {
 """The policy of the examples whose commands have no right in ``kvql.commands``. It is empty if they need none."""
 STRICTER: Final = {"GrantRole": "ADMINISTRATOR"}
 """The policy of statements that need more than others of the same command."""
-CREATE: Final = frozenset({"Put", "Upsert", "Insert", "CreateNamespace", "CreateView", "CreateSequence"})
+CREATE: Final = frozenset({"Put", "Upsert", "Insert", "Push", "CreateNamespace", "CreateView", "CreateSequence"})
 """Statements that create the namespace if it does not exist."""
 COMMAND_OF: Final = {name: command for command, known in COMMANDS.items() for name in known.statements}
 

@@ -81,6 +81,8 @@ async def _stages(transaction: Transaction, call: Call, command: str) -> list[St
     namespace = call.namespace(request.list.namespace if command == "list" else "")
     if command == "write":
         await runs.access(transaction, call, await runs.read(call), namespace)
+    elif command == "push":
+        await call.access.writable(transaction, call.principal, namespace)
     else:
         right = WRITE if COMMANDS[command].writes else READ
         await call.access.existing(transaction, call.principal, namespace, right)

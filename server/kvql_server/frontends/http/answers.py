@@ -18,7 +18,6 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.files.writers import delimited
 from kvql.result import Notice, Result, ResultColumn
-from kvql.transport.fetching import MEMBER_WIDTH
 from kvql.values import as_json
 from kvql.values.dates import as_texts
 from kvql_server.executor import Pages, Work
@@ -269,7 +268,7 @@ class EventStream(Answer):
 
     async def add(self, some: Events) -> None:
         for number, (row, position) in enumerate(some.events, 1):
-            form, shown = (_MEMBER_EVENT, row[:-1]) if len(row) == MEMBER_WIDTH else (_EVENT, row)  # without its cursor
+            form, shown = (_EVENT, row) if len(row) == 6 else (_MEMBER_EVENT, row[:8])  # without its cursor
             await self._write(f"id: {position}\ndata: {form % tuple(map(self._value, shown))}\n\n")
             if number % 64 == 0 or not self._parts:
                 await self._caller.work.turn()

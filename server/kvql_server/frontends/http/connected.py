@@ -237,5 +237,6 @@ async def _pages(worker: _Worker, rows: Any) -> AsyncIterator[list[Row]]:
 def _events(watch: Watch) -> list[tuple[Row, str]]:
     events: list[tuple[Row, str]] = []
     while len(events) < _EVENTS_MAX and (event := watch.next(0 if events else _WAIT_S)) is not None:
-        events.append((event, watch.position or ""))
+        row = event if event.member is None else (*event, event.member, event.score)
+        events.append((row, watch.position or ""))
     return events

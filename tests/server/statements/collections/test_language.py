@@ -33,7 +33,7 @@ PUSH l v, 1.50, (1e0), (NULL), x'00', e'a\n''b', {"n": 1};
 INSERT MEMBERS SELECT 'long', n FROM generate_series(1, 600) AS n;
 INSERT MEMBERS (key, key.type, member) VALUES ('s', 'SET', 'v'), ('s', 'SET', x'ff'), ('e', 'STREAM', '7-0') TTL 1h;
 INSERT MEMBERS (key, member, score) VALUES ('z', 'v', 0.1), ('z', '007', 'inf'::float);
-INSERT MEMBERS (key, key.type, member, value) VALUES ('h', 'HASH', 'f', x'fe'), ('x', 'STREAM', '1-1', ["a", 1, "a", 2]);
+INSERT MEMBERS (key, key.type, member, value) VALUES ('h', 'HASH', 'f', x'fe'), ('x', 'STREAM', '1-1', ["a",1,"a",2]);
 """
 
 
@@ -98,6 +98,13 @@ def test_repeated_statements_keep_their_notices(con):
             assert [one.sqlstate for one in con.execute(text, ["l"]).notices] == ["01K02"]
         with pytest.warns(kvql.ResultWarning, match="large hash"):
             con.execute("SELECT f WHERE key = ?", ["h"]).fetchall()
+
+
+def test_a_join_on_columns_reads_members(con):
+    con.execute("""INSERT INTO many SELECT 'k' || n, {"n": (n)} FROM generate_series(1, 30000) AS n""")
+    con.execute("""INSERT MEMBERS SELECT 'q', '{"n":' || n || '}' FROM generate_series(1, 3000) AS n""")
+    join = "many p JOIN MEMBERS OF main m ON m.n = p.n WHERE m.key = 'q' AND p.n + m.n > 0"
+    assert con.execute(f"SELECT count(m.member), max(m.n) FROM {join}").fetchall() == [(3000, 3000)]
 
 
 def test_an_idempotent_pop_takes_one_item(con):

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import psycopg
 import pytest
 
 import kvql
+from tests.server.frontends.http.client import Http, basic
 from tests.servers import ADMIN, PASSWORD, WAIT_S, Server, wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("collections on ports")]
@@ -15,7 +17,9 @@ pytestmark = [pytest.mark.long, pytest.mark.xdist_group("collections on ports")]
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory):
-    made = Server(tmp_path_factory.mktemp("server"), arguments=("--postgres", "localhost:0")).start()
+    made = Server(
+        tmp_path_factory.mktemp("server"), arguments=("--postgres", "localhost:0", "--http", "localhost:0")
+    ).start()
     yield made
     made.stop()
 
@@ -121,6 +125,17 @@ def test_postgres_clients_read_and_write_members(admin, postgres):
     ]
     assert warnings == [("WARNING", "01K02")]
     assert [one.severity for one in admin.execute("GET b").notices] == ["NOTICE"]
+
+
+def test_http_clients_pop_and_watch(server, admin):
+    client = Http(server.http_port, basic())
+    query = "WATCH MEMBERS OF shop"
+    with closing(client.watch(query=query)) as watch:
+        admin.execute("INSERT MEMBERS (key, member, score) VALUES ('z', 'ann', 1), ('z', 'bob', 2)")
+        assert next(watch).items() >= {"key": "z", "member": "ann", "score": 1}.items()
+    with closing(client.watch({"Last-Event-ID": watch.position}, query=query)) as resumed:
+        assert next(resumed)["member"] == "bob"
+    assert client.run("POP b WAIT 1s", namespace="shop")["rows"] == [["b", 1]]
 
 
 def test_a_replica_has_the_summary(server, admin):
