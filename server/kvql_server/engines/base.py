@@ -542,7 +542,9 @@ class Abilities(msgspec.Struct, frozen=True, kw_only=True):
     renews_readers: bool = False
     """Whether a prepared statement can keep its reader from one call to the next: see ``management.Renewing``."""
     has_layers: bool = False
-    """Whether pairs are in sorted files that get rewritten: see ``management.Scrubbing`` and ``Sampling``."""
+    """Whether pairs are in sorted files that get rewritten: see ``management.Archiving`` and ``Sampling``."""
+    scrubs_rows: bool = False
+    """Whether upkeep removes dropped columns from the stored rows: see ``management.Scrubbing``."""
     tends_in_caller: bool = False
     """Whether upkeep runs only between the caller's statements: see ``management.Pacing``."""
     is_shared: bool = False

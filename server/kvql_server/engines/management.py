@@ -132,8 +132,8 @@ class Scrubbing(Protocol):
 
 
 def scrubbing(engine: Engine) -> Scrubbing | None:
-    """Return the engine if it can remove members from stored rows, as that of a folder can."""
-    return cast(Scrubbing, engine) if engine.abilities.has_layers else None
+    """Return the engine if it can remove members from stored rows, as those of a folder and of MongoDB can."""
+    return cast(Scrubbing, engine) if engine.abilities.scrubs_rows else None
 
 
 class Archiving(Protocol):

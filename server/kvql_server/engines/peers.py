@@ -16,6 +16,8 @@ from typing import Any, Final, Literal, NamedTuple, Protocol, TypeAlias, TypeVar
 from kvql import errors
 from kvql_server.engines.base import Duplicate, Engine, Order, Page, Put, Snapshot, Write
 from kvql_server.engines.management import ManagedEngine
+from kvql_server.engines.index_entries import Search
+from kvql_server.engines.row_layouts import Conversion
 
 T = TypeVar("T")
 PROVISIONAL: Final = 1 << 62
@@ -55,11 +57,16 @@ class Grouping(NamedTuple):
 
 class PeerSnapshot(Snapshot, Protocol):
     def matching(
-        self, namespace: str, start: str, end: str | None, order: Order, tests: Sequence[Test], by: Grouping | None
+        self, namespace: str, start: str, end: str | None, order: Order, tests: Sequence[Test], by: Grouping | None, conversion: Conversion | None = None
     ) -> AsyncIterator[Page]:
         """Scan, but leave out most pairs for which ``tests``, evaluated in order, reach one that is false. A pair is
         returned if a field that is reached has another type than the constants, or is missing. For each field that
-        any pair reaches, at least one such pair is returned, so that a query has the same notices as with ``scan``."""
+        any pair reaches, at least one such pair is returned, so that a query has the same notices as with ``scan``.
+
+        The fields have their names after ``conversion``. The rows are returned as they are stored."""
+
+    async def estimate(self, namespace: str, search: Search) -> int:
+        """Estimate the number of entries that a search reads, up to its limit. Recently removed ones may count."""
 
 
 class PeerEngine(ManagedEngine, Protocol):
@@ -77,9 +84,9 @@ class PeerEngine(ManagedEngine, Protocol):
     async def current(self, since_s: float | None = None) -> None:
         """Learn of every commit that was confirmed before the call, or before ``since_s`` of ``time.monotonic``."""
 
-    def follow(self, listener: Callable[[Sequence[Write]], object], *prefixes: str) -> None:
+    def follow(self, listener: Callable[[Sequence[Write], int, int], object], *prefixes: str) -> None:
         """Call ``listener`` with all later writes to keys of the system namespace that have these prefixes, by any
-        server, before a snapshot shows them."""
+        server, before a snapshot shows them. It also gets the revision and the time of their commit."""
 
     @property
     def grouped(self) -> tuple[int, int]:

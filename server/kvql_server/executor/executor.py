@@ -310,6 +310,10 @@ def _explained(error: Error, request: pb.Request, call: Call) -> Error:
     is_unhandled = error.sqlstate == errors.KEY_EXISTS and request.insert.HasField("on_conflict")
     if is_unhandled and error.hint and not dialect_of(request).conflicts_on_any_index:
         error.hint = f"{error.hint}; to handle this, name its columns after ON CONFLICT"
+    if peers.is_too_large(error):
+        from kvql_server.statements.admin.tables.large_changes import hint_for
+
+        error.hint = hint_for(request) or error.hint
     return on_demand.execution.placed(error, call.places) if call.places else error
 
 

@@ -10,6 +10,7 @@ from kvql_server.engines.row_layouts import Conversion
 
 if TYPE_CHECKING:
     from kvql_server.engines.columns.frame import Frame, View
+    from kvql_server.engines.peers import Grouping, PeerSnapshot, Test
 
 _PAGE_ROWS: Final = 256
 """The number of rows that are converted without a pause. This takes about half a millisecond."""
@@ -41,6 +42,13 @@ class _Converted:
     def scan(self, storage: str, start: str = "", end: str | None = None, order: Order = "key") -> AsyncIterator[Page]:
         pages = self.stored.scan(storage, start, end, order)
         conversion = self.conversions.get(storage)
+        return pages if conversion is None else converted_pages(pages, conversion.entry)
+
+    def matching(
+        self, storage: str, start: str, end: str | None, order: Order, tests: Sequence[Test], by: Grouping | None
+    ) -> AsyncIterator[Page]:
+        conversion = self.conversions.get(storage)
+        pages = cast("PeerSnapshot", self.stored).matching(storage, start, end, order, tests, by, conversion)
         return pages if conversion is None else converted_pages(pages, conversion.entry)
 
     async def view(self, frame: Frame, others: Mapping[str, Any], pause: Pause) -> View | None:

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Collection, Hashable, Iterable, Itera
 from contextlib import nullcontext
 from copy import copy
 from itertools import islice, pairwise
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from kvql_server.engines import base, peers
 from kvql_server.engines.base import Duplicate, IndexUnchanged, NoDuplicates, Put
@@ -68,6 +68,7 @@ class IndexUse:
         self._check = Check(self._engine.indexes, self._writes.write, self._writes.cleared, self._snapshots.time)
         self._claimed: dict[str, str] = {}
         """The state of ``PeerEngine.find_duplicate``, which takes the place of ``_check``."""
+        self._estimates: dict[tuple[str, Search], int] = {}
 
     def _bind(self, reading: Reading) -> None:
         self._reading = reading
@@ -297,8 +298,17 @@ class IndexUse:
         """Estimate the number of entries in the ranges now, as ``Indexes.count`` does. If the user may not read all
         pairs, it is 0, so that no plan shows which values are frequent."""
         count = self._engine.indexes.count(self._names.storage(namespace), search)
+        if self._estimates and count is not None:
+            count = self._estimates.get((namespace, search), count)
         reach = self._names.reach(namespace)
         return 0 if count and reach is not None and reach.reads is not None else count
+
+    async def fetch_counts(self, searches: Iterable[tuple[str, Search]]) -> None:
+        """Let ``count`` know these searches, each after its namespace, if the indexes are on other machines."""
+        snapshot = cast("peers.PeerSnapshot", self._snapshots.current)
+        self._estimates.clear()
+        for namespace, search in searches:
+            self._estimates[namespace, search] = await snapshot.estimate(self._names.storage(namespace), search)
 
     def distinct(self, namespace: str, name: Hashable) -> tuple[float, ...]:
         """Return the figures of ``Indexes.distinct``."""
@@ -311,7 +321,8 @@ class IndexUse:
         unique index must have no duplicates when the transaction commits."""
         storage = self._names.storage(namespace)
         own = self._writes.of(storage)
-        if not isinstance(own, dict) and len(own) > UNBUILT_WRITES:  # the bulk commit builds it, in little memory
+        is_bulk = not isinstance(own, dict) and len(own) > UNBUILT_WRITES
+        if is_bulk and self._engine.abilities.has_local_indexes:  # the bulk commit builds it, in little memory
             self.built.append(self._engine.indexes.reserve(storage, definition))
             return self.built[-1]
         term, is_building = definition.term, True

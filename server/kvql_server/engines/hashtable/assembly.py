@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 Remedy = Callable[[Files, str], object]
 """Frees disk space in a folder that cannot be opened without it."""
 
-_FOLDER = base.Abilities(renews_readers=True, has_layers=True, erases_rows=True)
+_FOLDER = base.Abilities(renews_readers=True, has_layers=True, scrubs_rows=True, erases_rows=True)
 _SERVER = replace(_FOLDER, commits_bulk=True, waits_for_files=True)
 _LONE_PROGRAM = replace(_FOLDER, tends_in_caller=True)
 _PROGRAM = replace(_LONE_PROGRAM, commits_bulk=True, is_shared=True)

@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from typing import Any, Final, Generic, NamedTuple, ParamSpec, Protocol, TypeVar
 
 from kvql_server.engines import base
-from kvql_server.engines.mongodb.records import Record, Span
+from kvql_server.engines.mongodb.records import NEVER, Record, Span
 from kvql_server.engines.peers import Summary, Test
 
 P = ParamSpec("P")
@@ -49,7 +49,7 @@ class Header(NamedTuple):
 
 
 class Newest(NamedTuple):
-    """The slot and time of the last record of the log. ``now`` is the time of the cluster, to the second. It follows
+    """The slot and time of a record of the log. ``now`` is the time of the cluster, to the second. It follows
     the member whose clock is furthest ahead."""
 
     slot: int
@@ -79,6 +79,20 @@ class Replaced(NamedTuple):
     state: bytes
 
 
+class Layout(NamedTuple):
+    """Where the rows from the revision ``since`` up to, but not including, ``until`` have the fields of a query."""
+
+    since: int = 0
+    until: int = NEVER
+    names: dict[str, str] = {}
+    """The stored name of each field that has changed since, or "" if MongoDB has no copy of it."""
+    constants: dict[str, Any] = {}
+    """The defaults of the columns that were added since."""
+
+    def stored_name(self, field: str) -> str:
+        return self.names.get(field, field)
+
+
 class Choice(NamedTuple):
     """The documents of a range that a scan needs, for a snapshot of ``revision``."""
 
@@ -87,6 +101,17 @@ class Choice(NamedTuple):
     revision: int = 0
     tests: Sequence[Test] = ()
     """Documents up to ``revision`` are left out if these tests, in order, reach a false one."""
+    layouts: Sequence[Layout] = (Layout(),)
+    """They cover all revisions, in order."""
+    needs_removals: bool = True
+    """Otherwise the removals up to ``revision`` may be left out."""
+
+    def converted(self, fields: dict[str, Any], revision: int) -> dict[str, Any]:
+        """Give the copied fields of a row that was written at a revision the names that the query uses."""
+        layout = next(one for one in self.layouts if revision < one.until)
+        kept = {name: value for name, value in fields.items() if name not in layout.names}
+        renamed = {name: fields[stored] for name, stored in layout.names.items() if stored in fields}
+        return kept | renamed | layout.constants
 
 
 class Totals(NamedTuple):
@@ -114,6 +139,12 @@ class Database(Protocol):
 
     async def shard(self, name: str) -> None: ...
 
+    async def other_shards(self) -> list[str]:
+        """Return the shards of the cluster, except the one on which a new store begins."""
+
+    async def move(self, place: str, shard: str) -> None:
+        """Give a shard all places from this one on. They must be empty, and in one range."""
+
     async def create(self, header: Header, first: Record | None) -> None:
         """Make and shard the collections, and insert ``first`` and the header, unless there is a header already. Raise
         ``Unusable`` if the database contains other data."""
@@ -129,9 +160,12 @@ class Database(Protocol):
     async def append(self, record: Record) -> bool:
         """Insert a record, and wait until a majority has it. Return False if its slot is taken or was deleted."""
 
-    async def newest(self) -> Newest:
-        """Find the end of the log. A replaced primary cannot answer this, and later reads of the log show all records
-        that were confirmed before this call."""
+    async def newest(self, slot: int, time: int) -> Newest:
+        """Find a record after the one with this slot and time, or else the last one. A replaced primary cannot answer
+        this, and later reads of the log show all records that were confirmed before this call."""
+
+    async def oldest(self) -> tuple[int, int]:
+        """Return revision and time of the first record that is not deleted."""
 
     async def records(self, after: int, time: int = -1) -> tuple[list[Record], bool]:
         """Return the records after a slot, and whether more may follow. Begin with the record of this slot, unless it
@@ -156,10 +190,17 @@ class Database(Protocol):
     async def write(self, pairs: Sequence[Pair], history: Sequence[Replaced]) -> None:
         """Insert the history, and write each pair unless its document is newer."""
 
+    async def rewrite(self, pairs: Sequence[Pair]) -> int:
+        """Replace the values of the documents that still have these revisions. Return how many have changed."""
+
     async def get(self, places: Sequence[str]) -> dict[str, bytes]: ...
 
     async def scan(self, span: Span, choice: Choice, limit: int, reverse: bool) -> tuple[dict[str, bytes], bool]:
         """Return the first or last documents of a range, in order, and whether more may follow."""
+
+    async def count(self, spans: Sequence[Span], limit: int, since: int | None) -> int:
+        """Count the documents of some ranges, up to a limit. With ``since``, count only pairs from this revision on;
+        MongoDB must then read more than its index."""
 
     async def boundary(self, span: Span, count: int, reverse: bool) -> str | None:
         """Return the place that follows the first or last ``count`` documents of a range, if there is one."""

@@ -87,6 +87,8 @@ class Draft:
         self._clears: list[tuple[str, _Commit]] = []
         self._since: dict[str, int] = {}
         self._kept: dict[str, list[Stored]] = {}
+        self._renamed: list[Stored] = []
+        """The indexes whose entries a new one has taken over. Guards can still name them."""
         self._judged: dict[Guard, bool] = {}
         """Whether the guards for ranges and indexes hold at ``base``."""
         self._first_expiry = NEVER
@@ -192,7 +194,8 @@ class Draft:
     def _span(self, guard: RangeUnchanged | IndexUnchanged) -> Span | None:
         if isinstance(guard, RangeUnchanged):
             return span_of(guard.namespace, guard.start, guard.end)
-        index = next((one for one in self._indexes_of(guard.namespace) if one.name == guard.index), None)
+        known = [*self._indexes_of(guard.namespace), *self._renamed]
+        index = next((one for one in known if (one.namespace, one.name) == (guard.namespace, guard.index)), None)
         return None if index is None else span_of(index.storage, escaped(guard.start), guard.end and escaped(guard.end))
 
     async def _judge(self, guard: RangeUnchanged | IndexUnchanged) -> bool:
@@ -234,11 +237,18 @@ class Draft:
     async def _complete(self, guard: NoDuplicates) -> bool:
         """Add the last changes to a new index, and keep it from now on. Return False if this is not possible."""
         index = self._indexes.building.get(guard.index)
-        moves = None if index is None else await self._indexes.moves(index, self.base)
-        self.spans.add(span_of(guard.namespace))
-        if index is None or moves is None or await self.move(index, moves) is not None:
+        if index is None:
             return False
-        self._indexes_of(guard.namespace).append(index)
+        kept = self._indexes_of(guard.namespace)
+        if (renamed := next((one for one in kept if one.storage == index.storage), None)) is not None:
+            kept.remove(renamed)
+            self._renamed.append(renamed)
+        else:
+            moves = await self._indexes.moves(index, self.base)
+            self.spans.add(span_of(guard.namespace))
+            if moves is None or await self.move(index, moves) is not None:
+                return False
+        kept.append(index)
         self._markers.add(guard.namespace)
         return True
 
@@ -355,7 +365,7 @@ class Draft:
             if new.expires_at is not None and new.expires_at <= self.now:
                 continue
             other = puts[place] if place in puts else None if is_cleared else self._live(place)
-            if is_old and index.unique and old is not None and index.place(key, old.value) == place:
+            if is_old and index.unique and old is not None and place in index.places(key, old):
                 kept.add(key)
             if other is not None and other.value != key:
                 if key in kept and (puts.get(place) is None or other.value in kept):
@@ -363,6 +373,11 @@ class Draft:
                 return Duplicate(index.namespace, index.definition, key, new.value, str(other.value))
             puts[place] = Put(index.storage, "", key, new.expires_at)
         return None
+
+    async def shrink(self, storage: str, size: int) -> None:
+        """Commit that upkeep has removed so many bytes from the values of a storage."""
+        self._begin()
+        self.growth[storage] = (0, -size, 0)
 
     def _begin(self, user: str = "", comment: str = "", statements: str = "", origin: str = "") -> _Commit:
         self.commits.append(commit := _Commit(PROVISIONAL + len(self.commits) + 1, user, comment, statements, origin))

@@ -11,19 +11,25 @@ from datetime import UTC
 from typing import Any, Final
 
 import pymongo
+from bson import MaxKey
 from pymongo import errors
 
 from kvql_server.engines import base
 from kvql_server.engines.mongodb.address import Address
+from kvql_server.engines.mongodb.conditions import TYPES, Document, needed, reaches_last_test, value_of, within
+from kvql_server.engines.mongodb.linearizable import Linearizable
 from kvql_server.engines.mongodb.database import RESTORED, Choice, Header, Newest, Pair, Replaced, Silent, Totals
 from kvql_server.engines.mongodb.records import Record, Span, as_record, encode
-from kvql_server.engines.peers import Summary, Test
+from kvql_server.engines.peers import Summary
 
 _LOG: Final = logging.getLogger("kvql.server")
-Document = dict[str, Any]
 CALL_S: Final = 8
 """After so many seconds without an answer, a call is given up and sent again."""
 _LONG_CALL_S: Final = 600
+_OPTIONAL_CALL_S: Final = 1
+"""The time for a call that only saves work. It may have to pass any number of removals."""
+_END_SEEN_S: Final = 0.5
+"""No log can be restored or deleted within this time."""
 _ANSWER_BYTES: Final = 2 << 20
 """A scan returns no further document after so many bytes."""
 _WRITES_MAX, _WRITE_BYTES = 1000, 8 << 20
@@ -34,38 +40,12 @@ _DENIED: Final = {13: "Unauthorized", 18: "AuthenticationFailed", 8000: "AtlasEr
 """MongoDB's codes for a missing right and a failed login."""
 _FULL: Final = {14031: "OutOfDiskSpace", 12501: "QuotaExceeded"}
 _WARN_S: Final = 60.0
-_TYPES: Final = {int: ["int", "long"], str: ["string"]}
 _INDEXES: Final = {"log": [{"t": 1, "_id": 1}, {"last": 1}], "pairs": [{"x": 1}, {"d": 1}], "history": [{"u": 1}]}
 _SHARDED: Final = ("pairs", "history")
 
 
 def _name_of(error: Mapping[str, Any]) -> str:
     return str(error.get("codeName") or f"error {error.get('code')}")
-
-
-def _within(span: Span) -> Document:
-    return {"_id": {"$gte": span[0], "$lt": span[1]}}
-
-
-def _has(test: Test) -> Document:
-    return {"$type": _TYPES[type(test.constants[0])]}
-
-
-def _passes(test: Test) -> Document:
-    return {
-        f"f.{test.field}": {f"${test.operator}": list(test.constants) if test.operator == "in" else test.constants[0]}
-    }
-
-
-def _needed(span: Span, choice: Choice) -> Document:
-    condition = _within(span) | ({"r": {"$gte": choice.since}} if choice.since else {})
-    if choice.tests:
-        undecided: Document = {}
-        for test in reversed(choice.tests):
-            odd = {f"f.{test.field}": {"$not": _has(test)}}
-            undecided = {"$or": [odd, {"$and": [_passes(test), undecided]}]}
-        condition["$or"] = [{"r": {"$gt": choice.revision}}, undecided]
-    return condition
 
 
 def _named(index: Mapping[str, int]) -> str:
@@ -96,6 +76,9 @@ class Driver:
         self._uuids: dict[str, Any] = {}
         self.failed: str | None = None
         self._warn_at_s = 0.0
+        self._linearizable = Linearizable(self._command, self._flush_journal)
+        self._end_seen_at = 0.0
+        """When the last record was read. This is the system's time, which goes on while the machine sleeps."""
 
     # ── commands ──────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -104,6 +87,7 @@ class Driver:
         try:
             yield
         except errors.PyMongoError as e:
+            self._end_seen_at = 0.0
             cause = ""
             if isinstance(e, errors.OperationFailure) and not e.timeout:
                 answer = {"code": e.code, "errmsg": str(e), **(e.details or {})}
@@ -142,6 +126,11 @@ class Driver:
         with self._translated():
             return await self._database.command(self._attached(command) if attached else command)
 
+    async def _flush_journal(self) -> None:
+        nothing = {"q": {"_id": -1}, "limit": 1}
+        with suppress(errors.PyMongoError):  # the read then waits for the timer, or reports the cause
+            await self._database.command({"delete": "log", "deletes": [nothing], "writeConcern": {"w": 1, "j": True}})
+
     async def _read(self, command: Document, what: str = "pairs", size_of: str = "") -> tuple[list[Document], bool]:
         """Return the documents of a cursor, and whether more may follow. ``size_of`` names the field whose bytes end
         the reading early."""
@@ -160,6 +149,10 @@ class Driver:
 
     async def _change(self, command: Document) -> list[int]:
         """Write, and return the positions of the writes that met a duplicate key or a validator."""
+        reply = await self._write(command)
+        return [one["index"] for one in reply.get("writeErrors", ())]
+
+    async def _write(self, command: Document) -> Document:
         reply = await self._command(command | {"ordered": False, "writeConcern": _MAJORITY})
         failures = reply.get("writeErrors", ())
         wrong = [one for one in failures if one["code"] not in (_DUPLICATE, _INVALID)]
@@ -168,7 +161,7 @@ class Driver:
         if wrong or "writeConcernError" in reply:
             first = wrong[0] if wrong else reply["writeConcernError"]
             raise Silent(first["errmsg"], _name_of(first))
-        return [one["index"] for one in failures]
+        return reply
 
     # ── the store ─────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -179,8 +172,7 @@ class Driver:
         hello = await self._command({"hello": 1})
         if "setName" not in hello and hello.get("msg") != "isdbgrid":
             raise base.Unusable(f"{self._name} is a single mongod; start it with --replSet, and run rs.initiate()")
-        command = {"find": "store", "filter": {"_id": "kvql"}, "readConcern": {"level": "linearizable"}}
-        reply = await self._command(command | {"singleBatch": True})
+        reply = await self._linearizable.find("store", "kvql")
         self._saw("log", reply)
         self._saw("pairs", reply)
         found = reply["cursor"]["firstBatch"]
@@ -223,6 +215,20 @@ class Driver:
         with self._translated(), pymongo.timeout(_LONG_CALL_S):
             await self._client.admin.command("shardCollection", f"{self._database.name}.{name}", key={"_id": 1})
 
+    async def other_shards(self) -> list[str]:
+        used = dict(await self.shards())
+        if not used:
+            return []
+        with self._translated():
+            listed = (await self._client.admin.command("listShards"))["shards"]
+        return [one["_id"] for one in listed if one["_id"] not in used and not one.get("draining")]
+
+    async def move(self, place: str, shard: str) -> None:
+        rest = {"min": {"_id": place}, "max": {"_id": MaxKey()}, "toShard": shard}
+        with self._translated(), pymongo.timeout(_LONG_CALL_S):
+            for name in _SHARDED:
+                await self._client.admin.command({"moveRange": f"{self._database.name}.{name}", **rest})
+
     async def upgrade(self, format: int) -> None:
         await self._change({"update": "store", "updates": [{"q": {"_id": "kvql"}, "u": {"$max": {"format": format}}}]})
 
@@ -236,6 +242,7 @@ class Driver:
         return sorted([(one["shard"], one["count"]) for one in found if "shard" in one])
 
     async def close(self) -> None:
+        await self._linearizable.close()
         with suppress(errors.PyMongoError, TimeoutError):
             await asyncio.wait_for(self._client.close(), 1)
 
@@ -246,13 +253,26 @@ class Driver:
         document = {"_id": record.slot, "last": record.last, "t": record.time, "s": storages, "b": encode(record)}
         return not await self._change({"insert": "log", "documents": [document | ({"todo": True} if storages else {})]})
 
-    async def newest(self) -> Newest:
-        # MongoDB promises linearizable reads only for one document. The index has both fields, and times never fall
-        command = {"find": "log", "sort": {"t": -1, "_id": -1}, "projection": {"t": 1}, "limit": 1}
-        reply = await self._command(command | {"singleBatch": True, "readConcern": {"level": "linearizable"}})
+    async def newest(self, slot: int, time: int) -> Newest:
+        # slots have no gaps, so the log ends where the next one is free
+        reply = await self._linearizable.find("log", slot + 1, projection={"t": 1})
         self._saw("log", reply)
-        [last] = reply["cursor"]["firstBatch"] or [{"_id": -1, "t": 0}]
-        return Newest(last["_id"], last["t"], reply["operationTime"].time * 1_000_000)  # this read writes to the oplog
+        [found] = reply["cursor"]["firstBatch"] or await self._last_if_due() or [{"_id": slot, "t": time}]
+        now = reply["operationTime"].time * 1_000_000  # the read has written to the oplog
+        return Newest(found["_id"], found["t"], now)
+
+    async def _last_if_due(self) -> list[Document]:
+        """Read the last record, unless this has just happened. A slot is also free after a restore or its deletion."""
+        begun_at = time.time()
+        if abs(begun_at - self._end_seen_at) < _END_SEEN_S:
+            return []
+        found = await self._find("log", {}, "t", sort={"t": -1, "_id": -1}, limit=1)  # times never fall
+        self._end_seen_at = begun_at
+        return found or [{"_id": -1, "t": 0}]
+
+    async def oldest(self) -> tuple[int, int]:
+        found = await self._find("log", {}, "t", sort={"_id": 1}, limit=1, projection={"last": 1, "t": 1})
+        return (found[0]["last"], found[0]["t"]) if found else (0, 0)
 
     async def _records(self, condition: Document, order: str, direction: int = 1) -> tuple[list[Record], bool]:
         command = {"find": "log", "filter": condition, "projection": {"b": 1}, "sort": {order: direction}}
@@ -304,49 +324,65 @@ class Driver:
         updates = [{"q": {"_id": one["_id"], "r": {"$lt": one["r"]}}, "u": one, "upsert": upsert} for one in documents]
         return await self._change({"update": "pairs", "updates": updates})
 
+    async def rewrite(self, pairs: Sequence[Pair]) -> int:
+        count = 0
+        for some in _portions(list(map(_document, pairs))):
+            updates = [{"q": {"_id": one["_id"], "r": one["r"]}, "u": one} for one in some]
+            count += (await self._write({"update": "pairs", "updates": updates}))["nModified"]
+        return count
+
     async def get(self, places: Sequence[str]) -> dict[str, bytes]:
         found = await self._find("pairs", {"_id": places[0] if len(places) == 1 else {"$in": places}}, "e")
         return {one["_id"]: one["e"] for one in found}
 
     async def scan(self, span: Span, choice: Choice, limit: int, reverse: bool) -> tuple[dict[str, bytes], bool]:
-        command: Document = {
-            "find": "pairs",
-            "filter": _needed(span, choice),
-            "projection": {"e": 1},
-            "hint": {"_id": 1},
-        }
+        condition = needed(span, choice)
+        if not choice.needs_removals:
+            with suppress(Silent), pymongo.timeout(_OPTIONAL_CALL_S):
+                return await self._scan(condition | {"d": {"$not": {"$lte": choice.revision}}}, limit, reverse)
+        return await self._scan(condition, limit, reverse)
+
+    async def _scan(self, condition: Document, limit: int, reverse: bool) -> tuple[dict[str, bytes], bool]:
+        command: Document = {"find": "pairs", "filter": condition, "projection": {"e": 1}, "hint": {"_id": 1}}
         command |= {"sort": {"_id": -1 if reverse else 1}, "limit": limit, "batchSize": limit}
         found, more = await self._read(command, "pairs", "e")
         return {one["_id"]: one["e"] for one in found}, more
 
+    async def count(self, spans: Sequence[Span], limit: int, since: int | None) -> int:
+        condition: Document = {"$or": list(map(within, spans))}
+        if since is not None:
+            condition |= {"r": {"$gte": since}, "d": {"$exists": False}}
+        command = {"count": "pairs", "query": condition, "limit": limit, "hint": {"_id": 1}}
+        with pymongo.timeout(_OPTIONAL_CALL_S):
+            return int((await self._command(command, attached=False))["n"])
+
     async def boundary(self, span: Span, count: int, reverse: bool) -> str | None:
-        found = await self._find("pairs", _within(span), "_id", sort={"_id": -1 if reverse else 1}, skip=count, limit=1)
+        found = await self._find("pairs", within(span), "_id", sort={"_id": -1 if reverse else 1}, skip=count, limit=1)
         return found[0]["_id"] if found else None
 
     async def witness(self, span: Span, choice: Choice, without: Sequence[str]) -> str | None:
-        *before, last = choice.tests
         settled = {"r": {"$gte": choice.since, "$lte": choice.revision}, "x": {"$exists": False}}
-        parts = [_within(span), {"_id": {"$nin": without}}, settled, {f"f.{last.field}": _has(last)}]
-        found = await self._find("pairs", {"$and": [*parts, *map(_passes, before)]}, "_id", limit=1, hint={"_id": 1})
+        parts = [within(span), {"_id": {"$nin": without}}, settled, reaches_last_test(choice)]
+        found = await self._find("pairs", {"$and": parts}, "_id", limit=1, hint={"_id": 1})
         return found[0]["_id"] if found else None
 
     async def totals(
         self, span: Span, choice: Choice, by: Sequence[str], summed: Sequence[str], without: Sequence[str]
     ) -> Totals:
-        typed = [(test.field, _TYPES[type(test.constants[0])]) for test in choice.tests]
-        typed += [(name, _TYPES[int] + _TYPES[str]) for name in by] + [(name, _TYPES[int]) for name in summed]
+        typed = [(test.field, TYPES[type(test.constants[0])]) for test in choice.tests]
+        typed += [(name, TYPES[int] + TYPES[str]) for name in by] + [(name, TYPES[int]) for name in summed]
         usual = [{"$lte": ["$r", choice.revision]}, {"$eq": [{"$type": "$x"}, "missing"]}]
         usual += [
             {"$eq": [{"$type": "$d"}, "missing"]},
-            *[{"$in": [{"$type": f"$f.{n}"}, types]} for n, types in typed],
+            *[{"$in": [{"$type": value_of(n, choice)}, types]} for n, types in typed],
         ]
         # each unusual pair forms a group of its own, named by its place
-        group: Document = {"_id": {"$cond": [{"$and": usual}, [f"$f.{name}" for name in by], "$_id"]}}
+        group: Document = {"_id": {"$cond": [{"$and": usual}, [value_of(name, choice) for name in by], "$_id"]}}
         group |= {"n": {"$sum": 1}, "first": {"$min": "$_id"}}
         for at, name in enumerate(summed):
-            number = {"$convert": {"input": f"$f.{name}", "to": "decimal", "onError": 0}}  # exact up to 34 digits
-            group[f"s{at}"] = {"$sum": number}
-        stages = [{"$match": {"$and": [_needed(span, choice), {"_id": {"$nin": without}}]}}, {"$group": group}]
+            number = {"$convert": {"input": value_of(name, choice), "to": "decimal", "onError": 0}}
+            group[f"s{at}"] = {"$sum": number}  # exact up to 34 digits
+        stages = [{"$match": {"$and": [needed(span, choice), {"_id": {"$nin": without}}]}}, {"$group": group}]
         found, _ = await self._read({"aggregate": "pairs", "pipeline": stages, "cursor": {"batchSize": 100_000}})
         out = Totals([], [one["_id"] for one in found if type(one["_id"]) is str])
         for one in found:
@@ -357,7 +393,7 @@ class Driver:
         return out
 
     async def expiring(self, span: Span, after: int, until: int, limit: int) -> list[tuple[int, str]]:
-        condition = _within(span) | {"x": {"$gt": after, "$lte": until}}
+        condition = within(span) | {"x": {"$gt": after, "$lte": until}}
         found = await self._find("pairs", condition, "x", sort={"x": 1}, limit=limit, hint="x")
         return [(int(one["x"]), one["_id"]) for one in found]
 
@@ -367,7 +403,7 @@ class Driver:
         await self._change({"update": "pairs", "updates": [update | {"multi": True}]})
 
     async def earlier(self, places: Sequence[str], revision: int) -> dict[str, bytes]:
-        later = [_within((_in_history(place, revision + 1), place + "\1")) for place in places]
+        later = [within((_in_history(place, revision + 1), place + "\1")) for place in places]
         found = await self._find("history", {"$or": later, "r": {"$lte": revision}}, "e", limit=len(places))
         return {one["_id"].rpartition("\0")[0]: one["e"] for one in found}
 
@@ -390,7 +426,7 @@ class Driver:
                 await self._change({"delete": name, "deletes": [{"q": condition, "limit": 0}]})
             for span, revision in cleared:
                 # a deletion can miss documents whose range moves meanwhile, and these would become pairs again
-                while await self._find("pairs", condition := _within(span) | {"r": {"$lt": revision}}, "_id", limit=1):
+                while await self._find("pairs", condition := within(span) | {"r": {"$lt": revision}}, "_id", limit=1):
                     await self._change({"delete": "pairs", "deletes": [{"q": condition, "limit": 0}]})
 
 

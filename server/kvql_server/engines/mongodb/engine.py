@@ -32,6 +32,7 @@ from kvql_server.engines.mongodb.upkeep import Upkeep
 from kvql_server.engines.mongodb.watching import Watches
 from kvql_server.engines.mongodb.window import Logged, Window
 from kvql_server.engines.peers import PROVISIONAL, Alone, Send, too_large
+from kvql_server.engines.row_layouts import Scrub
 from kvql_server.engines.sizes import value_bytes
 from kvql_server.engines.store_lock import Lock
 from kvql_server.model.key_ranges import prefix_end
@@ -103,6 +104,7 @@ class MongoEngine:
         limits_history_size=False,
         rewrites_files=False,
         value_bytes_max=4 << 20,  # a record of the log has the old value and the new one, and perhaps an evicted one
+        scrubs_rows=True,
     )
     has_purged = False
     together = nullcontext()  # the group is one record already
@@ -134,7 +136,7 @@ class MongoEngine:
             if creates:
                 await _shard(to)
             await patiently(to.attach)
-            await patiently(to.newest)
+            await patiently(to.newest, header.slot, 0)
             await patiently(to.marks, header.slot)
             found, _ = await patiently(to.records, header.slot)
             if not found or found[0].slot != header.slot:
@@ -166,6 +168,7 @@ class MongoEngine:
         self._holding: asyncio.Task[None] | None = None
         self._hold_changed = asyncio.Event()
         self._keep_us: dict[str, int] = {}
+        self.scrubs: dict[str, Sequence[Scrub]] = {}
         self._followed: tuple[str, ...] = ()
         self._numbers = itertools.count()
         self._is_closed = False
@@ -200,15 +203,19 @@ class MongoEngine:
         self._check()
         return await self.sequencer.answer(message)
 
-    def follow(self, listener: Callable[[Sequence[Write]], object], *prefixes: str) -> None:
+    def follow(self, listener: Callable[[Sequence[Write], int, int], object], *prefixes: str) -> None:
         self._followed += prefixes
         spans = [span_of(SYSTEM_NAMESPACE, prefix, prefix_end(prefix)) for prefix in prefixes]
 
         def note(record: Record, groups: list[Logged]) -> None:
             for one in groups:
-                if places := [place for span in spans for place in one.group.within(span)]:
-                    last = [(place.partition("\0")[2], one.decoded.chains[place][-1]) for place in places]
-                    listener([_write_of(key, state) for key, state in last])
+                commits: dict[int, list[Write]] = {}
+                for place in [place for span in spans for place in one.group.within(span)]:
+                    state = one.decoded.chains[place][-1]
+                    assert state is not None
+                    commits.setdefault(state.revision, []).append(_write_of(place.partition("\0")[2], state))
+                for revision in sorted(commits):
+                    listener(commits[revision], revision, one.time)
 
         self.log.listeners.append(note)
 
@@ -361,7 +368,7 @@ class MongoEngine:
                 other = put.key if holder is None or written(put.namespace, str(holder.value)) else str(holder.value)
             if other != put.key:
                 old = await snapshot.get(put.namespace, put.key)
-                if old is not None and index.place(put.key, old.value) == place:
+                if old is not None and place in index.places(put.key, old):
                     continue  # stored pairs may keep a term that they share
                 return Duplicate(put.namespace, index.definition, put.key, put.value, other)
             claimed[place] = put.key
@@ -378,9 +385,13 @@ class MongoEngine:
     def keep_history(self, namespace: str, keep_us: int, bytes_max: int) -> None:
         self._keep_us[namespace] = keep_us if bytes_max else 0
 
+    def scrub(self, namespace: str, scrubs: Sequence[Scrub]) -> None:
+        self.scrubs[namespace] = scrubs
+
     def forget(self, namespace: str) -> None:
         if namespace not in self.window.sizes:
             self._keep_us.pop(namespace, None)
+            self.scrubs.pop(namespace, None)
 
     @property
     def longest_us(self) -> int:
@@ -394,6 +405,10 @@ class MongoEngine:
         if not keep_us:
             return head.last, head.time
         found = await patiently(self.log.database.record_at, self.log.clock.now() - keep_us)
+        if found is None and head.horizon:  # the store is a copy, or its period has become longer
+            revision, time = await patiently(self.log.database.oldest)
+            if revision == self.window.head.horizon:
+                return revision, time
         if found is None or found[1] < self.window.head.horizon:
             return self.window.head.horizon, None
         return min(found[1], head.last), found[2] or None

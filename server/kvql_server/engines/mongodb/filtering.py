@@ -8,17 +8,19 @@ them. So results, notices and errors are those of a full scan.
 from __future__ import annotations
 
 import operator
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Collection, Sequence
+from itertools import pairwise
 from typing import Any, Final
 
 import msgspec
 
 from kvql.values import INTEGER_MAX, INTEGER_MIN, Json
 from kvql_server.engines.base import WholeEntry
-from kvql_server.engines.mongodb.database import Choice, patiently
+from kvql_server.engines.mongodb.database import Choice, Layout, patiently
 from kvql_server.engines.mongodb.reading import Reader, States
-from kvql_server.engines.mongodb.records import Span, State, storage_of
+from kvql_server.engines.mongodb.records import NEVER, Span, State, storage_of
 from kvql_server.engines.peers import Grouping, Summary, Test
+from kvql_server.engines.row_layouts import Conversion
 
 FIELDS_MAX, TEXT_MAX = 64, 256
 _RECENT_MAX: Final = 5_000
@@ -41,6 +43,25 @@ def fields_of(value: Any) -> dict[str, Any]:
         and name.isidentifier()
     ]
     return dict(fields[:FIELDS_MAX])
+
+
+def layouts_of(conversion: Conversion, fields: Collection[str]) -> list[Layout]:
+    """Return where the rows of a table whose columns have changed have some fields."""
+    layouts: list[Layout] = []
+    for since, until in pairwise(sorted({1, *conversion.revisions, NEVER})):
+        mapping = conversion.mapping(since)
+        names: dict[str, str] = {}
+        constants: dict[str, Any] = {}
+        for field in fields:
+            if (stored := mapping.stored_name(field)) != field:
+                names[field] = stored if stored.isidentifier() else ""
+            if fill := mapping.fills.get(field):
+                constants |= fields_of(Json(f'{{"{field}": {fill}}}'))
+        if layouts and (layouts[-1].names, layouts[-1].constants) == (names, constants):
+            layouts[-1] = layouts[-1]._replace(until=until)
+        else:
+            layouts.append(Layout(since, until, names, constants))
+    return layouts
 
 
 def passed(fields: dict[str, Any], tests: Sequence[Test]) -> tuple[int, bool]:
@@ -77,7 +98,7 @@ def _reached(state: State | None, choice: Choice) -> int:
     """Return for how many of the tests a pair shows the query that their fields exist."""
     if type(state) is not WholeEntry or state.revision < choice.since or state.expires_at is not None:
         return 0
-    count, is_false = passed(fields_of(state.value), choice.tests)
+    count, is_false = passed(choice.converted(fields_of(state.value), state.revision), choice.tests)
     return count + is_false
 
 
@@ -113,15 +134,15 @@ async def _grouped(
         for at in range(0, len(places) or 1, size):
             some, high = places[at : at + size], places[at + size] if at + size < len(places) else span[1]
             states = await reader.states(some, choice.revision)
-            by.add([_without(firsts[place], states[place]) for place in some if place in firsts])
+            by.add([_without(firsts[place], states[place], choice) for place in some if place in firsts])
             yield (low, high), {place: states[place] for place in some}
             low = high
 
     return read()
 
 
-def _without(summary: Summary, first: State | None) -> Summary:
+def _without(summary: Summary, first: State | None, choice: Choice) -> Summary:
     assert first is not None
-    fields = fields_of(first.value)
+    fields = choice.converted(fields_of(first.value), first.revision)
     totals = {name: total - fields[name] for name, total in summary.totals.items()}
     return Summary(summary.values, summary.pairs - 1, totals)

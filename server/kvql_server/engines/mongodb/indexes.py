@@ -5,6 +5,7 @@ leaves the key out, unless a field is NULL. So two pairs with the same term writ
 
 Only the server that creates an index knows of it until the catalog has it. This server fills it from a snapshot, and
 then adds what has changed since. The last of these steps is in the commit that changes the catalog.
+If a column is renamed, its indexes keep their ids, and so their entries.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ class Stored(Index):
         )
         self.is_kept = True
         self.filled = revision
-        """While it is being created: the revision whose pairs it shows."""
+        """While it is being created: the revision whose pairs it shows, or 0 if it has taken over its entries."""
 
     def place(self, key: str, value: Any) -> str | None:
         """Return the place of a pair's only entry, or None if the index does not contain the pair."""
@@ -50,13 +51,16 @@ class Stored(Index):
         return f"{self.storage}\0{escaped(term + END + (key if not self.unique or is_null(term) else ''))}"
 
     def places(self, key: str, pair: Any) -> list[str]:
-        """Return the places of all entries of a pair, which may be None."""
+        """Return the places of all entries of a pair, which is a stored entry, a write or None."""
         if pair is None:
             return []
+        value = pair.value
+        if self.conversion is not None and type(pair) is WholeEntry:
+            value = self.conversion.value(value, pair.revision)
         if not self.definition.has_several:
-            place = self.place(key, pair.value)
+            place = self.place(key, value)
             return [] if place is None else [place]
-        return [f"{self.storage}\0{escaped(entry)}" for entry in entries_of_pair(self.term(key, pair.value), key)]
+        return [f"{self.storage}\0{escaped(entry)}" for entry in entries_of_pair(self.term(key, value), key)]
 
     def keys(self, term: str) -> list[str]:
         """Return the key of a duplicate, which ``twice`` contains in place of its term."""
@@ -88,6 +92,7 @@ class StoredIndexes(Indexes):
         return any(index.unique for index in self.declared.get(namespace, {}).values())
 
     def count(self, namespace: str, search: Search) -> int | None:
+        """Return 0 for any search in an index. ``PeerSnapshot.estimate`` asks MongoDB."""
         return 0 if search.name in self.declared.get(namespace, ()) else None
 
     def complete(self, namespace: str, name: Hashable) -> Iterator[None]:
@@ -100,6 +105,10 @@ class StoredIndexes(Indexes):
     async def build(self, namespace: str, definition: Definition, pause: base.Pause) -> Stored:
         reader, cut = self._reader, len(namespace) + 1
         index = Stored(namespace, definition, self.revision)
+        if any(one.storage == index.storage for one in self.declared.get(namespace, {}).values()):
+            index.filled = 0
+            self.building[index.name] = index
+            return index
         since = reader.window.cleared(namespace, index.filled)
         async for _, states in reader.pages(span_of(namespace), Choice(since, index.filled), limit=_BATCH):
             await self._commit(index, [(place[cut:], None, _pair(one, since)) for place, one in states.items()], pause)

@@ -71,13 +71,13 @@ class Log:
         """Check the log and the clock, and read the next records. Return whether more may follow."""
         head, system_us = self.window.head, _system_us()
         self._silent_s = self._silent_s or time.monotonic()
-        newest = await self.database.newest()
+        newest = await self.database.newest(head.slot, head.time)
         self._silent_s = None
         if system_us > newest.now + SKEW_US + 1_000_000:
             self._fail(_wrong_clock(system_us - newest.now))
         if self.database.failed or (newest.slot <= head.slot and newest[:2] != (head.slot, head.time)):
             self._fail(RESTORED)
-        more = newest.slot > self.window.head.slot and await self._read_next()
+        more = newest.slot > head.slot and await self._read_next()
         self._checked_us = system_us
         return more
 

@@ -7,12 +7,12 @@ The states are raw: they include removals, expired pairs, and pairs of a storage
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Collection, Iterable
+from collections.abc import AsyncIterator, Collection, Iterable, Sequence
 from itertools import chain
 from typing import Final, TypeAlias
 
 from kvql_server.engines import base
-from kvql_server.engines.mongodb.database import Choice, Gathered, patiently
+from kvql_server.engines.mongodb.database import Choice, Gathered, Silent, patiently
 from kvql_server.engines.mongodb.log import Log
 from kvql_server.engines.mongodb.records import EMPTY, EVERYWHERE, NEVER, Span, State, state_of, storage_of
 
@@ -101,23 +101,24 @@ class Reader:
         yield low, high
 
     async def pages(
-        self, span: Span, choice: Choice, *, reverse: bool = False, limit: int = PAGE
+        self, span: Span, choice: Choice, *, reverse: bool = False, limit: int = PAGE, first: int = _FIRST_PAGE
     ) -> AsyncIterator[tuple[Span, States]]:
-        """Yield the states of a range at ``choice.revision`` in order, each page with the part that it covers."""
+        """Yield the states of a range at ``choice.revision`` in order, each page with the part that it covers. The
+        pages grow from ``first`` documents to ``limit``."""
         if choice.since <= self.window.head.swept:
-            async for page in self.pages_of_part(span, choice, reverse=reverse, limit=limit):
+            async for page in self.pages_of_part(span, choice, reverse=reverse, limit=limit, first=first):
                 yield page
             return
         async for part in self.parts(span, choice, reverse=reverse):
-            async for page in self.pages_of_part(part, choice, reverse=reverse, limit=limit):
+            async for page in self.pages_of_part(part, choice, reverse=reverse, limit=limit, first=first):
                 yield page
 
     async def pages_of_part(
-        self, span: Span, choice: Choice, *, reverse: bool = False, limit: int = PAGE
+        self, span: Span, choice: Choice, *, reverse: bool = False, limit: int = PAGE, first: int = _FIRST_PAGE
     ) -> AsyncIterator[tuple[Span, States]]:
         (low, high), window = span, self.window
         most = min(limit, self.page_size(storage_of(low)))
-        limit = min(most, _FIRST_PAGE)
+        limit = min(most, first)
         while low < high:
             with window.pinned():
                 applied = window.applied.last
@@ -133,6 +134,14 @@ class Reader:
             yield part, {place: states[place] for place in sorted(states, reverse=reverse)} if recent else states
             low, high = (low, part[0]) if reverse else (part[1], high)
             limit = min(most, 8 * limit)
+            choice = choice._replace(needs_removals=True)  # MongoDB may have tried in vain to pass all of them
+
+    async def count(self, spans: Sequence[Span], limit: int, since: int | None = None) -> int:
+        """Do the same as ``Database.count``. This is only an estimate, so it is 0 if MongoDB does not answer soon."""
+        try:
+            return await self.database.count(spans, limit, since) if spans else 0
+        except Silent:
+            return 0
 
     async def changes(self, span: Span, revision: int, until: int) -> AsyncIterator[Iterable[str]]:
         """Yield the places of a range that were written after ``revision``, up to the record that ends at ``until``.

@@ -13,10 +13,12 @@ from kvql_server.engines.mongodb import commits, filtering
 from kvql_server.engines.mongodb.database import Choice
 from kvql_server.engines.mongodb.indexes import StoredIndexes
 from kvql_server.engines.mongodb.reading import PAGE, Reader, States
-from kvql_server.engines.mongodb.records import Span, State, span_of
+from kvql_server.engines.mongodb.records import EMPTY, Span, State, span_of
 from kvql_server.engines.peers import Grouping, Test
+from kvql_server.engines.row_layouts import Conversion
 
 _HISTORY_KEYS: Final = 256
+_FIRST_ENTRIES: Final = 64
 
 
 class Snapshot(base.Snapshot):
@@ -42,7 +44,7 @@ class Snapshot(base.Snapshot):
         return span_of(namespace, start, end)
 
     def _choice(self, namespace: str, tests: Sequence[Test] = ()) -> Choice:
-        return Choice(self._reader.window.cleared(namespace, self.revision), self.revision, tests)
+        return Choice(self._reader.window.cleared(namespace, self.revision), self.revision, tests, needs_removals=False)
 
     async def get(self, namespace: str, key: str) -> Entry | None:
         window, place = self._reader.window, f"{namespace}\0{key}"
@@ -71,9 +73,14 @@ class Snapshot(base.Snapshot):
         return self._shown(namespace, self._reader.pages(span, self._choice(namespace), reverse=order == "reverse"))
 
     def matching(
-        self, namespace: str, start: str, end: str | None, order: Order, tests: Sequence[Test], by: Grouping | None
+        self, namespace: str, start: str, end: str | None, order: Order, tests: Sequence[Test], by: Grouping | None, conversion: Conversion | None = None
     ) -> AsyncIterator[Page]:
         span, choice = self._span(namespace, start, end), self._choice(namespace, tests)
+        if conversion is not None:
+            fields = {test.field for test in tests}
+            if by is not None:
+                fields.update(by.by, by.summed)
+            choice = choice._replace(layouts=filtering.layouts_of(conversion, fields))
         return self._shown(namespace, filtering.pages(self._reader, span, choice, by, reverse=order == "reverse"))
 
     def changed(self, namespace: str) -> int | None:
@@ -91,16 +98,34 @@ class Snapshot(base.Snapshot):
         if index is None:
             return None
         entries: list[tuple[str, Any]] = []
-        for start, end in search.ranges:
-            order: Order = "reverse" if search.order == "last" else "key"
-            async for page in self.scan(index.storage, escaped(start), end and escaped(end), order):
+        choice = self._choice(index.storage)
+        spans = [self._span(index.storage, escaped(start), end and escaped(end)) for start, end in search.ranges]
+        first = _FIRST_ENTRIES if search.order == "all" else search.limit + 1
+        may_be_too_many = search.order == "all" and self._reader.window.sizes.get(index.storage, EMPTY)[0] > search.limit
+        for span in spans:
+            pages = self._reader.pages(span, choice, reverse=search.order == "last", first=first)
+            async for page in self._shown(index.storage, pages):
                 entries += page
                 if len(entries) > search.limit:
                     if search.order == "all":
                         return None
                     del entries[search.limit :]
                     return Found([entry.value for _, entry in entries], [], unescaped(entries[-1][0]))
+                if may_be_too_many and len(entries) >= first:  # to count them costs less than to fetch them in vain
+                    may_be_too_many = False
+                    if await self._reader.count(spans, search.limit + 1, choice.since) > search.limit:
+                        return None
         return Found([entry.value for _, entry in entries], [])
+
+    async def estimate(self, namespace: str, search: Search) -> int:
+        index = self._indexes.declared.get(namespace, {}).get(search.name)
+        if index is None:
+            return 0
+        window = self._reader.window
+        spans = [span_of(index.storage, escaped(start), end and escaped(end)) for start, end in search.ranges]
+        unapplied = sum([len(window.places(span, window.applied.last)) for span in spans])
+        count = unapplied + await self._reader.count(spans, search.limit)
+        return min(count, search.limit, window.sizes.get(index.storage, EMPTY)[0])
 
     async def commits(self, namespace: str, after: int, until: int) -> AsyncIterator[list[base.Summary]]:
         oldest, _ = await self._oldest(namespace)

@@ -9,10 +9,11 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from kvql_server.engines import base
-from kvql_server.engines.mongodb import reading
+from kvql_server.engines.mongodb import reading, scrubbing
 from kvql_server.engines.mongodb.database import Gathered, patiently, started
 from kvql_server.engines.mongodb.drafts import Draft
 from kvql_server.engines.mongodb.indexes import HIDDEN
@@ -141,6 +142,7 @@ class Upkeep:
         last = {storage: window.cleared(storage, horizon) for storage in window.clears}
         cleared = [(span_of(storage), revision) for storage, revision in last.items() if revision > window.head.swept]
         await self._log.change(self._log.database.delete, slot, horizon, cleared)
+        await self._scrub(horizon)
         await engine.sequencer.sending.ask(Proposal(window.head.slot, swept=horizon))
 
         async def remove_unused(draft: Draft) -> None:
@@ -151,3 +153,10 @@ class Upkeep:
                 await draft.run([base.Transaction((), clears)], ())
 
         await engine.drafted(remove_unused)
+
+    async def _scrub(self, horizon: int) -> None:
+        """Erase the columns that were dropped up to the horizon, and after the last one that is ``swept``."""
+        for storage, scrubs in list(self._engine.scrubs.items()):
+            if due := [one for one in scrubs if self._window.head.swept < one.revision <= horizon]:
+                async for freed in scrubbing.scrub(self._log, storage, due):
+                    await self._engine.drafted(partial(Draft.shrink, storage=storage, size=freed))

@@ -120,6 +120,7 @@ class Window:
                 del self.clears[storage]
         self._changed = {storage: last for storage, last in self._changed.items() if last > swept}
         self._begun = max(self._begun, swept)
+        self.cache.clear()  # its rows may have dropped columns, which a write would copy into the log again
 
     def record(self, slot: int) -> Record:
         return self.records[slot - self.floor.slot - 1]
@@ -130,7 +131,7 @@ class Window:
             self.applied = self.record(self.applied.slot + 1)
             self.lag_bytes -= weight(self.applied)
         last, count, touched = min([self.applied.slot, *self._pins]), 0, self.touched
-        while self._bytes > KEPT_BYTES and self.floor.slot < last:
+        while self.floor.slot < last and (self._bytes > KEPT_BYTES or self.floor.last < self.head.swept):
             self.floor = self.records.popleft()
             self._bytes -= weight(self.floor)
             count += len(self.floor.groups)

@@ -155,24 +155,26 @@ def follow(call: Call, writes: Iterable[Write]) -> bool:
 
 async def follow_peers(engine: PeerEngine, catalog: Catalog, watches: Watches) -> None:
     """Let all changes of the catalog take effect from now on, whichever server commits them."""
-    missed: list[Write] | None = []
+    missed: list[tuple[Sequence[Write], int, int]] = []
+    has_begun = False
 
-    def note(writes: Sequence[Write]) -> None:
-        if missed is None:
-            _take_effect(engine, catalog, watches, writes)
+    def note(writes: Sequence[Write], revision: int, time: int) -> None:
+        if has_begun:
+            _take_effect(engine, catalog, watches, writes, revision, time)
         else:
-            missed.extend(writes)
+            missed.append((writes, revision, time))
 
     engine.follow(note, NAMESPACE, DROPPED, STORAGE, USER, ROLE, SETTING)
     await begin(engine, catalog, again=True)
-    writes, missed = missed or [], None
-    note(writes)
+    has_begun = True
+    while missed:
+        note(*missed.pop(0))
 
 
 def _take_effect(
     engine: ManagedEngine, catalog: Catalog, watches: Watches, writes: Iterable[Write], revision: int = 0, time: int = 0
 ) -> bool:
-    """``revision`` and ``time`` are those of the commit. Only a folder needs them, for its changes of columns."""
+    """``revision`` and ``time`` are those of the commit. They date its changes of columns."""
     purged = False
     for write in writes:
         if write.namespace != SYSTEM_NAMESPACE or isinstance(write, base.Clear):

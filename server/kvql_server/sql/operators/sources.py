@@ -54,6 +54,8 @@ class Scan(Operator):
     name, has_pairs = "read", True
     is_read = False
     """False if the scan is replaced, for example by look-ups."""
+    has_index_in_order = False
+    """Whether another index than that of the condition has the order of a page. See ``planning.remote_counts``."""
 
     def __init__(self, context: Context, table: Table, keys: Slot, entries: Slot) -> None:
         super().__init__(context, [])
@@ -205,6 +207,8 @@ class Scan(Operator):
         if values is not None and len(values) <= _CHOSEN_MAX:
             keys = [key for key in values if key is not None and len(key) <= KEY_BYTES_MAX and path.holds(key)]
             path = access_path.point(*keys)
+        if self.may_stop and self.lookup is not None and self.context.transaction.abilities.prefers_batches:
+            return self.table.read(path, self.order, self.lookup, self.pushed, self.received, may_stop=True)
         is_partial = self.may_stop and self.lookup is None and self.pushed is None
         first = self.table.read_first(path, self.order, self.most or 1) if is_partial else None
         return first or self.table.read(path, self.order, self.lookup, self.pushed, self.received)

@@ -104,13 +104,18 @@ class Table:
         lookup: Lookup | None = None,
         pushed: Pushed | None = None,
         rows: indexed.Rows | None = None,
+        *,
+        may_stop: bool = False,
     ) -> AsyncIterator[Page]:
+        """``may_stop`` says that only the first pairs may be needed, and that each comes from another machine."""
         transaction = self._transaction
         if pushed is not None and path.keys is None:
             return transaction.reading.matching(self.namespace, (path.start, path.end), order, pushed.tests, pushed.by)
         if not self.is_current:
             return as_of.read(self.reader, self.namespace, path, order)
         if lookup is not None and path.keys is None and self.can_search:
+            if may_stop and lookup.search.order == "all" and self.size > ROWS_FEW:
+                return indexed.read_first(transaction, self.namespace, path, order, lookup, self.size)
             return indexed.read(transaction, self.namespace, path, order, lookup, rows)
         if lookup is not None and path.keys is None and self.is_written and lookup.search.order == "all":
             return self._read_as_before(path, order, lookup.search)

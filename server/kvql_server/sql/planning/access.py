@@ -172,7 +172,7 @@ def may_seek(scan: Scan) -> bool:
     context, table = scan.context, scan.table
     if context.is_prepared or context.describes or context.hides_pairs or scan.given is not None:
         return False
-    return table.is_current and bool(table.record.indexes) and context.transaction.abilities.has_local_indexes
+    return table.is_current and bool(table.record.indexes)
 
 
 def choose_keys(scan: Scan, builder: Builder, conditions: Sequence[Node]) -> set[Node]:
@@ -309,6 +309,29 @@ def _all_or_none(truth: bool | None) -> Path:
 def index_in_order(scan: Scan, ordering: Ordering) -> Lookup | None:
     """Return an index that has the pairs of a scan in an order, if there is one."""
     return None if scan.chosen else _index_in_order(scan, ordering)
+
+
+def finds_fewer(scan: Scan, count: int) -> bool:
+    """Return whether the index of a condition reads fewer pairs than another one would until ``count`` pass it."""
+    table = scan.table
+    if scan.lookup is None or table.size <= tables.ROWS_FEW:
+        return False
+    return index_choice.expected(scan.context.transaction, table.namespace, scan.lookup) ** 2 <= count * table.size
+
+
+def remote_index_in_order(scan: Scan, ordering: Ordering, count: int) -> Lookup | None:
+    """Return an index in an order, if it probably gives ``count`` rows with fewer pairs from other machines than the
+    index of the condition. With local indexes, a condition that finds so many has chosen columns."""
+    own = scan.lookup
+    if own is None or scan.context.transaction.abilities.has_local_indexes or scan.table.size <= tables.ROWS_FEW:
+        return None
+    scan.lookup = None
+    lookup = index_in_order(scan, ordering)
+    scan.lookup = own
+    if lookup is None or lookup.declared.paths[0] == own.declared.paths[0]:
+        return None
+    scan.has_index_in_order = True
+    return None if finds_fewer(scan, count) else lookup
 
 
 def index_beside_subquery(scan: Scan, ordering: Ordering) -> Lookup | None:

@@ -28,14 +28,14 @@ def first_rows(last: Operator, count: int) -> Operator:
         return last
     source = sort.inputs[0]
     is_narrow = narrowing.reads_few(source)
-    if is_narrow and source.size <= tables.ROWS_FEW:
+    if is_narrow and source.size <= tables.ROWS_FEW and last.context.transaction.abilities.has_local_indexes:
         return last
     slots = [key.slot for key in sort.keys]
     narrowed, walks = Narrowed(), list[Walk]()
     for origin in [*tracing.origins_of(source if sort is last else last, slots)]:
         scan = origin.scan
         is_worth = not (is_narrow and origin.way.joins) or source.size**2 > _GAIN_MIN * count * scan.table.size
-        if is_worth and access.may_seek(scan) and (walk := _walk(origin, sort.keys, narrowed)) is not None:
+        if is_worth and access.may_seek(scan) and (walk := _walk(origin, sort.keys, count, narrowed)) is not None:
             walks.append(walk)
     if walks and narrowing.reads_few(source):
         return Leading(last, slots, count, walks, narrowed)
@@ -43,13 +43,15 @@ def first_rows(last: Operator, count: int) -> Operator:
     return last
 
 
-def _walk(origin: Origin, keys: Sequence[SortKey], narrowed: Narrowed) -> Walk | None:
+def _walk(origin: Origin, keys: Sequence[SortKey], count: int, narrowed: Narrowed) -> Walk | None:
     """Let a scan read an index in the order of the first keys, and let its partners follow."""
     scan, first = origin.scan, origin.nodes[0]
     ordering = ordering_of(origin, keys, has_any_nulls=True)
     if first is None or scan.is_narrowed or scan in narrowed.scans or origin.way.is_kept:
         return None
     lookup = _index(origin, ordering)
+    if lookup is None and not origin.is_looked_up:
+        lookup = access.remote_index_in_order(scan, ordering, count)
     if lookup is None:
         return None
     narrowed.add_scan(origin.claim())

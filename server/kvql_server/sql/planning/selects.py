@@ -237,11 +237,17 @@ def _use_index(scan: Scan, sort: Sort, nodes: Sequence[Node]) -> None:
         nodes = [start.inner(node) for node in nodes]
     ordering = _ordering(scan, sort, nodes)
     lookup = None
-    if sort.count and sort.count <= FOUND_MAX and _may_reorder(scan, sort, nodes, between):
+    may_walk = sort.count and sort.count <= FOUND_MAX and _may_reorder(scan, sort, nodes, between)
+    if may_walk:
         lookup = access.index_in_order(scan, ordering) or access.index_beside_subquery(scan, ordering)
     is_other = lookup and scan.lookup and scan.lookup.declared.paths[0] != lookup.declared.paths[0]
-    if is_other and (between or _finds_fewer(scan, sort.count or 0)):
+    if is_other and (between or access.finds_fewer(scan, sort.count or 0)):
         lookup = None
+    if lookup is None and may_walk and scan.lookup is not None and not between:
+        lookup = access.remote_index_in_order(scan, ordering, sort.count or 0)
+        if lookup is not None:  # the rows that pass may all be at the other end
+            found = expected(scan.context.transaction, scan.table.namespace, scan.lookup)
+            sort.received.spare = int(min(sort.received.spare, found))
     if lookup is not None:
         access.read_in_order(scan, ordering, lookup, sort)
         sort.received.turned = _turned(scan, sort, nodes, len(ordering.fields))
@@ -251,14 +257,6 @@ def _use_index(scan: Scan, sort: Sort, nodes: Sequence[Node]) -> None:
         return
     sort.keys = [*sort.keys, SortKey(scan.keys, sort.keys[0].descending)]
     sort.reads |= {scan.keys}
-
-
-def _finds_fewer(scan: Scan, count: int) -> bool:
-    """Return whether the index of a condition reads fewer pairs than another one would until ``count`` pass it."""
-    table = scan.table
-    if scan.lookup is None or table.size <= tables.ROWS_FEW:
-        return False
-    return expected(scan.context.transaction, table.namespace, scan.lookup) ** 2 <= count * table.size
 
 
 def _ordering(scan: Scan, sort: Sort, nodes: Sequence[Node]) -> Ordering:

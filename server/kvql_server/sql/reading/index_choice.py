@@ -75,6 +75,11 @@ class Lookup(NamedTuple):
     loose: tuple[int, ...] = ()
     """The positions of those ``equal`` fields that can be arrays or objects, although their constants are scalars."""
 
+    @property
+    def has_whole_terms(self) -> bool:
+        """Whether each range has the entries of one term, which are in the order of their keys."""
+        return self.choice is None and self.equal == len(self.declared.paths)
+
     def containers(self) -> Search:
         """Return the search for these arrays and objects. They do not satisfy the condition, but may show a slip."""
         if self.loose == (0,):
@@ -102,7 +107,7 @@ Count = Callable[[Lookup], float]
 def for_condition(record: Namespace, where: Condition, count: Count | None = None) -> Lookup | None:
     """Return the best way to find the pairs for a condition by an index, or None if no index helps. This is the one
     with most restricted fields, unless ``count`` shows that another one finds far fewer pairs."""
-    lookups = _for_fields(record, where)
+    lookups = candidates(record, where)
     best = next(lookups, None)
     if best is None or count is None:
         return best
@@ -115,7 +120,7 @@ def for_condition(record: Namespace, where: Condition, count: Count | None = Non
     return best
 
 
-def _for_fields(record: Namespace, where: Condition) -> Iterator[Lookup]:
+def candidates(record: Namespace, where: Condition) -> Iterator[Lookup]:
     """Yield a look-up for each index whose first fields a condition restricts, the most promising one first."""
     found = where.restrictions()
     fitting = []

@@ -9,13 +9,14 @@ from typing import Final
 from kvql_server.engines.base import Order, Page
 from kvql_server.engines.index_entries import AFTER_NULL, PART, Found, Search, term_of
 from kvql_server.engines.indexes import BUILD_PAIRS
-from kvql_server.sql.expressions.access_path import Path
+from kvql_server.sql.expressions.access_path import Path, intersect
 from kvql_server.sql.expressions.index_terms import BOOLEAN, JSON, UNTIL
 from kvql_server.sql.reading import pairs
 from kvql_server.sql.reading.index_choice import FOUND_MAX, Lookup, is_ordered
 from kvql_server.transaction import Transaction
 
 _PAGE: Final = 256
+_FIRST_PAGE: Final = 32
 _RANGES_MAX: Final = 512
 _SAMPLE: Final = 100
 _ROUND_MIN: Final = 16
@@ -50,10 +51,11 @@ class Rows:
 
 
 async def read(
-    transaction: Transaction, namespace: str, path: Path, order: Order, lookup: Lookup, rows: Rows | None
+    transaction: Transaction, namespace: str, path: Path, order: Order, lookup: Lookup, rows: Rows | None, first: int = _PAGE
 ) -> AsyncIterator[Page]:
     """Yield the pairs that a statement must read, in the order of their keys. If the index cannot find them, read all
-    pairs whose keys are in ``path``. If the index is read in the order of ORDER BY, ``rows`` counts the results."""
+    pairs whose keys are in ``path``. If the index is read in the order of ORDER BY, ``rows`` counts the results.
+    ``first`` is the size of the first page."""
     for number, fetch in enumerate(transaction.indexes.complete(namespace, lookup.search)):
         if fetch is not None:
             await fetch()
@@ -79,7 +81,37 @@ async def read(
             yield page
         return
     keys.sort(reverse=order == "reverse")
-    async for page in pages(transaction, namespace, path, keys):
+    for some in (keys[:first], keys[first:]):
+        async for page in pages(transaction, namespace, path, some):
+            yield page
+
+
+async def read_first(
+    transaction: Transaction, namespace: str, path: Path, order: Order, lookup: Lookup, size: int
+) -> AsyncIterator[Page]:
+    """Do the same as ``read``, but fetch little before the first pairs. The namespace has ``size`` pairs."""
+    search = lookup.search
+    is_written = transaction.writes.of(transaction.storage(namespace))
+    is_in_key_order = lookup.has_whole_terms and len(search.ranges) == 1 and not is_written
+    if is_in_key_order and await _others(transaction, namespace, lookup) == []:
+        part = search._replace(limit=_FIRST_PAGE, order="last" if order == "reverse" else "first")
+        while (found := await transaction.indexes.find(namespace, part)) and found.keys and not found.changed:
+            async for page in pages(transaction, namespace, path, found.keys):
+                yield page
+            if found.rest is None:
+                return
+            [(start, end)] = part.ranges
+            if order == "reverse":
+                end = found.rest
+                unread = Path(end=found.keys[-1])
+            else:
+                start = found.rest + "\0"
+                unread = Path(start=found.keys[-1] + "\0")
+            path = intersect(path, unread)
+            part = part._replace(ranges=((start, end),), limit=min(4 * part.limit, FOUND_MAX))
+    if not transaction.guards.is_tracked:  # if most pairs pass, a scan finds the first ones sooner
+        lookup = lookup._replace(search=search._replace(limit=min(search.limit, size // 2)))
+    async for page in read(transaction, namespace, path, order, lookup, None, _FIRST_PAGE):
         yield page
 
 

@@ -90,6 +90,7 @@ async def of_opened(
     """Call ``plan``, and call it again whenever it needs to know more about the rows."""
     fields: dict[Hashable, Any] = {}
     fields_first = False
+    needs_counts = not (transaction.abilities.has_local_indexes or call.makes_function)
     while True:
         planner = Planner(transaction, call, queries, asks_engine=not time_slices.goes_aside(call.work, weight))
         planner.fields, planner.fields_first = fields, fields_first
@@ -111,6 +112,12 @@ async def of_opened(
             fields_first = True
             continue
         await call.work.turn()
+        if needs_counts and not planner.context.describes:
+            from kvql_server.sql.planning import remote_counts
+
+            needs_counts = False
+            if await remote_counts.fetch(planner.context):
+                continue
         if planner.context.builder.starred:
             await _count_wildcards(transaction, call, planner)
         return planner, made

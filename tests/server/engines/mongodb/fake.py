@@ -105,8 +105,12 @@ class FakeMongo:
     def _after(self, slot):
         return [self.log[at] for at in range(max(slot + 1, self.fence[0]), next(reversed(self.log)) + 1)]
 
-    def newest(self):
-        last = self.log[next(reversed(self.log))]
+    def oldest(self):
+        first = next(iter(self.log.values()))
+        return first.last, first.time
+
+    def newest(self, slot, time):
+        last = self.log.get(slot + 1) or self.log[next(reversed(self.log))]
         return Newest(last.slot, last.time, self.now())
 
     def records(self, after, time=-1):
@@ -132,18 +136,36 @@ class FakeMongo:
             if pair.revision > max(self.fence[1], self.pairs[pair.place].revision if pair.place in self.pairs else -1):
                 self.pairs[pair.place] = pair
 
+    def rewrite(self, pairs):
+        same = [one for one in pairs if one.place in self.pairs and self.pairs[one.place].revision == one.revision]
+        self.pairs |= {one.place: one for one in same}
+        return len(same)
+
+    def count(self, spans, limit, since):
+        found = [pair for span in spans for pair in self._within(span)]
+        return min(limit, sum(since is None or (one.revision >= since and not one.is_removed) for one in found))
+
     def get(self, places):
         return {place: self.pairs[place].state for place in places if place in self.pairs}
 
     def _within(self, span, reverse=False):
         return [self.pairs[place] for place in sorted(self.pairs, reverse=reverse) if span[0] <= place < span[1]]
 
+    def _converted(self, span, choice, reverse=False):
+        found = self._within(span, reverse)
+        if not any(layout.names for layout in choice.layouts):
+            return found
+        return [pair._replace(fields=choice.converted(pair.fields, pair.revision)) for pair in found]
+
     def _needed(self, span, choice, reverse=False):
-        found = [pair for pair in self._within(span, reverse) if pair.revision >= choice.since]
+        found = [pair for pair in self._converted(span, choice, reverse) if pair.revision >= choice.since]
         return [pair for pair in found if pair.revision > choice.revision or not passed(pair.fields, choice.tests)[1]]
 
     def scan(self, span, choice, limit, reverse):
-        found = self._needed(span, choice, reverse)[:limit]
+        found = self._needed(span, choice, reverse)
+        if not choice.needs_removals:
+            found = [pair for pair in found if not pair.is_removed or pair.revision > choice.revision]
+        del found[limit:]
         self.fetched += len(found)
         return {pair.place: pair.state for pair in found}, len(found) == limit
 
@@ -154,7 +176,7 @@ class FakeMongo:
         return choice.since <= pair.revision <= choice.revision and pair.expires_at is None and not pair.is_removed
 
     def witness(self, span, choice, without):
-        found = [pair for pair in self._within(span) if self._is_settled(pair, choice) and pair.place not in without]
+        found = [pair for pair in self._converted(span, choice) if self._is_settled(pair, choice) and pair.place not in without]
         return next((one.place for one in found if sum(passed(one.fields, choice.tests)) == len(choice.tests)), None)
 
     def totals(self, span, choice, by, summed, without):

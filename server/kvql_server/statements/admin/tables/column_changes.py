@@ -1,8 +1,8 @@
 """Record a change of the columns of a table, and bring its rows to the new layout.
 
-In a folder, the stored rows stay as they are, and readers convert them (``engines.row_layouts``). The commit needs no
-guard for them: a row that another session commits first has the old layout and an older revision, and a later write
-fails on its guard for the record of the table.
+In a folder and in MongoDB, the stored rows stay as they are, and readers convert them (``engines.row_layouts``). The
+commit needs no guard for them: a row that another session commits first has the old layout and an older revision, and a
+later write fails on its guard for the record of the table.
 """
 
 from __future__ import annotations

@@ -213,10 +213,26 @@ async def rename(schema: Schema, table: str, old: str, new: str) -> None:
     if record.view is not None:
         return
     await column_changes.follow(schema, table, record.fields)
-    await build_again(schema, table, {one: index(one) for one in indexes_on(table, record, old)})
+    renamed = {one: index(one) for one in indexes_on(table, record, old)}
+    await build_again(schema, table, renamed, await _keeping_entries(schema, table, renamed))
 
 
-async def build_again(schema: Schema, table: str, new: dict[Index, Index]) -> None:
+async def _keeping_entries(schema: Schema, table: str, renamed: dict[Index, Index]) -> list[Index]:
+    """Return those indexes on a column that was just renamed whose stored entries stay right."""
+    engine = schema.call.engine
+    changes = (await schema.get(table)).changes
+    if engine.abilities.has_local_indexes or not changes or changes[-1].revision or not changes[-1].keeps_rows:
+        return []
+    committed = engine.indexes.named(schema.transaction.storage(table))
+    # with the same id and fields, a commit could not tell the new index from the one that it drops
+    distinct = [old for old, new in renamed.items() if (old.paths, old.condition) != (new.paths, new.condition)]
+    return [old for old in distinct if old in committed]
+
+
+async def build_again(schema: Schema, table: str, new: dict[Index, Index], keeping_entries: Sequence[Index] = ()) -> None:
     record = await schema.get(table)
-    indexes = [await schema.built(table, record.fields, new[one]) if one in new else one for one in record.indexes]
+    indexes = [
+        await schema.built(table, record.fields, new[one], keeps_id=one in keeping_entries) if one in new else one
+        for one in record.indexes
+    ]
     await schema.change(table, indexes=tuple(indexes))

@@ -187,11 +187,12 @@ class Schema:
         await self.own(table)
         return table
 
-    async def built(self, table: str, fields: tuple[Field, ...], index: Index) -> Index:
+    async def built(self, table: str, fields: tuple[Field, ...], index: Index, *, keeps_id: bool = False) -> Index:
         """Let the engine build an index, and return its record. Raise 23505 for duplicates in a unique one."""
         from kvql_server.statements.admin import indexes
 
-        index = replace(index, id=index_id(index))  # the engine may still have an earlier index with the same record
+        if not keeps_id:  # the engine may still have an earlier index with the same record
+            index = replace(index, id=index_id(index))
         await indexes.build(self.transaction, self.call, table, index, fields)
         return index
 

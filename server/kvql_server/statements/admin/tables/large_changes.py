@@ -1,0 +1,40 @@
+"""Name a way that works if a change of a table must rewrite more rows than fit into one commit."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from kvql.v1 import kvql_pb2 as pb
+
+_NEW_TYPE: Final = "ADD a column of the new type, fill it with UPDATE … SET … BATCHES, DROP the old one, and RENAME the new one"
+_NEW_VALUES: Final = "ADD the column without a default, SET DEFAULT, and fill it with UPDATE … SET … BATCHES"
+_OPTIONS: Final = (
+    "DROP and RENAME COLUMN write no rows if the table keeps history, and has no option public or max_bytes and no"
+    " index on its whole value; change that first"
+)
+_NEW_TABLE: Final = "create a new table, fill it with INSERT … SELECT for one range of rows at a time, and RENAME it"
+
+
+def hint_for(request: pb.Request) -> str | None:
+    """Return the hint for a request whose commit was too large, or None if the general one fits."""
+    if request.HasField("transaction"):
+        return (
+            "nothing was written; run the large statement outside BEGIN: UPDATE … SET, DELETE FROM and RESTORE FROM"
+            " accept BATCHES there, and ALTER TABLE names a way"
+        )
+    ways = set(map(_way, request.alter.actions))
+    for way in (_NEW_TYPE, _NEW_VALUES, _NEW_TABLE, _OPTIONS):
+        if way in ways:
+            return f"nothing was written; {way}"
+    return None
+
+
+def _way(action: pb.Alteration) -> str:
+    match action.action:
+        case pb.Alteration.SET_TYPE:
+            return _NEW_TYPE
+        case pb.Alteration.ADD_COLUMN if not action.field.HasField("generated"):
+            return _NEW_VALUES
+        case pb.Alteration.DROP_COLUMN | pb.Alteration.RENAME_COLUMN:
+            return _OPTIONS
+    return _NEW_TABLE
