@@ -175,7 +175,7 @@ class Tokens:
         revision that must be durable before a token is issued."""
         revoked: list[tuple[int, str]] = []
         if (shared := peers.of(self._engine)) is not None:
-            shared.follow(self._note, _KEY, _REVOKED)
+            shared.follow(lambda writes, revision, time: self._note(writes), _KEY, _REVOKED)
 
         async def read(transaction: Transaction) -> None:
             if not await _keys(transaction):

@@ -15,8 +15,8 @@ from typing import Any, Final, Literal, NamedTuple, Protocol, TypeAlias, TypeVar
 
 from kvql import errors
 from kvql_server.engines.base import Duplicate, Engine, Order, Page, Put, Snapshot, Write
-from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.index_entries import Search
+from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.row_layouts import Conversion
 
 T = TypeVar("T")
@@ -57,7 +57,14 @@ class Grouping(NamedTuple):
 
 class PeerSnapshot(Snapshot, Protocol):
     def matching(
-        self, namespace: str, start: str, end: str | None, order: Order, tests: Sequence[Test], by: Grouping | None, conversion: Conversion | None = None
+        self,
+        namespace: str,
+        start: str,
+        end: str | None,
+        order: Order,
+        tests: Sequence[Test],
+        by: Grouping | None,
+        conversion: Conversion | None = None,
     ) -> AsyncIterator[Page]:
         """Scan, but leave out most pairs for which ``tests``, evaluated in order, reach one that is false. A pair is
         returned if a field that is reached has another type than the constants, or is missing. For each field that

@@ -212,7 +212,7 @@ class Conversion:
         new = self._with(entry, self.value(entry.value, entry.revision))
         if not (altered := self._altered(entry)):
             return new
-        meta, altered = (entry.meta, 0) if altered == UNCOMMITTED else (self._commits[altered], altered)
+        meta, altered = (_meta_of(entry), 0) if altered == UNCOMMITTED else (self._commits[altered], altered)
         return AlteredEntry(new.value, new.revision, meta, new.version, new.created_at, new.expires_at, None, altered)
 
     def _altered(self, entry: Any) -> int:
@@ -236,10 +236,16 @@ class Conversion:
 
     def _with(self, entry: Any, value: Any) -> Any:
         times = self._times
-        if times and entry.revision and entry.version and (created_at := entry.created_at) < times[-1]:
+        # in MongoDB, a new row has the time 0 until its group is committed
+        if times and entry.revision and entry.version and 0 < (created_at := entry.created_at) < times[-1]:
             version = entry.version + len(times) - bisect_right(times, created_at)
-            return ChangedEntry(value, entry.revision, entry.meta, version, created_at, entry.expires_at, None)
+            return ChangedEntry(value, entry.revision, _meta_of(entry), version, created_at, entry.expires_at, None)
         return entry if value is entry.value else replace(entry, value=value)
+
+
+def _meta_of(entry: Any) -> Meta:
+    """Return the commit of an entry. Only those of the hash tables have an object for it."""
+    return getattr(entry, "meta", None) or Meta(entry.updated_at, entry.updated_by, entry.comment)
 
 
 def _causes(steps: Iterable[Step]) -> Iterator[tuple[str, int]]:

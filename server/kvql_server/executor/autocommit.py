@@ -80,7 +80,8 @@ class Autocommit(Scope):
         if self._locks is None:
             return
         # a small write needs no locks while nobody else has any
-        self._takes_locks = bool(self._locks.lockers or transaction.is_large)
+        asks_peers = self._has_peers and self.call.request.locks_rows
+        self._takes_locks = bool(self._locks.lockers or transaction.is_large or asks_peers)
         self._is_huge = self._takes_locks and transaction.writes.is_spilled
         if self._takes_locks:
             await on_demand.locking.lock_alone(transaction, self.call, self._before_wait, has_failed=False)

@@ -212,6 +212,8 @@ class Block(ABC):
         locking = Locking(self.transaction, call, self.locker, is_firm=self.reads_committed)
         if call.lane.asked_rows is not None and not await locking.asked(call.lane.asked_rows):
             raise _Taken
+        if not await self.locker.confirm(call.work):
+            raise _Taken
         await locking.written(written, whole)
         if self.locker.table.unlocked:
             await self.locker.table.await_unlocked(call.work)
@@ -274,7 +276,7 @@ class Block(ABC):
 
 
 class _Taken(Exception):
-    """Another transaction was faster to lock a row that SKIP LOCKED has chosen."""
+    """Another transaction was faster to lock a row that SKIP LOCKED has chosen, or another server to claim a lock."""
 
 
 class Serializable(Block):
@@ -338,6 +340,8 @@ class Serializable(Block):
             locking = await self._take_locks(call, written, [one for one in written if (one, "", None) in ranges])
         except _Taken:
             attempts.vain = 0
+            if not call.engine.abilities.is_only_server:  # each row that is locked in vain costs a commit
+                await self._move_within(attempts, call.work)
             raise Repeat from None
         if not (transaction.writes or call.lane.asked_rows or (attempts.has_waited and self._obstacles)):
             return

@@ -114,9 +114,11 @@ class Executor:
         if lane.locker is not None:
             lane.locker.idle_since_s = math.inf
         try:
-            if self.peers is not None and lane.transaction is None:
-                await self.peers.current(work.begun_s)
+            if self.peers is not None:
+                await on_demand.across_servers.prepare(self.peers, call, command)
             result = await self.dispatch(call, command, steps)
+            if lane.locker is not None and lane.locker.table.shared is not None:
+                await lane.locker.table.shared.settle(lane.locker)
         except base.EngineError as e:
             if self.peers is None:  # otherwise the session goes on, and its transaction accepts only ROLLBACK
                 lane.rollback()
@@ -282,6 +284,7 @@ class Executor:
             await retention.begin(self.engine, self.catalog)
         else:
             await retention.follow_peers(self.peers, self.catalog, self.watches)
+            await on_demand.coordinator.Coordinator(self.peers, self.clock, self.locks).start()
         with closing(Transaction(self.engine, "", tracked=False, read_only=True)) as transaction:
             pages = transaction.look(SYSTEM_NAMESPACE, SCHEMA + TEMPORARY, prefix_end(SCHEMA + TEMPORARY))
             if self.peers is not None or any([page async for page in pages]):
@@ -311,9 +314,7 @@ def _explained(error: Error, request: pb.Request, call: Call) -> Error:
     if is_unhandled and error.hint and not dialect_of(request).conflicts_on_any_index:
         error.hint = f"{error.hint}; to handle this, name its columns after ON CONFLICT"
     if peers.is_too_large(error):
-        from kvql_server.statements.admin.tables.large_changes import hint_for
-
-        error.hint = hint_for(request) or error.hint
+        error.hint = on_demand.large_changes.hint_for(request) or error.hint
     return on_demand.execution.placed(error, call.places) if call.places else error
 
 

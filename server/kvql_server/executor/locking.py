@@ -25,7 +25,7 @@ from kvql_server.request import lock_modes as modes
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.errors import Restart
 from kvql_server.request.lock_modes import ROW, SEQUENCE, TABLE, Name, term_lock
-from kvql_server.request.locks import ONE_SERVER, AskedRows, Locker
+from kvql_server.request.locks import AskedRows, Locker
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.write_set import PAGE_WRITES
 
@@ -291,6 +291,8 @@ async def lock_alone(
         asked = None if has_failed else call.lane.asked_rows
         if asked is not None and not await locking.asked(asked):
             raise Repeat
+        if transaction.writes and not await locker.confirm(call.work):  # a query releases its locks at once
+            raise Repeat
         written = transaction.writes.keys_since(None)
         await locking.written(written, written if retry_policy.locks_tables(call.restarts) else ())
     finally:
@@ -311,12 +313,17 @@ def with_all_rows(statement: Statement, locker: Locker | None) -> Statement:
         if undo_effects is not None:  # the statement runs again
             undo_effects()
         undo_effects = None if lane.mark_effects is None else lane.mark_effects()
-        asked = lane.asked_rows = AskedRows(locker)
-        result = await on_demand.sequences.whole(await statement(transaction, call), call)
-        if lane.await_wanted is not None and await lane.await_wanted(call.work):
-            raise Restart
-        if asked.keys and not call.engine.abilities.is_only_server:
-            result.notices.append(ONE_SERVER)
+        lane.asked_rows = AskedRows(locker)
+        try:
+            result = await on_demand.sequences.whole(await statement(transaction, call), call)
+            if lane.await_wanted is not None and await lane.await_wanted(call.work):
+                raise Restart
+            if locker is not None and not await locker.confirm(call.work):
+                raise Restart
+        except BaseException:
+            if undo_effects is not None and not call.engine.abilities.is_only_server:
+                undo_effects()  # the session must not keep an advisory lock that other servers do not know
+            raise
         return result
 
     return recording

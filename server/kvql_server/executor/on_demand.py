@@ -15,6 +15,7 @@ from kvql.imports import load
 if TYPE_CHECKING:
     from kvql_server.collections import agreement as agreement
     from kvql_server.collections import expiring as expiring
+    from kvql_server.executor import across_servers as across_servers
     from kvql_server.executor import autocommit as autocommit
     from kvql_server.executor import batches as batches
     from kvql_server.executor import counting as counting
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
     from kvql_server.request import idempotency as idempotency
     from kvql_server.request import lock_modes as lock_modes
     from kvql_server.request import time_slices as time_slices
+    from kvql_server.request.shared_locks import coordinator as coordinator
     from kvql_server.sql import resolving as resolving
     from kvql_server.sql import session_settings as session_settings
     from kvql_server.sql.expressions import execution as execution
@@ -45,6 +47,7 @@ if TYPE_CHECKING:
     from kvql_server.statements.admin import dropped as dropped
     from kvql_server.statements.admin import table_locks as table_locks
     from kvql_server.statements.collections import summaries as summaries
+    from kvql_server.statements.admin.tables import large_changes as large_changes
     from kvql_server.statements.constraints import checking as checking
     from kvql_server.statements.prepared import kept as kept
     from kvql_server.statements.prepared import plans as plans
@@ -59,6 +62,7 @@ if TYPE_CHECKING:
 PACKAGES: Final = {
     "agreement": "kvql_server.collections",
     "expiring": "kvql_server.collections",
+    "across_servers": "kvql_server.executor",
     "autocommit": "kvql_server.executor",
     "batches": "kvql_server.executor",
     "counting": "kvql_server.executor",
@@ -78,6 +82,7 @@ PACKAGES: Final = {
     "idempotency": "kvql_server.request",
     "lock_modes": "kvql_server.request",
     "time_slices": "kvql_server.request",
+    "coordinator": "kvql_server.request.shared_locks",
     "resolving": "kvql_server.sql",
     "session_settings": "kvql_server.sql",
     "execution": "kvql_server.sql.expressions",
@@ -89,6 +94,7 @@ PACKAGES: Final = {
     "constraints": "kvql_server.statements",
     "dropped": "kvql_server.statements.admin",
     "table_locks": "kvql_server.statements.admin",
+    "large_changes": "kvql_server.statements.admin.tables",
     "checking": "kvql_server.statements.constraints",
     "kept": "kvql_server.statements.prepared",
     "plans": "kvql_server.statements.prepared",

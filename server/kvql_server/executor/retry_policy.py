@@ -15,8 +15,9 @@ with 40001. The statement is undone, and runs on another snapshot:
 - if serializable, only if its reads are outdated while those of all earlier statements still hold (``may_move``), or
   if the choice of the snapshot may have caused its error (``after_serializable_error``, ``tries_first_snapshot``).
 
-Three causes need no rule, because they always repeat a statement: SKIP LOCKED has lost a row to another transaction;
-the statement has waited for an advisory lock; a query outside BEGIN has found the code for columns still loading.
+Four causes need no rule, because they always repeat a statement: SKIP LOCKED has lost a row to another transaction;
+another server has claimed one of its locks first; the statement has waited for an advisory lock; a query outside BEGIN
+has found the code for columns still loading.
 """
 
 from __future__ import annotations

@@ -26,6 +26,11 @@ from kvql_server.transaction.conflicts import changed_error, conflict_error
 from kvql_server.transaction.expired import Expired
 
 NONE_OPEN: Final = Notice("there is no transaction in progress", sqlstate=errors.NO_TRANSACTION)
+_ONLY_SERIALIZABLE: Final = Notice(
+    "a store in MongoDB has no READ COMMITTED, so the transaction is serializable",
+    "repeat it if it fails with 40001",
+    sqlstate=errors.WARNING,
+)
 TRANSACTION_BYTES: Final = 4096
 """The estimated memory of an open transaction without writes."""
 _SAVEPOINTS: Final[dict[int, str]] = {
@@ -94,6 +99,8 @@ async def _begin(call: Call, command: pb.TransactionCommand) -> Result:
             locker.release()
         raise
     reads_committed = command.read_committed and call.engine.abilities.is_only_server
+    if command.read_committed and not reads_committed:
+        notices.append(_ONLY_SERIALIZABLE)
     call.lane.block = (ReadCommitted if reads_committed else Serializable)(transaction, locker)
     return Result(revision=transaction.revision, notices=notices)
 

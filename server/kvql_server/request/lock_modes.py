@@ -1,6 +1,7 @@
 """Define the names and modes of locks, and which modes exclude each other.
 
 Each mode is one bit. Those of tables and rows conflict as in PostgreSQL (manual, chapter 13.3, "Explicit Locking").
+A store in MongoDB contains these names and numbers, so they must not change.
 """
 
 from __future__ import annotations

@@ -8,18 +8,19 @@ A *firm* lock lasts until it is released. Any other is *advice*: a waiter passes
 A waiter sleeps until the lock changes, until it is cancelled, or until one of its times is over. Only the first ones
 in a queue also wake when the holder of advice may have become idle.
 
+If other servers use the store, ``shared_locks`` shows their firm locks here, and ours there.
+
 Use the table only in the event loop.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 from kvql import errors
-from kvql.result import Notice
 from kvql_server.request.errors import Restart
 from kvql_server.request.lock_modes import (
     ALL_ROWS,
@@ -41,13 +42,11 @@ if TYPE_CHECKING:
     import asyncio
 
     from kvql_server.request.context import Lane, Work
+    from kvql_server.request.shared_locks.coordinator import Coordinator
     from kvql_server.system.accounts import Account
 
 LOCK_BYTES: Final = 450
 """The estimated memory of one lock."""
-ONE_SERVER: Final = Notice(
-    "the lock holds on this server only, but other servers use the store", sqlstate=errors.WARNING
-)
 _COMMIT_S: Final = 0.001
 _FEW_HOLDERS: Final = 16
 _TICK_S: Final = 0.001
@@ -76,6 +75,8 @@ class Wait:
         self.passes_advice = False
         self.passes_queue = False
         self.must_restart = False
+        self.closes_cycle = False
+        """Whether it has turned out to be in a deadlock with sessions of other servers."""
         self.only: set[Locker] | None = None
         """The holders that count, if not all do. One that has released the lock does not count again."""
         self.woken: asyncio.Future[None] | None = None
@@ -111,6 +112,8 @@ class LockTable:
         """Those who hold or await a lock. Advisory locks of sessions do not count, because they stop no write."""
         self.unlocked: set[object] = set()
         """The commits under way that took no locks, because there were none."""
+        self.shared: Coordinator | None = None
+        """Set if other servers use the store."""
 
     def locker(self, lane: Lane) -> Locker:
         if lane.locker is None:
@@ -178,6 +181,15 @@ class LockTable:
                 wait.wake()
             earlier |= wait.mode
 
+    def dequeue(self, wait: Wait) -> None:
+        if wait.locker.wait is wait:
+            wait.locker.wait = None
+        queue = self.queues[wait.name]
+        queue.remove(wait)
+        if not queue:
+            del self.queues[wait.name]
+        self.wake(wait.name)
+
     def passable_s(self, wait: Wait) -> float:
         """Return the earliest time at which a request can pass the present holders. It is infinite for a firm lock."""
         against = CONFLICTS[wait.mode]
@@ -243,6 +255,16 @@ class Locker:
         self.timeout_s: Callable[[], float] = float
         """Returns the session's ``lock_timeout``, or 0."""
         self.before_wait: Callable[[], None] | None = None
+        self.drop_lasting: Callable[[], None] | None = None
+        """Lets the session release all locks that outlive the transaction."""
+
+    @property
+    def title(self) -> str:
+        return f"session {self.table.number_of(self)}"
+
+    @property
+    def remedy(self) -> str:
+        return f"SHOW SESSIONS shows who waits for whom; to roll that session back: CANCEL {self.table.number_of(self)}"
 
     @property
     def bytes(self) -> int:
@@ -301,6 +323,15 @@ class Locker:
         else:
             self.taken.append((name, after ^ before))
             self.table.lockers.add(self)
+        if is_firm and self.table.shared is not None:
+            self.table.shared.granted(self, (name, mode))
+
+    async def confirm(self, work: Work) -> bool:
+        """Let the new firm locks hold on all servers. Call this before the client can rely on them.
+
+        Return False if another server was faster. Those of the transaction are then released, and the caller must drop
+        the lasting ones. The next attempt finds the other holder in the table."""
+        return self.table.shared is None or await self.table.shared.confirm(self, work)
 
     async def take(self, name: Name, mode: int, work: Work, *, is_firm: bool, lasts: bool = False) -> None:
         """Wait for a lock, and take it."""
@@ -310,7 +341,7 @@ class Locker:
         wait.passes_queue = bool(self.modes(name))  # those in the queue may be waiting for this locker
         if self.table.is_blocked(wait):
             await self._queue(wait, work)
-        for other in self._rivals(name, mode) if is_firm else ():
+        for other in self.rivals(name, mode) if is_firm else ():
             other.is_overtaken = True
         self._grant(name, mode, is_firm, lasts)
 
@@ -326,7 +357,7 @@ class Locker:
     async def await_writers(self, table: Name, work: Work) -> None:
         """Wait for the end of the transactions that have written a table so far. Nobody queues behind this wait."""
         wait = Wait(self, table, EARLIER_WRITERS)
-        wait.only = set(self._rivals(table, EARLIER_WRITERS))
+        wait.only = set(self.rivals(table, EARLIER_WRITERS))
         wait.passes_queue = True
         if self.table.is_blocked(wait):
             await self._queue(wait, work)
@@ -348,24 +379,23 @@ class Locker:
             self.before_wait()
         if work.on_wait is not None and not work.on_wait():
             wait.passes_advice = wait.passes_queue = True
-        queue = table.queues.setdefault(wait.name, [])
-        queue.append(wait)
+        table.queues.setdefault(wait.name, []).append(wait)
         table.lockers.add(self)
         self.wait = wait
+        if table.shared is not None:
+            table.shared.begin_wait(wait)
         try:
             self._check_deadlock(wait)
             await self._sleep(wait, work)
         finally:
-            self.wait = None
-            queue.remove(wait)
-            if not queue:
-                del table.queues[wait.name]
+            table.dequeue(wait)
             if not self.taken:
                 table.lockers.discard(self)
-            table.wake(wait.name)
+            if table.shared is not None:
+                table.shared.end_wait(wait)
             table.figures.lock_waits.add(monotonic() - wait.since_s)
         # A request that has passed the queue at once has missed nothing. Repeating its statement would never end.
-        if wait.woken is not None and not self._rivals(wait.name, wait.mode):
+        if wait.woken is not None and not self.rivals(wait.name, wait.mode):
             self.waits += 1
 
     def _check_deadlock(self, wait: Wait) -> None:
@@ -383,9 +413,8 @@ class Locker:
                 patient[0].wake()
             else:
                 self.table.figures.deadlocks += 1
-                numbers = [self.table.number_of(one.locker) for one in (*cycle, wait)]
-                chain = ", which waits for ".join([f"session {number}" for number in numbers[1:]])
-                message = f"deadlock detected: session {numbers[0]} waits for {chain}"
+                chain = ", which waits for ".join([one.locker.title for one in (*cycle[1:], wait)])
+                message = f"deadlock detected: {self.title} waits for {chain}"
                 logger("kvql.server").warning("%s", message)
                 raise errors.error(
                     self.deadlock_code,
@@ -413,6 +442,9 @@ class Locker:
                 self._check_limits(wait, work, ends_s)
                 await wait.sleep(loop, self._next_look_s(wait, work, ends_s, advice_ends_s))
                 wait.passes_advice |= monotonic() > advice_ends_s
+                if wait.closes_cycle:
+                    wait.closes_cycle = False
+                    self._check_deadlock(wait)
         finally:
             work.on_cancel = on_cancel
         if wait.must_restart:
@@ -437,19 +469,18 @@ class Locker:
             times_s.append(self.table.passable_s(wait))
         return min(times_s)
 
-    def _rivals(self, name: Name, mode: int) -> list[Locker]:
+    def rivals(self, name: Name, mode: int) -> list[Locker]:
         holders = self.table.holders.get(name, {})
         return [other for other, modes in holders.items() if other is not self and modes & CONFLICTS[mode]]
 
     def refusal(self, name: Name, mode: int, message: str, sqlstate: str = errors.LOCK_NOT_AVAILABLE) -> errors.Error:
         """Return the error for a lock that is not free. It names the session in the way."""
-        holders = self._rivals(name, mode)
+        holders = self.rivals(name, mode)
         if name[0] == ROW and (large := self.covering(name[1], name[2])) is not None:
             holders.append(large)
-        number = self.table.number_of(holders[0] if holders else self.table.queues[name][0].locker)
-        hint = f"SHOW SESSIONS shows who waits for whom; to roll that session back: CANCEL {number}"
+        other = holders[0] if holders else self.table.queues[name][0].locker
         what = "holds the lock" if holders else "waits for the lock, and came first"
-        return errors.error(sqlstate, f"{message}: session {number} {what}", hint=hint)
+        return errors.error(sqlstate, f"{message}: {other.title} {what}", hint=other.remedy)
 
     def release(self, kept: int = 0) -> None:
         """Release the locks of the transaction, except for the first ones."""
@@ -471,6 +502,18 @@ class Locker:
             if name in names:
                 self._remove(name, bits)
 
+    def release_firm(self, locks: Container[tuple[Name, int]]) -> None:
+        """Release some firm locks that the running statement has taken for the transaction."""
+        taken = self.taken
+        self.taken = []
+        for name, bits in taken:
+            if (name, bits >> COUNT) in locks:
+                self._remove(name, bits)
+            else:
+                self.taken.append((name, bits))
+        if not self.taken:
+            self.release()
+
     def drop(self, name: Name, mode: int) -> None:
         """Release a lock that was taken with ``lasts``."""
         self.lasting -= 1
@@ -487,5 +530,7 @@ class Locker:
             del table.holders[name]
         if self._account is not None:
             self._account.give_back(LOCK_BYTES)
+        if table.shared is not None and bits >> COUNT:
+            table.shared.released(self, (name, bits >> COUNT))
         if name in table.queues:
             table.wake(name)

@@ -185,6 +185,8 @@ async def _serve_engine(
     if executor.peers is not None:
         server.add_generic_rpc_handlers((others := Peers(executor.peers, settings),))
         executor.peers.meet(advertised_url(settings, host, port if port < 0 else bound), others.send)
+    if (shared_locks := executor.locks.shared) is not None:
+        shared_locks.publisher.url = advertised_url(settings, host, port if port < 0 else bound)
     await server.start()
     backup.start()
     maintenance = [
@@ -220,6 +222,8 @@ async def _serve_engine(
         if http is not None:
             http.close()
         service.close()
+        if shared_locks is not None:
+            await shared_locks.close()
         audit.event("stop", "ok", actor="kvql-server", what=place)
 
 

@@ -73,6 +73,11 @@ async def open_mongodb(settings: Settings, clock: SystemClock, *, is_server: boo
     for name in ("sync", "checkpoint_interval_s", "max_bytes"):
         if getattr(settings, name) != getattr(usual, name):
             raise StartError(f"setting {name} does not apply to a store in MongoDB; leave it out", exits.USAGE)
+    if settings.isolation != usual.isolation:
+        _LOG.warning(
+            "setting isolation: a store in MongoDB has no READ COMMITTED; every transaction is serializable, so"
+            " programs must repeat it after 40001"
+        )
     try:
         before_creation = partial(_before_creation, settings, is_server)
         return await opening.in_mongodb(settings.engine, clock, before_creation=before_creation)

@@ -390,7 +390,7 @@ def copy(target: str, to: str) -> None:
 
 def _copy(target: str, to: str) -> bool:
     """Copy a store. Return whether a server uses it."""
-    from kvql_server.tools import places
+    from kvql_server.tools import losses, places
     from kvql_server.tools.backup import copy_store
 
     _refuse_backup_url(to)
@@ -404,11 +404,13 @@ def _copy(target: str, to: str) -> bool:
         from kvql_server.tools import in_mongodb
 
         with _exit_codes(target), _progress() as show:
-            line, in_use = asyncio.run(in_mongodb.copy(target, to, show))
+            line, in_use = asyncio.run(in_mongodb.copy(target, to, show, _warn))
         click.echo(f"{name}: {line}")
         return in_use
     with _reported(target) as place, _progress() as show:
         in_use = place.in_use
+        if places.is_url(to) and not places.is_url(target):
+            _warn([*losses.period_of_folder(place.reader, place.folder), losses.LARGE_HISTORY])
         done = copy_store(place.reader, place.folder, places.target_at(to), show)
     click.echo(f"{name}: store {done.store}, up to revision {done.revision}, {done.size:,} bytes, verified")
     if done.left_out:

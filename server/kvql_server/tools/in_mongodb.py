@@ -12,7 +12,6 @@ import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, closing
 from datetime import timedelta
-from itertools import starmap
 from typing import Any
 
 from msgspec.structs import replace
@@ -25,10 +24,11 @@ from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.mongodb import address, loading
 from kvql_server.engines.mongodb.database import patiently
 from kvql_server.engines.mongodb.log import SKEW_US
+from kvql_server.request.shared_locks.records import PREFIX as LOCKS
 from kvql_server.sql.expressions.index_terms import definition
 from kvql_server.system.clock import SystemClock
 from kvql_server.system.settings import MONGODB
-from kvql_server.tools import new_folder, places
+from kvql_server.tools import losses, new_folder, places
 from kvql_server.tools.backup import copy_store
 from kvql_server.transaction import Transaction
 
@@ -72,7 +72,7 @@ def lines(found: dict[str, Any]) -> list[tuple[str, str]]:
     ]
 
 
-async def copy(source: str, to: str, show: Show) -> tuple[str, bool]:
+async def copy(source: str, to: str, show: Show, warn: Callable[[Sequence[str]], None]) -> tuple[str, bool]:
     """Copy a store. Return a line about the copy, and whether the source is known to be in use."""
     in_use = False
     async with AsyncExitStack() as stack:
@@ -84,16 +84,20 @@ async def copy(source: str, to: str, show: Show) -> tuple[str, bool]:
         engine: ManagedEngine
         if source.startswith(MONGODB):
             engine = await opening.in_mongodb(source, SystemClock(), creates=False)
+            warn([losses.ALL_HISTORY])
         else:
             with places.opened(source) as place:
                 in_use = place.in_use
+                warn([losses.ALL_HISTORY])
+                if not places.is_url(source):
+                    warn(losses.period_of_folder(place.reader, place.folder))
                 copy_store(place.reader, place.folder, places.target_at(folder), show)
             engine = opening.in_folder(folder, SystemClock(), is_brief=True)
         stack.push_async_callback(engine.close)
         transaction = stack.enter_context(closing(Transaction(engine, "", tracked=False, read_only=True)))
         pages = _Pages(transaction, [name for name, *_ in engine.usage()], show)
         if to.startswith(MONGODB):
-            store = await loading.fill(database, transaction.revision, transaction.time, pages.read())
+            store = await loading.fill(database, transaction.revision, transaction.time, pages.read, warn)
         else:
             read = ((storage, page) async for storage, _, page in pages.read())
             await new_folder.write(folder, transaction.revision, transaction.time, pages.storages, read)
@@ -110,6 +114,7 @@ class _Pages:
     async def read(self) -> AsyncIterator[tuple[str, Sequence[Definition], base.Page]]:
         """Yield all pairs in order, each page with its storage and the indexes of its namespace."""
         transaction, catalog = self._transaction, Catalog()
+        self.count = 0
         known = {record.storage_of(name): record for name, record in await catalog.namespaces(transaction)}
         known |= {kept.namespace.storage: kept.namespace for _, kept in await catalog.all_dropped(transaction)}
         for storage in self.storages:
@@ -117,10 +122,14 @@ class _Pages:
             indexes = [] if record is None else [definition(index, record.fields) for index in record.indexes]
             transaction.open(storage, storage, None, None if record is None else record.conversion)
             async for stored in transaction.scan(storage):
-                page = base.Page.of(starmap(_without_changes, stored)) if storage == base.SYSTEM_NAMESPACE else stored
+                page = _of_system(stored) if storage == base.SYSTEM_NAMESPACE else stored
                 self.count += 0 if storage == base.SYSTEM_NAMESPACE else len(page)
                 self._show(f"{self.count:,} pairs")
                 yield storage, indexes, page
+
+
+def _of_system(page: base.Page) -> base.Page:
+    return base.Page.of([_without_changes(key, entry) for key, entry in page if not key.startswith(LOCKS)])
 
 
 def _without_changes(key: str, entry: Any) -> tuple[str, Any]:

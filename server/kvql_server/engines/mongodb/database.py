@@ -10,7 +10,7 @@ import asyncio
 import contextvars
 import logging
 import time
-from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, Final, Generic, NamedTuple, ParamSpec, Protocol, TypeVar
 
@@ -84,9 +84,9 @@ class Layout(NamedTuple):
 
     since: int = 0
     until: int = NEVER
-    names: dict[str, str] = {}
+    names: Mapping[str, str] = {}
     """The stored name of each field that has changed since, or "" if MongoDB has no copy of it."""
-    constants: dict[str, Any] = {}
+    constants: Mapping[str, Any] = {}
     """The defaults of the columns that were added since."""
 
     def stored_name(self, field: str) -> str:
@@ -111,7 +111,7 @@ class Choice(NamedTuple):
         layout = next(one for one in self.layouts if revision < one.until)
         kept = {name: value for name, value in fields.items() if name not in layout.names}
         renamed = {name: fields[stored] for name, stored in layout.names.items() if stored in fields}
-        return kept | renamed | layout.constants
+        return {**kept, **renamed, **layout.constants}
 
 
 class Totals(NamedTuple):
@@ -164,8 +164,8 @@ class Database(Protocol):
         """Find a record after the one with this slot and time, or else the last one. A replaced primary cannot answer
         this, and later reads of the log show all records that were confirmed before this call."""
 
-    async def oldest(self) -> tuple[int, int]:
-        """Return revision and time of the first record that is not deleted."""
+    async def time_of(self, revision: int) -> int | None:
+        """Return the time of the first record that has reached a revision."""
 
     async def records(self, after: int, time: int = -1) -> tuple[list[Record], bool]:
         """Return the records after a slot, and whether more may follow. Begin with the record of this slot, unless it

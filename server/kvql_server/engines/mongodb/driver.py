@@ -17,8 +17,8 @@ from pymongo import errors
 from kvql_server.engines import base
 from kvql_server.engines.mongodb.address import Address
 from kvql_server.engines.mongodb.conditions import TYPES, Document, needed, reaches_last_test, value_of, within
-from kvql_server.engines.mongodb.linearizable import Linearizable
 from kvql_server.engines.mongodb.database import RESTORED, Choice, Header, Newest, Pair, Replaced, Silent, Totals
+from kvql_server.engines.mongodb.linearizable import Linearizable
 from kvql_server.engines.mongodb.records import Record, Span, as_record, encode
 from kvql_server.engines.peers import Summary
 
@@ -270,9 +270,9 @@ class Driver:
         self._end_seen_at = begun_at
         return found or [{"_id": -1, "t": 0}]
 
-    async def oldest(self) -> tuple[int, int]:
-        found = await self._find("log", {}, "t", sort={"_id": 1}, limit=1, projection={"last": 1, "t": 1})
-        return (found[0]["last"], found[0]["t"]) if found else (0, 0)
+    async def time_of(self, revision: int) -> int | None:
+        found = await self._find("log", {"last": {"$gte": revision}}, "t", sort={"last": 1}, limit=1)
+        return int(found[0]["t"]) if found else None
 
     async def _records(self, condition: Document, order: str, direction: int = 1) -> tuple[list[Record], bool]:
         command = {"find": "log", "filter": condition, "projection": {"b": 1}, "sort": {order: direction}}

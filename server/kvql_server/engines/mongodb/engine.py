@@ -405,12 +405,9 @@ class MongoEngine:
         if not keep_us:
             return head.last, head.time
         found = await patiently(self.log.database.record_at, self.log.clock.now() - keep_us)
-        if found is None and head.horizon:  # the store is a copy, or its period has become longer
-            revision, time = await patiently(self.log.database.oldest)
-            if revision == self.window.head.horizon:
-                return revision, time
-        if found is None or found[1] < self.window.head.horizon:
-            return self.window.head.horizon, None
+        horizon = self.window.head.horizon
+        if found is None or found[1] < horizon:  # the store is a copy, or its period has become longer
+            return horizon, await patiently(self.log.database.time_of, horizon) if horizon else None
         return min(found[1], head.last), found[2] or None
 
     async def find_revision(self, namespace: str, time: int) -> int:

@@ -8,7 +8,7 @@ them. So results, notices and errors are those of a full scan.
 from __future__ import annotations
 
 import operator
-from collections.abc import AsyncIterator, Collection, Sequence
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from itertools import pairwise
 from typing import Any, Final
 
@@ -64,7 +64,7 @@ def layouts_of(conversion: Conversion, fields: Collection[str]) -> list[Layout]:
     return layouts
 
 
-def passed(fields: dict[str, Any], tests: Sequence[Test]) -> tuple[int, bool]:
+def passed(fields: Mapping[str, Any], tests: Sequence[Test]) -> tuple[int, bool]:
     """Return how many tests in a row these fields pass, and whether the next one is certainly false."""
     for at, test in enumerate(tests):
         value: Any = fields.get(test.field)

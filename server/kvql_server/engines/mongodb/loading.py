@@ -25,7 +25,9 @@ _SPREAD_MIN: Final = 500
 """Fewer documents stay on one shard."""
 
 
-async def fill(database: Database, revision: int, time: int, read: Callable[[], Pages], warn: Callable[[str], None]) -> str:
+async def fill(
+    database: Database, revision: int, time: int, read: Callable[[], Pages], warn: Callable[[Sequence[str]], None]
+) -> str:
     """Create a store, and return its id. No server can open it before it is complete. Raises ``Unusable`` if the
     database is not empty."""
     header, checkpoint = new_header(slot=-1), Checkpoint()
@@ -59,7 +61,7 @@ def _states(storage: str, definitions: Sequence[Definition], page: Page, time: i
     return states
 
 
-async def _spread(database: Database, read: Callable[[], Pages], warn: Callable[[str], None]) -> None:
+async def _spread(database: Database, read: Callable[[], Pages], warn: Callable[[Sequence[str]], None]) -> None:
     """Give each shard a range that will get about the same number of bytes. Empty ranges move quickly."""
     try:
         shards = await database.other_shards()
@@ -72,7 +74,7 @@ async def _spread(database: Database, read: Callable[[], Pages], warn: Callable[
             place, _ = sample[bisect_left(totals, number * share)]
             await database.move(place, shard)
     except (Silent, base.Refused) as e:
-        warn(f"cannot spread the copy over the shards, which needs the role clusterManager: {e.cause or e}")
+        warn([f"cannot spread the copy over the shards, which needs the role clusterManager: {e.cause or e}"])
 
 
 async def _sample(pages: Pages) -> list[tuple[str, int]]:

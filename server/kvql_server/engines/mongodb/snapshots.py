@@ -73,7 +73,14 @@ class Snapshot(base.Snapshot):
         return self._shown(namespace, self._reader.pages(span, self._choice(namespace), reverse=order == "reverse"))
 
     def matching(
-        self, namespace: str, start: str, end: str | None, order: Order, tests: Sequence[Test], by: Grouping | None, conversion: Conversion | None = None
+        self,
+        namespace: str,
+        start: str,
+        end: str | None,
+        order: Order,
+        tests: Sequence[Test],
+        by: Grouping | None,
+        conversion: Conversion | None = None,
     ) -> AsyncIterator[Page]:
         span, choice = self._span(namespace, start, end), self._choice(namespace, tests)
         if conversion is not None:
@@ -101,7 +108,9 @@ class Snapshot(base.Snapshot):
         choice = self._choice(index.storage)
         spans = [self._span(index.storage, escaped(start), end and escaped(end)) for start, end in search.ranges]
         first = _FIRST_ENTRIES if search.order == "all" else search.limit + 1
-        may_be_too_many = search.order == "all" and self._reader.window.sizes.get(index.storage, EMPTY)[0] > search.limit
+        may_be_too_many = (
+            search.order == "all" and self._reader.window.sizes.get(index.storage, EMPTY)[0] > search.limit
+        )
         for span in spans:
             pages = self._reader.pages(span, choice, reverse=search.order == "last", first=first)
             async for page in self._shown(index.storage, pages):
@@ -124,8 +133,10 @@ class Snapshot(base.Snapshot):
         window = self._reader.window
         spans = [span_of(index.storage, escaped(start), end and escaped(end)) for start, end in search.ranges]
         unapplied = sum([len(window.places(span, window.applied.last)) for span in spans])
-        count = unapplied + await self._reader.count(spans, search.limit)
-        return min(count, search.limit, window.sizes.get(index.storage, EMPTY)[0])
+        count = await self._reader.count(spans, _FIRST_ENTRIES, self._choice(index.storage).since)
+        if count == _FIRST_ENTRIES:  # many are counted faster together with the removed ones
+            count = max(count, await self._reader.count(spans, search.limit))
+        return min(unapplied + count, search.limit, window.sizes.get(index.storage, EMPTY)[0])
 
     async def commits(self, namespace: str, after: int, until: int) -> AsyncIterator[list[base.Summary]]:
         oldest, _ = await self._oldest(namespace)

@@ -2,6 +2,7 @@
 
 A function cannot wait, so it only notes the lock that it wants. The statement waits before it sends the row.
 One that also locks rows must wait before it locks them: it *reserves* the advisory locks, and runs again.
+If other servers use the store, every statement goes that way (``executor.across_servers``).
 """
 
 from __future__ import annotations
@@ -44,6 +45,7 @@ class Locks:
     def __init__(self, lane: Lane, locker: Locker) -> None:
         self._lane = lane
         self.locker = locker
+        locker.drop_lasting = self.release_all
         self.held: Counter[_Lock] = Counter()
         """How often each lock that outlives the transaction was taken."""
         self.wanted: list[_Lock] = []
@@ -66,9 +68,9 @@ class Locks:
 
     def carry_out(self, name: str, call: Call, key: tuple[int, ...]) -> bool | str:
         """Compute the function with this name, such as ``pg_try_advisory_xact_lock_shared``."""
-        if not call.engine.abilities.is_only_server:
-            message = f"{name} is not supported on a store that several servers use at once"
-            raise errors.error(errors.NOT_SUPPORTED, message)
+        if not (call.engine.abilities.is_only_server or call.request.locks_rows):
+            message = f"{name} is not supported inside a view if several servers use the store"
+            raise errors.error(errors.NOT_SUPPORTED, message, hint="call it in the query itself")
         call.work.check()
         lock = _Lock((lock_modes.ADVISORY, "", key), "shared" in name, "xact" not in name)
         if "unlock" in name:

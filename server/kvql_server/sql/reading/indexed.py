@@ -51,7 +51,13 @@ class Rows:
 
 
 async def read(
-    transaction: Transaction, namespace: str, path: Path, order: Order, lookup: Lookup, rows: Rows | None, first: int = _PAGE
+    transaction: Transaction,
+    namespace: str,
+    path: Path,
+    order: Order,
+    lookup: Lookup,
+    rows: Rows | None,
+    first: int = _PAGE,
 ) -> AsyncIterator[Page]:
     """Yield the pairs that a statement must read, in the order of their keys. If the index cannot find them, read all
     pairs whose keys are in ``path``. If the index is read in the order of ORDER BY, ``rows`` counts the results.

@@ -12,7 +12,7 @@ from kvql_server.request import lock_modes
 from kvql_server.request.context import Call
 from kvql_server.request.errors import Restart
 from kvql_server.request.lock_modes import TABLE, Name
-from kvql_server.request.locks import ONE_SERVER, Locker
+from kvql_server.request.locks import Locker
 from kvql_server.transaction import Transaction
 
 
@@ -42,17 +42,18 @@ async def lock_tables(transaction: Transaction, call: Call) -> Result:
     block = call.lane.open_block
     if (locker := block.locker) is None or is_dump:  # in process, the session has taken the write turn
         return Result()
-    for name, lock in locks.items():
-        await call.work.turn()
-        if not command.nowait:
-            await locker.take(lock, mode, call.work, is_firm=True)
-        elif not locker.try_take(lock, mode, is_firm=True):
-            raise locker.refusal(lock, mode, f'could not obtain lock on relation "{name}"')
+    is_confirmed = False
+    while not is_confirmed:
+        for name, lock in locks.items():
+            await call.work.turn()
+            if not command.nowait:
+                await locker.take(lock, mode, call.work, is_firm=True)
+            elif not locker.try_take(lock, mode, is_firm=True):
+                raise locker.refusal(lock, mode, f'could not obtain lock on relation "{name}"')
+        is_confirmed = await locker.confirm(call.work)
     if locks:
         await locker.table.await_unlocked(call.work)
         block.should_move = True
-        if not call.engine.abilities.is_only_server:
-            notices.append(ONE_SERVER)
     return Result(notices=notices)
 
 
@@ -77,12 +78,17 @@ async def _named(transaction: Transaction, call: Call, *, through_views: bool) -
 
 async def lock_writable(call: Call, locker: Locker) -> list[Notice]:
     """Keep all other writers out of the tables that the user may write. Call this before the transaction begins."""
-    await locker.take((lock_modes.IMMEDIATE, "", call.principal.name), lock_modes.EXCLUSIVE, call.work, is_firm=True)
-    locks, notices = await _writable(call)
-    await _take_all(locks, locker, call)
+    while True:
+        await locker.take(
+            (lock_modes.IMMEDIATE, "", call.principal.name), lock_modes.EXCLUSIVE, call.work, is_firm=True
+        )
+        locks, notices = await _writable(call)
+        await _take_all(locks, locker, call)
+        if await locker.confirm(call.work):
+            break
     if not (locks or notices):
         notices.append(Notice("no table is locked, because there is none that you may write", sqlstate=errors.WARNING))
-    return notices if call.engine.abilities.is_only_server else [*notices, ONE_SERVER]
+    return notices
 
 
 async def _writable(call: Call) -> tuple[list[Name], list[Notice]]:

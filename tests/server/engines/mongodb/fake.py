@@ -105,9 +105,8 @@ class FakeMongo:
     def _after(self, slot):
         return [self.log[at] for at in range(max(slot + 1, self.fence[0]), next(reversed(self.log)) + 1)]
 
-    def oldest(self):
-        first = next(iter(self.log.values()))
-        return first.last, first.time
+    def time_of(self, revision):
+        return next((one.time for one in self.log.values() if one.last >= revision), None)
 
     def newest(self, slot, time):
         last = self.log.get(slot + 1) or self.log[next(reversed(self.log))]
@@ -176,7 +175,11 @@ class FakeMongo:
         return choice.since <= pair.revision <= choice.revision and pair.expires_at is None and not pair.is_removed
 
     def witness(self, span, choice, without):
-        found = [pair for pair in self._converted(span, choice) if self._is_settled(pair, choice) and pair.place not in without]
+        found = [
+            pair
+            for pair in self._converted(span, choice)
+            if self._is_settled(pair, choice) and pair.place not in without
+        ]
         return next((one.place for one in found if sum(passed(one.fields, choice.tests)) == len(choice.tests)), None)
 
     def totals(self, span, choice, by, summed, without):

@@ -16,8 +16,7 @@ def sample(cases, step):
 
 
 def comparable(transcript: str) -> str:
-    """Remove from a transcript what the engine decides: push-down, the bytes of indexes, the reach of locks."""
-    transcript = re.sub(r".*the lock holds on this server only.*\n", "", transcript)
+    """Remove from a transcript what the engine decides: push-down, the bytes of indexes."""
     text = re.sub(r"-+", "-", re.sub(" +", " ", re.sub(r"; the shards [^|\n]*", " ", transcript)))
     return re.sub(r" ?\n ?", "\n", re.sub(r"bytes \| NULL \| \d+", "bytes", text))
 

@@ -7,10 +7,12 @@ import random
 import pytest
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.engines import opening
-from kvql_server.engines.mongodb import reading, window
+from kvql_server.engines.mongodb import drafts, reading, window
+from kvql_server.engines.mongodb.database import Choice
+from kvql_server.engines.mongodb.records import span_of
 from kvql_server.executor import Executor, Lane, Pages
 from kvql_server.frontends.shared import text
-from kvql_server.system.clock import SystemClock
+from kvql_server.system.clock import ManualClock
 
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
@@ -68,8 +70,9 @@ class Asking:
 async def sessions(connect, monkeypatch):  # noqa: F811 - the fixture
     """Return a session on the hash tables, and two on one store in MongoDB."""
     monkeypatch.setattr(window, "KEPT_BYTES", 0)
-    engines = await meeting([connect(), connect()], SystemClock())
-    made = [Asking(Executor(engine)) for engine in (opening.in_memory(SystemClock()), *engines)]
+    clock = ManualClock()
+    engines = await meeting([connect(), connect()], clock)
+    made = [Asking(Executor(engine, clock)) for engine in (opening.in_memory(clock), *engines)]
     for one in made:
         await one.executor.start()
     yield made
@@ -137,3 +140,136 @@ async def test_few_pairs_are_fetched(sessions, monkeypatch):
         assert await asked(query) == (rows, [])
         assert 0 < len(fetched) <= most, query
         assert shown in (await asked(f"EXPLAIN {query}"))[0]
+
+
+@pytest.fixture
+def compare(sessions, monkeypatch):
+    """Return a function that runs statements in memory and on MongoDB, and counts the documents that they fetch."""
+    near, *far = sessions
+    fetched = []
+    monkeypatch.setattr(reading, "state_of", lambda data, read=reading.state_of: fetched.append(1) or read(data))
+
+    async def run(statements, sqlstate=None):
+        far.reverse()
+        near.executor.clock.advance(0.001)
+        await settle(*[one.executor.engine for one in far])
+        far[0].executor.engine.window.cache.clear()
+        fetched.clear()
+        expected = await near(statements)
+        assert expected[0] == sqlstate if sqlstate else len(expected) == 2, expected
+        assert await far[0](statements) == expected, statements
+        return len(fetched)
+
+    return run
+
+
+@pytest.mark.long
+async def test_ten_rows_fetch_few_documents(compare):
+    await compare(
+        """CREATE TABLE t (id int PRIMARY KEY, state text, at int, kind int); CREATE INDEX ON t (state);
+        CREATE INDEX ON t (at); CREATE INDEX ON t (kind); CREATE TABLE few (id int PRIMARY KEY);
+        INSERT INTO few VALUES (3), (700);
+        INSERT INTO t SELECT n, CASE WHEN n % 100 = 0 THEN 'new' ELSE 'done' END, nullif(n, 7), n % 3
+        FROM generate_series(1, 1300) AS n; DELETE FROM t WHERE at > 1000"""
+    )
+    for rest in [
+        *["WHERE state = 'done' AND at BETWEEN 501 AND 510"] * 12,  # a plan that is kept must not serve the next one
+        "WHERE state = 'new' AND at BETWEEN 1 AND 1000",
+        "ORDER BY at DESC NULLS FIRST LIMIT 10",
+        "ORDER BY at NULLS LAST LIMIT 10",
+        "WHERE state = 'done' ORDER BY at DESC NULLS FIRST LIMIT 10",
+        "WHERE state = 'new' ORDER BY at LIMIT 10",
+        "WHERE kind = 1 ORDER BY id DESC LIMIT 10",
+        "WHERE at > 20 ORDER BY id LIMIT 10",
+        "WHERE at > 990 ORDER BY id LIMIT 10",
+        "WHERE state = 'done' LIMIT 10",
+        "WHERE kind = 2 ORDER BY key DESC LIMIT 10",
+        "WHERE at > 5 LIMIT 10",
+        "JOIN few ON few.id = t.at WHERE state = 'done' ORDER BY 1",
+    ]:
+        assert await compare(f"SELECT * FROM t {rest}") <= 300, rest
+    assert await compare("UPDATE t SET kind = 5 WHERE state = 'done' AND at BETWEEN 501 AND 510") <= 300
+    for order in ("", "ORDER BY key DESC"):
+        await compare(f"SELECT id FROM t WHERE kind = 1 AND id % 7 = 0 {order} LIMIT 40")
+
+
+TABLE = """CREATE TABLE t (id int PRIMARY KEY, a int, b int, mail text UNIQUE, secret text);
+    INSERT INTO t SELECT n, n % 50, n % 3, 'm' || n, 'hidden value' FROM generate_series(1, 300) AS n"""
+
+
+@pytest.mark.long
+async def test_columns_change_without_their_rows(sessions, compare):
+    await compare(TABLE)
+    changes = ["RENAME a TO z", "RENAME b TO a", "RENAME mail TO m", "ADD b int NOT NULL DEFAULT 7", "DROP secret"]
+    for number, change in enumerate([*changes, "ADD secret text DEFAULT '$f'"], 1):
+        assert await compare(f"ALTER TABLE t {change}") < 10, change
+        await compare(f"UPDATE t SET z = 7 WHERE id = {number}")  # each layout has a row
+    await compare("UPDATE t SET b = 8, m = 'new' WHERE id = 9")
+    for query in [
+        "* FROM t WHERE z = 7",
+        "* FROM t WHERE b = 7 AND a = 1 AND z < 3",
+        "* FROM t WHERE b > 7",
+        "* FROM t WHERE secret = 'hidden value'",
+        "* FROM t WHERE m IN ('m9', 'm10', 'new')",
+        "a, b, secret, count(*), sum(z), sum(b) FROM t WHERE z > 4 GROUP BY 1, 2, 3",
+    ]:
+        assert await compare(f"SELECT {query}") < 30, query
+    await compare("INSERT INTO t (id, m) VALUES (400, 'm10')", "23505")
+    await compare(
+        """BEGIN; UPDATE t SET m = 'before' WHERE m = 'm11'; ALTER TABLE t RENAME m TO mail; CREATE INDEX ON t (b, z);
+        UPDATE t SET mail = 'after' WHERE id = 12; COMMIT; DELETE FROM t WHERE id = 13;
+        INSERT INTO t (id, mail) VALUES (409, 'm9'), (411, 'm11'), (412, 'm12'), (413, 'm13')"""
+    )
+    await compare("SELECT * FROM t WHERE mail IN ('before', 'after', 'm11', 'm14') OR (b = 7 AND z = 13)")
+    for change in ("RENAME mail TO m", "DROP z"):
+        await sessions[1](f"ALTER TABLE t {change}")
+        await sessions[2](f"RESTORE REVISION {sessions[1].executor.engine.window.head.last}")
+        await compare("SELECT * FROM t")
+    await compare("UPDATE t SET mail = 'm20' WHERE id = 21", "23505")
+
+
+@pytest.mark.long
+async def test_a_dropped_column_is_erased_when_its_history_ends(sessions, compare):
+    await compare(TABLE)
+    await compare("ALTER TABLE t DROP secret; ALTER TABLE t RENAME a TO secret")
+    executor = sessions[1].executor
+    engine = executor.engine
+    await compare("SELECT * FROM t")
+    _, size = engine.size("t")
+    for seconds, remaining in ((3000, 300), (1000, 0)):
+        executor.clock.advance(seconds)
+        if found := await engine.chores.raise_horizon():
+            await engine.chores.delete(*found)
+        stored, _ = await engine.log.database.scan(span_of("t"), Choice(), 1000, False)
+        assert sum(b"hidden value" in data for data in stored.values()) == remaining
+    assert engine.size("t")[1] == size - 300 * (len('"hidden value"') - len("null"))
+    assert await compare("SELECT *, key.version FROM t WHERE secret = 7") < 30
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("connect", ["fake"], indirect=True)
+async def test_a_change_that_is_too_large_names_a_way(sessions, monkeypatch):
+    _, asked, _ = sessions
+    await asked(TABLE)
+    monkeypatch.setattr(drafts, "RECORD_BYTES", 30_000)
+    for change, hint, way in [
+        (
+            "ALTER TABLE t ALTER a TYPE text",
+            "ADD a column of the new type",
+            "ALTER TABLE t ADD c text; UPDATE t SET c = a::text BATCHES; ALTER TABLE t DROP a;"
+            "ALTER TABLE t RENAME c TO a",
+        ),
+        (
+            "ALTER TABLE t ADD r float DEFAULT random()",
+            "without a default",
+            "ALTER TABLE t ADD r float; ALTER TABLE t ALTER r SET DEFAULT random(); UPDATE t SET r = random() BATCHES",
+        ),
+        (
+            "ALTER NAMESPACE t SET (public = TRUE); ALTER TABLE t DROP b",
+            "no option public",
+            "ALTER NAMESPACE t SET (public = FALSE); ALTER TABLE t DROP b",
+        ),
+    ]:
+        sqlstate, _, found = await asked(change)
+        assert sqlstate == "53400" and hint in found
+        assert await asked(f"{way}; SELECT a FROM t WHERE id = 7") == ("[('7',)]", [])

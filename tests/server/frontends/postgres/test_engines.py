@@ -1,4 +1,4 @@
-"""The port on stores in etcd and MongoDB."""
+"""The port on a store in etcd. ``tests/docs/test_engines_table.py`` takes the same steps on MongoDB."""
 
 import contextlib
 from concurrent.futures import ThreadPoolExecutor
@@ -11,7 +11,7 @@ from tests.cluster.test_takeover import Pair
 from tests.server.frontends.postgres import test_json_values
 from tests.server.frontends.postgres.port import POSTGRES, connect
 from tests.server.frontends.postgres.test_statements import ENDLESS, fails, firsts, load
-from tests.servers import TwoServers, wait_until
+from tests.servers import wait_until
 
 pytestmark = pytest.mark.long
 LOCKING = "SELECT n FROM t FOR UPDATE NOWAIT"
@@ -61,27 +61,3 @@ def test_a_server_that_stands_by_forwards_and_takes_over(tmp_path):
             with pytest.raises(psycopg.OperationalError):
                 holder.execute("COMMIT")
         wait_until(answers)
-
-
-def test_two_servers_on_mongodb(mongodb, tmp_path):
-    both = TwoServers(
-        tmp_path, arguments=("--engine", mongodb.url("postgres"), "--isolation", "postgres", *POSTGRES)
-    ).start()
-    try:
-        with connect(both) as one, connect(both) as other:
-            count_together(one, other)
-            keep_json(one, other)
-            with fails("0A000"):
-                one.execute("LISTEN news")
-            with fails("0A000"):
-                one.execute("SELECT pg_advisory_lock(1)")
-            warnings = []
-            one.add_notice_handler(lambda notice: warnings.append(notice.message_primary))
-            one.execute(f"BEGIN; LOCK TABLE t IN ROW SHARE MODE; {LOCKING}")
-            assert firsts(one, "SHOW transaction_isolation") == ["serializable"]
-            assert len(warnings) == 2 and all("this server only" in text for text in warnings)
-            with connect(both, port=one.info.port) as neighbour, fails("55P03"):
-                neighbour.execute(LOCKING)
-            one.execute("ROLLBACK")
-    finally:
-        both.stop()

@@ -229,7 +229,9 @@ async def _keeping_entries(schema: Schema, table: str, renamed: dict[Index, Inde
     return [old for old in distinct if old in committed]
 
 
-async def build_again(schema: Schema, table: str, new: dict[Index, Index], keeping_entries: Sequence[Index] = ()) -> None:
+async def build_again(
+    schema: Schema, table: str, new: dict[Index, Index], keeping_entries: Sequence[Index] = ()
+) -> None:
     record = await schema.get(table)
     indexes = [
         await schema.built(table, record.fields, new[one], keeps_id=one in keeping_entries) if one in new else one

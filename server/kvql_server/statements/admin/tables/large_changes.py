@@ -6,7 +6,9 @@ from typing import Final
 
 from kvql.v1 import kvql_pb2 as pb
 
-_NEW_TYPE: Final = "ADD a column of the new type, fill it with UPDATE … SET … BATCHES, DROP the old one, and RENAME the new one"
+_NEW_TYPE: Final = (
+    "ADD a column of the new type, fill it with UPDATE … SET … BATCHES, DROP the old one, and RENAME the new one"
+)
 _NEW_VALUES: Final = "ADD the column without a default, SET DEFAULT, and fill it with UPDATE … SET … BATCHES"
 _OPTIONS: Final = (
     "DROP and RENAME COLUMN write no rows if the table keeps history, and has no option public or max_bytes and no"
@@ -23,6 +25,7 @@ def hint_for(request: pb.Request) -> str | None:
             " accept BATCHES there, and ALTER TABLE names a way"
         )
     ways = set(map(_way, request.alter.actions))
+    ways.update(map(_way_to_add, request.alter_namespace.added))
     for way in (_NEW_TYPE, _NEW_VALUES, _NEW_TABLE, _OPTIONS):
         if way in ways:
             return f"nothing was written; {way}"
@@ -33,8 +36,12 @@ def _way(action: pb.Alteration) -> str:
     match action.action:
         case pb.Alteration.SET_TYPE:
             return _NEW_TYPE
-        case pb.Alteration.ADD_COLUMN if not action.field.HasField("generated"):
-            return _NEW_VALUES
+        case pb.Alteration.ADD_COLUMN:
+            return _way_to_add(action.field)
         case pb.Alteration.DROP_COLUMN | pb.Alteration.RENAME_COLUMN:
             return _OPTIONS
     return _NEW_TABLE
+
+
+def _way_to_add(field: pb.FieldDefinition) -> str:
+    return _NEW_VALUES if field.HasField("default_value") else _NEW_TABLE

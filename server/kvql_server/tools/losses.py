@@ -1,0 +1,33 @@
+"""List what a store loses when it is copied to another kind of place."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from datetime import timedelta
+
+from kvql.values import display
+from kvql_server.engines.base import HISTORY_BYTES, HISTORY_US
+from kvql_server.engines.disk.files import Reader
+from kvql_server.sql.history.retention import SETTING
+from kvql_server.tools.source import open_all
+from kvql_server.tools.stored_pairs import Loaded
+
+ALL_HISTORY = (
+    "the copy has no history: earlier commits cannot be undone or read with AS OF, and saved positions of watches end"
+)
+LARGE_HISTORY = f"etcd keeps only the newest {HISTORY_BYTES >> 20} MiB of the history of each namespace"
+
+
+def period_of_folder(reader: Reader, folder: str) -> list[str]:
+    """Return a sentence if a folder's period of history is only its default, which etcd and MongoDB do not share."""
+    with closing(open_all(reader, folder)) as source:
+        period_us = source.manifest.history_us
+        if period_us == HISTORY_US:
+            return []
+        with closing(Loaded(source, folder, source.manifest)) as loaded:
+            if loaded.has_system_key(SETTING):
+                return []
+    before = display(timedelta(microseconds=period_us))
+    after = display(timedelta(microseconds=HISTORY_US))
+    remedy = f"to keep it, start the first server of the copy with --history {before}"
+    return [f"the default period of history changes from {before} to {after}, and older history is lost; {remedy}"]
