@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.result import Result
+from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE
 from kvql_server.engines.base import SYSTEM_NAMESPACE, IndexUnchanged, NoDuplicates, RangeUnchanged, Unchanged
@@ -162,6 +162,8 @@ class Block(ABC):
     """Whether a statement has succeeded only on ``first``, so that COMMIT must fail."""
     should_move = False
     """Whether the next statement should see the newest commits, because the transaction has got an explicit lock."""
+    notice: Notice | None = None
+    """A notice for the first statement. Drivers send BEGIN themselves, and drop its result."""
 
     def __init__(self, transaction: Transaction, locker: Locker | None) -> None:
         self.transaction = transaction

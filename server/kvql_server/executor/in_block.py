@@ -51,6 +51,9 @@ async def carry_out(
     finally:
         transaction.statement_writes = None
     _warn_of_expired(transaction, result, writes=writes)
+    if block.notice is not None:
+        result.notices.append(block.notice)
+        block.notice = None
     result.revision = transaction.revision
     return result
 

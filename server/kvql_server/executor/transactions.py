@@ -99,9 +99,9 @@ async def _begin(call: Call, command: pb.TransactionCommand) -> Result:
             locker.release()
         raise
     reads_committed = command.read_committed and call.engine.abilities.is_only_server
-    if command.read_committed and not reads_committed:
-        notices.append(_ONLY_SERIALIZABLE)
     call.lane.block = (ReadCommitted if reads_committed else Serializable)(transaction, locker)
+    if command.read_committed and not reads_committed:
+        call.lane.block.notice = _ONLY_SERIALIZABLE
     return Result(revision=transaction.revision, notices=notices)
 
 

@@ -68,7 +68,7 @@ class Locks:
 
     def carry_out(self, name: str, call: Call, key: tuple[int, ...]) -> bool | str:
         """Compute the function with this name, such as ``pg_try_advisory_xact_lock_shared``."""
-        if not (call.engine.abilities.is_only_server or call.request.locks_rows):
+        if not call.engine.abilities.is_only_server and call.lane.asked_rows is None:
             message = f"{name} is not supported inside a view if several servers use the store"
             raise errors.error(errors.NOT_SUPPORTED, message, hint="call it in the query itself")
         call.work.check()

@@ -98,7 +98,8 @@ def counted(scan: Scan, conditions: Sequence[Node]) -> tuple[float, float]:
     read, rows = narrowed(scan, conditions)
     table, transaction = scan.table, scan.context.transaction
     plain = [one for one in conditions if not one.contains]
-    if not (plain and table.record.indexes and table.is_current) or read <= 1 or table.size <= TERMS_MAX:
+    small = TERMS_MAX if transaction.abilities.has_local_indexes else tables.ROWS_FEW
+    if not (plain and table.record.indexes and table.is_current) or read <= 1 or table.size <= small:
         return read, rows
     trial = scan.another()
     scan.context.scans.remove(trial)
