@@ -18,6 +18,7 @@ import redis
 import kvql
 from tests import checkout
 from tests.cluster.members import EtcdCluster
+from tests.repetitions import enough
 from tests.server.engines.mongodb.mongodb import running
 from tests.server.frontends.postgres.port import POSTGRES, connect
 from tests.server.frontends.postgres.test_engines import count_together, keep_json
@@ -180,6 +181,36 @@ def undo(one, other, case):
     assert firsts(one, "SELECT n FROM t") == [10, 20]
 
 
+@trial("an undo with ON CONFLICT MERGE")
+def merge(one, other, case):
+    one.execute("UPDATE t SET n = n - 3")
+    [revision] = firsts(one, "SHOW HISTORY LIMIT 1")
+    other.execute("UPDATE t SET n = n + 5 WHERE id = 1; UPDATE t SET n = 100 WHERE id = 2")
+    one.execute(f"RESTORE REVISION {revision} ON CONFLICT MERGE")
+    assert firsts(other, "SELECT n FROM t") == [15, 100]
+
+
+@trial("eviction")
+def eviction(one, other, case):
+    with case.servers[0].connect("cache") as first, case.servers[1].connect("cache") as second:
+        first.execute("CREATE NAMESPACE cache WITH (max_keys = 5, evict = TRUE)")
+        for number, con in enumerate([first, second] * 6):
+            con.execute("PUT ? 1", [f"k{number}"])
+        keys = [key for (key,) in first.execute("SELECT key")]
+    assert len(keys) <= 5 and "k11" in keys
+
+
+@trial("lists, sets and other collections")
+def collections(one, other, case):
+    with redis_client(case.servers[0]) as first, redis_client(case.servers[1]) as second, ThreadPoolExecutor() as pool:
+        popped = pool.submit(second.blpop, "queue", WAIT_S)
+        first.sadd("tags", "a", "b")
+        first.zadd("scores", {"x": 2, "y": 1})
+        assert (second.smembers("tags"), second.zrange("scores", 0, -1)) == ({b"a", b"b"}, [b"y", b"x"])
+        first.rpush("queue", "one", "two")
+        assert (popped.result(), first.lrange("queue", 0, -1)) == ((b"queue", b"one"), [b"two"])
+
+
 @trial("WATCH and expiry")
 def watches(one, other, case):
     with case.servers[0].connect("short") as writer, case.servers[1].connect("short") as reader:
@@ -207,7 +238,13 @@ def notifications(one, other, case):
 
 
 def redis_client(server):
-    options = {"username": ADMIN, "password": PASSWORD, "ssl": True, "ssl_ca_certs": str(server.ca)}
+    options = {
+        "username": ADMIN,
+        "password": PASSWORD,
+        "socket_timeout": WAIT_S,
+        "ssl": True,
+        "ssl_ca_certs": str(server.ca),
+    }
     return redis.Redis("localhost", server.redis_port, **options)
 
 
@@ -299,6 +336,8 @@ class Workers:
         jobs = firsts(con, "SELECT id FROM jobs WHERE runs = 0 ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED")
         for job in jobs:
             with self.guard:
+                if server is self.doomed and self.is_killed:  # its answer came just before its end
+                    return False
                 assert job not in self.holders or (self.holders[job] is self.doomed and self.is_killed)
                 self.holders[job] = server
                 if server is self.doomed and job > self.count // 2 and not self.is_killed:
@@ -315,7 +354,7 @@ def test_workers_share_jobs_while_a_server_is_killed(stores):
     """A third server hangs meanwhile, so that one wait covers the end of both leases."""
     _, (survivor, frozen) = stores("mongodb")
     doomed = Server(survivor.folder, arguments=survivor.arguments, logs=[survivor.folder] * 200).start()
-    workers = Workers(1000, doomed)
+    workers = Workers(enough(60, soak=1000), doomed)
     with ExitStack() as stack:
         stack.callback(doomed.stop)
         con = stack.enter_context(connect(survivor))

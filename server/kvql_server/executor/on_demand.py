@@ -46,8 +46,8 @@ if TYPE_CHECKING:
     from kvql_server.statements import constraints as constraints
     from kvql_server.statements.admin import dropped as dropped
     from kvql_server.statements.admin import table_locks as table_locks
-    from kvql_server.statements.collections import summaries as summaries
     from kvql_server.statements.admin.tables import large_changes as large_changes
+    from kvql_server.statements.collections import summaries as summaries
     from kvql_server.statements.constraints import checking as checking
     from kvql_server.statements.prepared import kept as kept
     from kvql_server.statements.prepared import plans as plans

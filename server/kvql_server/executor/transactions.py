@@ -7,7 +7,7 @@ from contextlib import closing
 from typing import Final
 
 from kvql import errors
-from kvql.result import Notice, Result
+from kvql.result import Notice, Result, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE, Namespace, decode
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Conflict, Guard, Put, Unchanged
@@ -26,7 +26,7 @@ from kvql_server.transaction.conflicts import changed_error, conflict_error
 from kvql_server.transaction.expired import Expired
 
 NONE_OPEN: Final = Notice("there is no transaction in progress", sqlstate=errors.NO_TRANSACTION)
-_ONLY_SERIALIZABLE: Final = Notice(
+_ONLY_SERIALIZABLE: Final = WarningNotice(
     "a store in MongoDB has no READ COMMITTED, so the transaction is serializable",
     "repeat it if it fails with 40001",
     sqlstate=errors.WARNING,

@@ -29,5 +29,7 @@ def period_of_folder(reader: Reader, folder: str) -> list[str]:
                 return []
     before = display(timedelta(microseconds=period_us))
     after = display(timedelta(microseconds=HISTORY_US))
-    remedy = f"to keep it, start the first server of the copy with --history {before}"
+    days, rest_us = divmod(period_us, 24 * HISTORY_US)
+    setting = f"{period_us // 1000}ms" if rest_us else f"{days}d"
+    remedy = f"to keep it, start the first server of the copy with --history {setting}"
     return [f"the default period of history changes from {before} to {after}, and older history is lost; {remedy}"]

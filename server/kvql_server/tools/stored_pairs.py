@@ -63,6 +63,7 @@ class Loaded:
             if record.has_collections:
                 for collection, reason in disagreements(*map(self._pairs, record.storages(record.storage_of(name)))):
                     yield BrokenRow(name, collection, reason)
+
     def has_system_key(self, key: str) -> bool:
         return self._store.current(SYSTEM_NAMESPACE, key) is not None
 

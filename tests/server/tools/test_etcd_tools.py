@@ -13,12 +13,14 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner, Result
+from kvql_server.engines import opening
 from kvql_server.engines.base import Put
 from kvql_server.engines.etcd import files as files_module
 from kvql_server.engines.etcd import members, new_store
 from kvql_server.engines.etcd.presence import Standby
 from kvql_server.main import main
 from kvql_server.system import exits
+from kvql_server.system.clock import SystemClock
 from kvql_server.system.gateway_reports import Gateways
 from kvql_server.tools import backup as backup_module
 from kvql_server.tools import examine
@@ -208,3 +210,12 @@ def test_a_wrong_url_is_refused(etcd: FakeEtcd, command: tuple[str, ...]) -> Non
     name, *rest = command
     done = run(name, *(rest if name == "copy" else ()), "etcd://127.0.0.1", *(rest if name != "copy" else ()))
     assert done.exit_code == exits.USAGE and "names no prefix" in done.output
+
+
+@pytest.mark.parametrize("key", ["other", "setting/history"])
+def test_a_copy_says_if_the_period_of_history_falls(etcd: FakeEtcd, tmp_path: Path, key: str) -> None:
+    engine = opening.in_folder(str(tmp_path / "store"), SystemClock(), is_brief=True)
+    commit(engine, Put("$system", key, 86_400_000))
+    engine.close_now()
+    done = run("copy", "--from", tmp_path / "store", "--to", URL)
+    assert done.exit_code == 0 and ("from 7 days to 1 hour" in done.output) == (key == "other")

@@ -15,7 +15,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from kvql_server.engines import base
 from kvql_server.engines import mongodb as package
 from kvql_server.engines.base import Put
-from kvql_server.engines.mongodb import log, window
+from kvql_server.engines.mongodb import driver, log, window
 from kvql_server.engines.mongodb.database import Silent
 from kvql_server.engines.mongodb.engine import MongoEngine
 from kvql_server.system import exits
@@ -169,7 +169,8 @@ async def test_a_collection_that_is_restored_is_not_touched(opened, mongodb, mon
 
 
 @real
-async def test_records_that_vanish_or_change_are_noticed(opened, mongodb):
+async def test_records_that_vanish_or_change_are_noticed(opened, mongodb, monkeypatch):
+    monkeypatch.setattr(driver, "_END_SEEN_S", 0)  # a real restore takes longer
     with new_database(mongodb) as (url, database):
         one = await opened(url)
         await commit(one, Put("a", "k", 1))

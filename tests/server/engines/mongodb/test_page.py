@@ -12,6 +12,7 @@ import pymongo
 import pytest
 from kvql_server.system import certs, exits
 
+import kvql
 from tests import checkout, needs
 from tests.server.engines.mongodb.test_servers import tool
 from tests.servers import Server, wait_until
@@ -49,10 +50,20 @@ def test_the_tour(tmp_path):
         status = run(others[1])
         assert "started again: server-1\n" in status and "pairs:      5,001" in status
         assert len(re.findall(r"shard: +\w+, \d,\d\d\d documents", status)) == 2
+        check_that_a_copy_is_spread(re.search(r"mongodb://[^/]+", status)[0] + "/copied", tmp_path / "folder")
         run(others[2])
         assert not list((tmp_path / "data" / "shards").glob("*.pid"))
     finally:
         subprocess.run(["make", "shards-down"], cwd=tmp_path, check=False, capture_output=True)
+
+
+def check_that_a_copy_is_spread(url, folder):
+    with kvql.connect(folder, autocommit=True) as con:
+        con.executescript("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 1000)")
+    tool("copy", "--from", folder, "--to", url)
+    with pymongo.MongoClient(url) as client:
+        counts = [one["count"] for one in client.copied.pairs.aggregate([{"$collStats": {"count": {}}}])]
+    assert len(counts) == 2 and min(counts) > sum(counts) / 3
 
 
 @pytest.mark.long

@@ -185,9 +185,9 @@ async def test_ten_rows_fetch_few_documents(compare):
         "WHERE state = 'done' LIMIT 10",
         "WHERE kind = 2 ORDER BY key DESC LIMIT 10",
         "WHERE at > 5 LIMIT 10",
-        "JOIN few ON few.id = t.at WHERE state = 'done' ORDER BY 1",
     ]:
         assert await compare(f"SELECT * FROM t {rest}") <= 300, rest
+    assert await compare("SELECT * FROM few JOIN t ON few.id = t.at WHERE state = 'done' ORDER BY 1") <= 300
     assert await compare("UPDATE t SET kind = 5 WHERE state = 'done' AND at BETWEEN 501 AND 510") <= 300
     for order in ("", "ORDER BY key DESC"):
         await compare(f"SELECT id FROM t WHERE kind = 1 AND id % 7 = 0 {order} LIMIT 40")

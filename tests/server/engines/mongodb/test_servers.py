@@ -13,8 +13,11 @@ import grpc
 import pymongo
 import pytest
 import redis
+from kvql_server.engines import mongodb as package
+from kvql_server.engines.mongodb.engine import MongoEngine
 from kvql_server.frontends.grpc import peers
 from kvql_server.system import exits
+from kvql_server.system.clock import SystemClock
 
 import kvql
 from kvql.v1 import kvql_pb2 as pb
@@ -274,7 +277,8 @@ def test_a_store_moves_there_and_back(mongodb, tmp_path):
             """PUT a {"mail": "x"}, b {"mail": "y"}, c 1.50; UPDATE a {"mail": "z"}; PUT t 1 TTL 1h;
             CREATE UNIQUE INDEX ON main (mail); USE other; PUT k 1; DROP NAMESPACE other"""
         )
-    assert "5 pairs" in tool("copy", "--from", folder, "--to", url)
+    told = tool("copy", "--from", folder, "--to", url)
+    assert "5 pairs" in told and "the copy has no history" in told and "--history 7d" in told
     assert "contains a store already" in tool("copy", "--from", folder, "--to", url, code=exits.FOLDER)
     tool("backup", url, tmp_path / "back")
     hashes = [tool("verify", "--hash", one).splitlines()[-1] for one in (folder, tmp_path / "back")]
@@ -288,6 +292,8 @@ def test_a_store_moves_there_and_back(mongodb, tmp_path):
             assert rows(connection, "SELECT key, key.version WHERE mail = 'z'") == [("a", 2)]
             fails("23505", connection, 'PUT d {"mail": "y"}')
             fails("72000", connection, "SELECT * FROM main AS OF REVISION 1")
+            [oldest] = [row for row in rows(connection, "DESCRIBE main") if "oldest" in row]
+            assert oldest[-1].startswith("revision ")
             connection.execute("RESTORE NAMESPACE other")
         assert "ann" in tool("users", "list", "--engine", url)
         status = json.loads(tool("status", url, "--format", "json"))
@@ -324,3 +330,19 @@ def test_both_servers_evict_from_one_cache(two):
     [(count,)] = rows(other, "COUNT")
     assert 2 <= count <= 10 and rows(other, "SELECT count(*) WHERE value >= 0") == [(count,)]
     assert rows(other, "GET last") == [("last", 1)]
+
+
+async def test_a_read_names_one_document_and_asks_for_the_journal(mongodb):
+    driver = package.connected(mongodb.url("journal"))
+    engine = await MongoEngine.open(driver, SystemClock())
+    with pymongo.MongoClient(mongodb.url("journal")) as client:
+        client.journal.command("profile", 2)
+        try:
+            for _ in range(20):
+                await engine.current()
+        finally:
+            await engine.close()
+        commands = list(client.journal.system.profile.find({"ns": "journal.log"}))
+    reads = [one["command"] for one in commands if one["command"].get("readConcern", {}).get("level") == "linearizable"]
+    assert len(reads) >= 20 and all(one["filter"] == {"_id": 1} for one in reads)
+    assert {one["ndeleted"] for one in commands if one["op"] == "remove"} == {0}
