@@ -185,7 +185,7 @@ class CollectionUndo:
         return head.before is not None and not head.is_update and self._has_passed(head.before.expires_at)
 
     async def _changed_members(self, collection: Collection) -> AsyncIterator[list[_Changed]]:
-        """Yield places with their episodes. Of a sorted set, yield the pairs that stay in place if a score changes."""
+        """Yield places with their episodes. For a sorted set, yield the pairs that stay in place if a score changes."""
         prefix, end = layout.key_range(collection.key)
         wanted = prefix + (layout.SCORE if collection.kind == heads.ZSET else layout.TAGS[collection.kind])
         waiting = self._waiting
