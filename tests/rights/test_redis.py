@@ -17,7 +17,7 @@ from tests.server.here import Here, serving
 READS: Final = """
 GET b1|MGET b1 b5|STRLEN b1|GETRANGE b1 0 0|SUBSTR b1 0 0|EXISTS b1|TOUCH b1|TYPE b1|KEYS b*|SCAN 0 MATCH b*|DBSIZE
 TTL b1|PTTL b1|EXPIRETIME b1|PEXPIRETIME b1|HGET b5 f|HMGET b5 f|HGETALL b5|HKEYS b5|HVALS b5|HLEN b5|HEXISTS b5 f
-HSTRLEN b5 f|HSCAN b5 0|MEMORY USAGE b1|EVAL_RO return(redis.call('GET','b1')) 0
+HSTRLEN b5 f|HSCAN b5 0|HRANDFIELD b5 9|MEMORY USAGE b1|EVAL_RO return(redis.call('GET','b1')) 0
 """
 CREATES: Final = """
 SET b9 1|SETEX b9 100 1|PSETEX b9 100000 1|SETNX b9 1|GETSET b9 1|MSET b8 1 b9 1|MSETNX b8 1 b9 1|APPEND b9 x
@@ -38,6 +38,7 @@ ELSEWHERE: Final = {
     "tests/server/frontends/redis/scripts/test_scripts.py": {b"EVALSHA", b"EVALSHA_RO", b"SCRIPT"},
     "tests/server/frontends/redis/test_channels.py": {b"PUBLISH", b"PUBSUB"},
     "tests/server/frontends/redis/test_info.py": {b"INFO", b"FLUSHALL", b"MOVE"},
+    "tests/server/frontends/redis/test_collections.py": {name for name, one in COMMANDS.items() if not one.chains},
 }
 """The commands that no statement resembles, by the file that tests their rights."""
 

@@ -68,6 +68,12 @@ def forms() -> dict[str, list[str]]:
     return found
 
 
+def example(form: str) -> Words:
+    """Return the shortest arguments of a form, with the first of all choices."""
+    words = [word.split("|")[0] for word in re.sub(r"\[.*?\]|[{}!]", "", form).split()]
+    return [WORDS.get(word, [word.encode()])[0] for word in words]
+
+
 def compared_commands() -> list[str]:
     return [one.name for one in COMMANDS.values() if one.kind != "client" and one.name not in NOT_COMPARED]
 

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import pytest
+from kvql_server.frontends.redis.commands import COMMANDS
 
+from tests.server.frontends.redis import generated
 from tests.server.frontends.redis.wire import Door, request
 
 pytestmark = pytest.mark.long
@@ -74,6 +76,26 @@ async def test_a_rough_trim_removes_whole_hundreds(door: Door) -> None:
 async def test_watch_notices_a_changed_member(door: Door, first: str, second: str) -> None:
     wire = await door.log_in()
     assert [await wire(command) for command in (first, "WATCH k", second, "MULTI", "DEL k", "EXEC")][-1] is None
+
+
+async def test_each_command_needs_the_right_to_its_keys(door: Door) -> None:
+    owner = await door.log_in()
+    guest = await door.log_in("bob")
+    forms = generated.forms()
+    examples = {one: [one.name, *generated.example(forms[one.name][0])] for one in COMMANDS.values() if not one.chains}
+    reads = [words for command, words in examples.items() if command.kind == "read"]
+    empty = [await owner(*words) for words in reads]
+    for command in ("RPUSH l1 a", "SADD s1 a", "ZADD z1 -inf a", "XADD x1 1 a a"):
+        await owner(command)
+    filled = [await owner(*words) for words in reads]
+    assert filled != empty
+    for grant, seen in ("WRITE ON NAMESPACE main WHERE KEY LIKE 'bob:%'", empty), ("READ ON NAMESPACE main", filled):
+        assert await owner("KVQL", f"GRANT {grant} TO bob") == b"OK"
+        for command, words in examples.items():
+            assert command.kind == "read" or (await guest(*words)).startswith("NOPERM"), words
+        assert [await guest(*words) for words in reads] == seen
+    assert await guest("SUNIONSTORE bob:copy s1") == 1
+    assert (await guest("SMOVE bob:copy s2 a")).startswith("NOPERM")
 
 
 async def test_the_key_of_a_queue_with_a_priority_of_celery(door: Door) -> None:

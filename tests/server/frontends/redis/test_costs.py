@@ -106,9 +106,9 @@ async def test_replies_for_hashes_count_as_memory(door: Door) -> None:
 
 async def test_patterns_for_fields(door: Door) -> None:
     wire = await door.log_in()
-    await wire("HSET", "h", "f", 1, "x" * 2_000, 2)
-    assert "(22023)" in await wire("HSCAN", "h", 0, "MATCH", b"\xff")
-    assert "at most 1,024 bytes" in await wire("HSCAN", "h", 0, "MATCH", "f*")
+    await wire("HSET", "h", "f", 1, "x" * 20_000, 2)
+    assert await wire("HSCAN h 0 MATCH f*") == [b"0", [b"f", b"1"]]
+    assert "too long for a member" in await wire("HSCAN", "h", 0, "MATCH", "*" + "x" * 1_000)
     assert len((await wire("HSCAN", "h", 0))[1]) == 4
 
 
