@@ -55,6 +55,7 @@ _LEFT_OUT: Final = (
 """The packages and modules that ``load_all`` does not look for."""
 _NEEDED: Final = (
     "kvql.replica.listeners",
+    "kvql.syntax.parsing",
     "kvql.transport.failures",
     "kvql.transport.repeats",
     "kvql_server.frontends.local",
