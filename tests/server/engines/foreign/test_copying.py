@@ -79,8 +79,7 @@ def test_pairs_that_do_not_fit_are_listed(store: Redis, tmp_path: Path, monkeypa
     monkeypatch.chdir(tmp_path)
     client = store.client()
     client.mset({"good": 1, " space": 2, "large": "x" * 1_100_000})
-    client.rpush("long", *range(10_001))
-    store.large.add("long")
+    client.rpush("long", *["x" * 100_000] * 11)
     done = run(store.url(), "./new", "--rejected", "left.jsonl")
     assert done.returncode == exits.FAILED
     assert "3 pairs were not copied; left.jsonl contains the key" in done.stderr
