@@ -1,11 +1,11 @@
 """Check that every rule of the language has a golden script. ``--list`` prints the scripts of each rule.
 
-A rule is an item ``- **[4.12]** …`` of docs/reference. A script names its rules at the top (``--! rule 4.12 4.13``).
-Two kinds of rules need no script:
+A rule is a passage of docs/reference, with examples or sentences, that ends with ``<!-- rules 4.12 4.13 -->``. It
+begins after the heading or the comment before it. A script names its rules at the top (``--! rule 4.12 4.13``).
+A rule that no script can show, such as one about times, names a test instead:
+``<!-- rules 4.12 4.13=tests/kvql/test_dbapi.py::test_name -->``. The test must exist.
 
-* Rules with *(later)* after the number, which are not implemented yet. If a script names one, the mark must be removed.
-* Rules that a script cannot show, such as times. They name a test instead:
-  ``<!-- test: tests/kvql/test_dbapi.py::test_name -->``. The test must exist.
+A rule can also be one item of a list: ``- **[4.12]** …``, if need be with ``<!-- test: path::test_name -->``.
 """
 
 from __future__ import annotations
@@ -21,15 +21,16 @@ sys.path.insert(0, str(ROOT))
 
 from tests.golden import harness  # noqa: E402 - needs the path from above
 
-_ITEM: Final = re.compile(r"^- \*\*\[(\d+\.\d+)\]\*\*( \*\(later\)\*)?((?:.*\n)(?:  .*\n)*)", re.MULTILINE)
+_ITEM: Final = re.compile(r"^- \*\*\[(\d+\.\d+)\]\*\*((?:.*\n)(?:  .*\n)*)", re.MULTILINE)
 _TEST: Final = re.compile(r"<!-- test: (\S+)::(\w+) -->")
+_END_OF_PASSAGE: Final = re.compile(r"^#+ .*|^<!-- rules\s([^>]*)-->", re.MULTILINE)
 
 
 class Rule(NamedTuple):
     """A rule. ``test`` is the (path, function) of a test that replaces a script."""
 
     id: str
-    later: bool
+    text: str
     test: tuple[str, str] | None
 
 
@@ -39,11 +40,19 @@ def reference() -> str:
 
 
 def read(page: str) -> list[Rule]:
-    """Return the rules in the text of ``docs/reference``, in order."""
+    """Return the rules in the text of ``docs/reference``."""
     out = []
     for found in _ITEM.finditer(page):
-        test = _TEST.search(found[3])
-        out.append(Rule(found[1], found[2] is not None, None if test is None else (test[1], test[2])))
+        test = _TEST.search(found[2])
+        out.append(Rule(found[1], found[2].strip(), None if test is None else (test[1], test[2])))
+    start = 0
+    for found in _END_OF_PASSAGE.finditer(page):
+        passage = page[start : found.start()].strip()
+        start = found.end()
+        for entry in (found[1] or "").split():
+            number, _, named_test = entry.partition("=")
+            path, _, function = named_test.partition("::")
+            out.append(Rule(number, passage, (path, function) if named_test else None))
     return out
 
 
@@ -63,11 +72,11 @@ def problems(rules: list[Rule], scripts: dict[str, list[str]], root: Path = ROOT
         has = scripts.get(rule.id, [])
         if known.count(rule.id) > 1:
             yield f"rule {rule.id} stands twice"
-        if rule.later and has:
-            yield f"rule {rule.id} is marked (later), and {has[0]} shows it"
+        if not rule.text:
+            yield f"rule {rule.id} has neither an example nor a sentence"
         elif rule.test is not None and not _exists(root, *rule.test):
             yield f"rule {rule.id} names {'::'.join(rule.test)}, which does not exist"
-        elif not (rule.later or rule.test or has):
+        elif not (rule.test or has):
             yield f"rule {rule.id} has no golden script"
     for unknown in sorted(scripts.keys() - set(known)):
         yield f"{', '.join(scripts[unknown])} names rule {unknown}, which docs/reference does not have"
@@ -83,13 +92,12 @@ def main() -> None:
     rules, scripts = read(reference()), shown(ROOT / "tests" / "golden")
     if sys.argv[1:] == ["--list"]:
         for rule in rules:
-            where = "(later)" if rule.later else "::".join(rule.test) if rule.test else ""
+            where = "::".join(rule.test) if rule.test else ""
             print(f"{rule.id}\t{', '.join(filter(None, [*scripts.get(rule.id, []), where])) or '-'}")
     wrong = list(problems(rules, scripts))
     if wrong:
         sys.exit("\n".join(wrong))
-    later = sum(rule.later for rule in rules)
-    print(f"all {len(rules) - later} rules of the language have golden scripts or tests; {later} are for later")
+    print(f"all {len(rules)} rules of the language have golden scripts or tests")
 
 
 if __name__ == "__main__":

@@ -4,7 +4,7 @@
     python tools/make_reference.py --check    fail if they are out of date
 
 The rules, ``examples/<rule>.kvql`` and the TOML files are written by hand. A line ``<a id="put"></a>`` among the rules
-places a statement: its heading, syntax, diagram and example are generated below that line. In an example, the lines
+places a statement: its heading, example, syntax and diagram are generated below that line. In an example, the lines
 above ``-- ---`` are run but not shown. ``tools/reference`` describes the steps.
 """
 

@@ -2,7 +2,8 @@
 
 - ``kvql``: run the statements in memory; ``kvql parse`` only parses them.
 - ``kvql-session``: run the statements and compare the output. ``setup=put`` first runs the hidden part of the example
-  ``put`` in ``docs/reference``.
+  ``put`` in ``docs/reference``. ``setup=page`` first runs the page's first ``kvql`` block.
+- ``text results``: see ``test_results.py``.
 - ``kvql-server user=ann``: run the statements as this user of a server, and compare the output. All blocks of
   ``docs/operations`` use one server, in their order.
 - ``python``: run the program in an empty folder.
@@ -71,7 +72,8 @@ def transcript(text: str, connect: Callable[[str], Any], folder: Path) -> str:
 
 @pytest.mark.parametrize("block", blocks("kvql-session"))
 def test_session(block: Block, tmp_path: Path) -> None:
-    assert transcript(block.text, lambda _: examples.connect(block.setup), tmp_path) == block.text.strip()
+    connection = examples.connect_for_page(block.page) if block.setup == "page" else examples.connect(block.setup)
+    assert transcript(block.text, lambda _: connection, tmp_path) == block.text.strip()
 
 
 def logged_in(server: Server, user: str, password: str) -> Callable[[str], Any]:

@@ -13,13 +13,21 @@ PAGE = """
 
 - **[4.1]** `SELECT *` is
   `key, value`.
-- **[4.2]** *(later)* The past.
 - **[4.3]** In every door.
   <!-- test: tests/test_x.py::test_y -->
 
 No rule: **[4.9]**.
+
+## History
+
+The past.
+<!-- rules 4.2
+4.4=tests/test_x.py::test_y -->
+
+The future.
+<!-- rules 4.5 -->
 """
-SHOWN = {"4.1": ["select/star"]}
+SHOWN = {"4.1": ["select/star"], "4.2": ["select/past"], "4.5": ["select/past"]}
 
 
 @pytest.fixture
@@ -38,9 +46,11 @@ def test_every_rule_has_a_script() -> None:
 
 def test_reading() -> None:
     assert golden_rules.read(PAGE) == [
-        ("4.1", False, None),
-        ("4.2", True, None),
-        ("4.3", False, ("tests/test_x.py", "test_y")),
+        ("4.1", "`SELECT *` is\n  `key, value`.", None),
+        ("4.3", "In every door.\n  <!-- test: tests/test_x.py::test_y -->", ("tests/test_x.py", "test_y")),
+        ("4.2", "The past.", None),
+        ("4.4", "The past.", ("tests/test_x.py", "test_y")),
+        ("4.5", "The future.", None),
     ]
 
 
@@ -51,9 +61,11 @@ def test_reading() -> None:
         (PAGE, {}, "rule 4.1 has no golden script"),
         (PAGE, {**SHOWN, "9.9": ["a/b", "a/c"]}, "a/b, a/c names rule 9.9, which docs/reference does not have"),
         (PAGE, {**SHOWN, "4.9": ["a/b"]}, "a/b names rule 4.9, which docs/reference does not have"),
-        (PAGE, {**SHOWN, "4.2": ["a/b"]}, "rule 4.2 is marked (later), and a/b shows it"),
+        (PAGE, {}, "rule 4.2 has no golden script"),
+        (PAGE.replace("The past.", ""), SHOWN, "rule 4.2 has neither an example nor a sentence"),
+        (PAGE.replace("test_y", "test_z"), SHOWN, "rule 4.4 names tests/test_x.py::test_z, which does not exist"),
         (PAGE.replace("test_y", "test_z"), SHOWN, "rule 4.3 names tests/test_x.py::test_z, which does not exist"),
-        (PAGE.replace("[4.2]", "[4.1]"), SHOWN, "rule 4.1 stands twice"),
+        (PAGE.replace("4.2", "4.1"), SHOWN, "rule 4.1 stands twice"),
     ],
 )
 def test_problems(root: Path, page: str, shown: dict[str, list[str]], problem: str) -> None:

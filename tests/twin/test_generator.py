@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import subprocess
 import sys
 from dataclasses import replace
@@ -20,6 +19,7 @@ from tests.twin.coverage import Coverage
 from tests.twin.model import Case
 from tests.twin.sides import Answer, Outcome
 from tests.twin.tree import Constant, Spelling, Trait, listed, optional, sql
+from tools import golden_rules
 
 ROOT = Path(__file__).parents[2]
 DIFFERENCES = ROOT / "docs/reference/differences.md"
@@ -211,6 +211,5 @@ def test_each_intended_difference_has_its_rule_in_the_manual(entry):
     if entry.rule == "differences":
         assert entry.words in DIFFERENCES.read_text(encoding="utf-8")
         return
-    manual = "".join(path.read_text(encoding="utf-8") for path in (ROOT / "docs/reference").glob("*.md"))
-    [rule] = re.findall(rf"^- \*\*\[{re.escape(entry.rule)}\]\*\*.*(?:\n  .*)*", manual, re.MULTILINE)
-    assert entry.words in " ".join(rule.split())
+    [rule] = [rule for rule in golden_rules.read(golden_rules.reference()) if rule.id == entry.rule]
+    assert entry.words in " ".join(rule.text.split())

@@ -6,8 +6,10 @@ The lines above ``-- ---`` are run first and not shown. The page names the scrip
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from functools import lru_cache
+from pathlib import Path
 from typing import Any, Final
 
 import kvql
@@ -39,6 +41,15 @@ def connect(rule: str = "") -> Any:
     connection = kvql.connect(":memory:", autocommit=True)
     for statement in kvql.parse(_parts(rule)[0]) if rule else ():
         connection.execute(statement)
+    return connection
+
+
+def connect_for_page(page: Path) -> Any:
+    """Open a new store in memory with the sample data of a page: its first ``kvql`` block, if it has one."""
+    connection = connect()
+    if sample := re.search(r"^```kvql\n(.*?)^```", page.read_text(encoding="utf-8"), re.MULTILINE | re.DOTALL):
+        for statement in kvql.parse(sample[1]):
+            connection.execute(statement)
     return connection
 
 

@@ -11,9 +11,9 @@ from tools.reference.statements import ANCHOR, Page, Statement, read_toml
 
 HEAD: Final = "<!-- Made by tools/make_reference.py: never edited, run `make reference`. -->\n\n"
 _FORM_WIDTH: Final = 88
-_NOTE: Final = "<!-- `make reference` writes each statement, from its anchor to its example. -->\n\n"
+_NOTE: Final = "<!-- `make reference` writes each statement, from its anchor to its diagram. -->\n\n"
 _STATEMENT: Final = re.compile(
-    ANCHOR.pattern + r"(?:\n## [^\n]*\n\n```text\n.*?^```kvql.*?^```\n)?", re.MULTILINE | re.DOTALL
+    ANCHOR.pattern + r"(?:\n## [^\n]*\n\n```kvql.*?^\[!\[Diagram[^\n]*\n)?", re.MULTILINE | re.DOTALL
 )
 
 
@@ -58,11 +58,14 @@ def _form(text: str) -> str:
 
 def _statement(statement: Statement) -> str:
     example = examples.run(statement)
-    blocks = ["```text\n" + "\n".join(map(_form, statement.forms)) + "\n```\n", paragraph(statement.text)]
-    blocks.append(f"[![Diagram](diagrams/{statement.rule}.svg)](parts.md)\n")
     label = "kvql parse" if not example.ran else "kvql-session"
     setup = f" setup={statement.rule}" if example.ran and example.setup else ""
-    blocks.append(f"```{label}{setup}\n{example.text}\n```\n")
+    blocks = [
+        f"```{label}{setup}\n{example.text}\n```\n",
+        paragraph(statement.text),
+        "```text\n" + "\n".join(map(_form, statement.forms)) + "\n```\n",
+        f"[![Diagram](diagrams/{statement.rule}.svg)](parts.md)\n",
+    ]
     return section(statement.rule, statement.title, *blocks)
 
 
@@ -97,8 +100,9 @@ def index(pages: list[Page]) -> str:
         HEAD
         + "# The language\n\n"
         + paragraph(
-            "Where these pages say nothing, KVQL behaves like PostgreSQL. Each numbered rule has a test, and the "
-            "examples show real output. In a form, `[…]` may be left out, `|` separates alternatives, and `…` repeats. "
+            "Where these pages say nothing, KVQL behaves like PostgreSQL. The examples show real output; a code such "
+            "as 22023 is [an error](errors.md). In a form, `[…]` may be left out, "
+            "`|` separates alternatives, and `…` repeats. "
             "The formal grammar is [kvql.lark](../../grammar/kvql.lark). The shell's `help` has more examples."
         )
         + "\n"
