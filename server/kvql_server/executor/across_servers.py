@@ -44,7 +44,7 @@ def _may_meet_locks(shared: Coordinator, request: pb.Request, command: str | Non
     """Return whether a statement inside BEGIN needs the newest locks. Writes save this call while nobody uses any."""
     if request.locks_rows or command == "lock":
         return True
-    return bool(shared.mirror.servers and command and COMMANDS[command].writes)
+    return bool(shared.has_met_others and command and COMMANDS[command].writes)
 
 
 def _check_lease(shared: Coordinator, call: Call) -> None:

@@ -45,6 +45,8 @@ class Coordinator:
         self._table = table
         self.mirror = Mirror(table)
         self.publisher = Publisher(engine, clock, self._lose)
+        self.has_met_others = False
+        """Whether another server has had a lock since this one started."""
         self._holdings = WeakKeyDictionary[Locker, _Holdings]()
         self._waits: dict[Wait, Claim | None] = {}
         self._sizes: dict[str, int] = {}
@@ -72,9 +74,8 @@ class Coordinator:
 
     async def close(self) -> None:
         """End the lease, so that nobody waits for its expiry. Call this when the sessions have ended."""
-        if self._task is not None:
-            self._task.cancel()
-        if self.publisher.lease:
+        is_running = self._task is not None and self._task.cancel()
+        if is_running:
             end = base.Transaction((), [Delete(SYSTEM_NAMESPACE, self.publisher.lease)])
             with suppress(base.EngineError, errors.Error, TimeoutError):
                 await asyncio.wait_for(self._engine.commit_many([end]), _CLOSE_S)
@@ -123,6 +124,7 @@ class Coordinator:
             while self.publisher.is_pending(claim):
                 await _wait(self._committed, _LOOK_S)
                 work.check()
+            self.publisher.check_lease()  # the commit may have taken longer than a lease
         if claim.failure is not None:
             raise copy(claim.failure)
         if not claim.has_won:
@@ -198,9 +200,10 @@ class Coordinator:
                 self._follow_claim(put.key, put.value)
             elif not put.key.startswith(self.publisher.prefix):
                 self.mirror.servers[put.key] = put.value
+                self.has_met_others = True
 
     def _end_lease(self, lease: str) -> None:
-        if lease == self.publisher.lease:
+        if lease == self.publisher.lease and self.publisher.stored:
             self.publisher.end_lease()
         self.mirror.servers.pop(lease, None)
         for key, size in self._sizes.items():

@@ -57,7 +57,8 @@ class Publisher:
         self.url = "another server"
         self.prefix = PREFIX + secrets.token_hex(8)
         """All leases of this server begin with it."""
-        self.lease = ""
+        self.lease = self._new_lease()
+        """Its pair exists while there are ``stored`` claims. So no expiry is committed when a store has become idle."""
         self._renewed_us = 0
         self.stored: dict[str, Claim] = {}
         self._free_keys: list[str] = []
@@ -78,9 +79,8 @@ class Publisher:
         return (self._renewed_us + _RENEW_US - self._clock.now()) / 1_000_000
 
     def check_lease(self) -> None:
-        """End a lease that may have expired. One without claims ends early, so that no new claim is too late for it."""
-        lasts_us = LEASE_US if self.stored else LEASE_US // 2
-        if self.lease and self._clock.now() >= self._renewed_us + lasts_us:
+        """End a lease that may have expired."""
+        if self.stored and self._clock.now() >= self._renewed_us + LEASE_US:
             self.end_lease()
 
     def end_lease(self, why: errors.Error | None = None) -> None:
@@ -88,7 +88,7 @@ class Publisher:
             claim.failure = why or lease_ended()
             self.changed.pop(claim, None)
             self._on_lost(claim)
-        self.lease = ""
+        self.lease = self._new_lease()
         self.stored.clear()
         self._free_keys.clear()
 
@@ -98,14 +98,15 @@ class Publisher:
         self.check_lease()
         now = self._clock.now()
         guards: list[Guard] = []
-        if self.lease:
+        if self.stored:
             guards.append(Unchanged(SYSTEM_NAMESPACE, self.lease, ANY_REVISION))
         else:
-            self.lease = self.prefix + secrets.token_hex(4)
             self._renewed_us = now
         writes = self._take_changes()
         renews = not guards or self.renews_in_s <= 0
-        if renews:
+        if not self.stored:
+            writes.append(Delete(SYSTEM_NAMESPACE, self.lease))
+        elif renews:
             writes.append(Put(SYSTEM_NAMESPACE, self.lease, self.url, now + LEASE_US))
         try:
             [outcome] = await self._engine.commit_many([base.Transaction(guards, writes)])
@@ -142,6 +143,9 @@ class Publisher:
             size += orphan_size
             writes[key] = Delete(SYSTEM_NAMESPACE, key)
         return list(writes.values())
+
+    def _new_lease(self) -> str:
+        return self.prefix + secrets.token_hex(4)
 
     def _new_key(self) -> str:
         return self._free_keys.pop() if self._free_keys else f"{self.lease}/{len(self.stored)}"

@@ -141,4 +141,4 @@ async def test_a_lease_is_renewed_and_its_end_fails_the_transaction(cluster):
     assert await ann("BEGIN; SELECT n FROM t FOR UPDATE NOWAIT") == [0] * 4
     await ann("COMMIT")
     keys = [key async for page in ann.executor.engine.snapshot().scan("$system", "lock/", "lock0") for key in page.keys]
-    assert [key.count("/") for key in keys] == [1, 1]  # only the two living leases remain
+    assert not keys
