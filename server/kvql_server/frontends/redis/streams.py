@@ -325,8 +325,6 @@ async def xsetid(pairs: Pairs, key: bytes, last: bytes, *options: bytes) -> Any:
         else:
             raise Refusal(SYNTAX)
     stream = await _existing(pairs, key, writes=True)
-    if last_id < stream.head.deleted_id:
-        raise Refusal("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id")
     if last_id < LAST_ID and await _entries(pairs, stream, 1, _moved(last_id, 1)):
         raise Refusal("ERR The ID specified in XSETID is smaller than the target stream top item")
     if added is not None and added < stream.size:
