@@ -260,7 +260,7 @@ ENTRIES: Final = (
     Entry("12.7", "an array of JSON has one dimension", _one_dimension),
     Entry("12.7", "No time is before the year 1", _first_year),
     Entry("12.7", "stay right for huge numbers", _overflow_in_postgres),
-    Entry("4.372", "`key.version` and its relatives stay the pair's", _metadata),
+    Entry("4.372", "`key.version` still means the pair's version", _metadata),
     Entry("4.370", "it reads a field of a JSON column `team`", _member_of_column),
     Entry("4.73", "Names of declared fields can be written in any case", _any_case),
 )
