@@ -107,6 +107,14 @@ def test_hidden_names_stay_hidden(store: Store, ann: Session, accident: str, lat
     assert "secret" not in seen
 
 
+def test_a_later_key_is_named_only_to_its_readers(store: Store, ann: Session) -> None:
+    store("GRANT WRITE ON NAMESPACE main WHERE KEY LIKE 'd%' TO ann")
+    undo = store.happen("UPSERT doc 0") + " ON CONFLICT MERGE"
+    store("RENAME KEY doc TO secret")
+    assert "moved to main key secret" in store.first.result(undo).notices[0].message
+    assert ann.result(undo).notices[0].message.endswith("main key doc: it was deleted later")
+
+
 def test_the_history_has_no_earlier_names_of_hidden_objects(store: Store, ann: Session) -> None:
     store("GRANT READ ON NAMESPACE tickets TO ann; DROP VIEW unpaid; ALTER TABLE lines RENAME TO items")
     store("BEGIN; CREATE INDEX hidden ON orders (note); DROP INDEX hidden; ALTER TABLE tickets ADD n int; COMMIT")

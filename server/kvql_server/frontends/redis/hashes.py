@@ -39,7 +39,7 @@ T = TypeVar("T")
 _LONG: Final = 16_384
 """The length of a JSON text, in characters, above which a thread decodes and encodes it."""
 _NAMES_BYTES: Final = 1_000
-_VAGUE: Final = {Kind.SET: Kind.SET_IF_CHANGED, Kind.ADDED: Kind.COMPUTED}
+_VAGUE: Final = {Kind.SET: Kind.SET_IF_CHANGED, Kind.ADDED: Kind.COMPUTED, Kind.COMPUTED: Kind.COMPUTED}
 """If the names of the written fields are longer, the facts only describe the whole hash, with these kinds."""
 _READ_AT_ONCE: Final = 32
 """The number of fields that are read before their memory is counted."""
@@ -326,7 +326,7 @@ async def hsetnx(pairs: Pairs, key: bytes, field: bytes, value: bytes) -> int:
         fields.setdefault(name, new)
         return len(fields) - before
 
-    return await _change(pairs, key, add, (field,))
+    return await _change(pairs, key, add, (field,), Kind.COMPUTED)  # it depends on the field's absence
 
 
 async def hdel(pairs: Pairs, key: bytes, *wanted: bytes) -> int:

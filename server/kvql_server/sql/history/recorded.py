@@ -65,7 +65,7 @@ class Recorded(NamedTuple):
     counted: tuple[str, ...] = ()
     """The columns that get a number of rows."""
     reads: frozenset[str] = frozenset()
-    """The parts of the names in its conditions, and in the values for other columns."""
+    """The parts of the names in its conditions, in the values for other columns, and in queries of its table."""
     on_old: Facts | None = _SET
     """Its facts for a row that existed, or None if it changes no such row."""
     on_new: Facts | None = _SET
@@ -149,8 +149,9 @@ def _writes_in(text: str) -> list[Recorded]:
         return [by_verb]
     tree, is_complete = _parsed(_filled(tokens))
     found = [] if tree is None else [write for node in tree.walk() for write in _of_node(node)]
-    if not found:
+    if tree is None or not found:
         return [by_verb]
+    found = [write._replace(reads=write.reads | _queried(tree, write.table)) for write in found]
     if is_complete and len(text) < statement_lines.TEXT_MAX:
         return found
     # the rest may have further clauses, unless the cut lies in the last one
@@ -258,6 +259,22 @@ def _is_whole(condition: ast.Expression | None) -> bool:
 def _names_in(trees: Sequence[ast.Node | None]) -> frozenset[str]:
     columns = [column for tree in trees if tree is not None for column in tree.find_all(ast.Column)]
     return frozenset([exact(part) for column in columns for part in column.parts])
+
+
+def _queried(statement: ast.Node, table: str) -> frozenset[str]:
+    """Return the names that a statement may read from the present rows of a table, by a query or a join."""
+
+    def is_read_in(tree: ast.Node) -> bool:
+        present = [one for one in tree.find_all(ast.Source) if one.as_of is None and not one.history]
+        return any(read.namespace.text == table for one in present for read in (one, *one.joins))
+
+    if not is_read_in(statement):
+        return frozenset()
+    queries = [query for query in statement.find_all(ast.Select) if is_read_in(query)]
+    qualified = [column for column in statement.find_all(ast.Column) if len(column.parts) > 1]
+    aliases = {one.alias.text for one in statement.find_all(ast.Update) if one.alias is not None}
+    own = aliases or {own_name(table)}
+    return _names_in([*queries, *[column for column in qualified if exact(column.parts[0]) not in own]])
 
 
 def _of_changes(write: ast.RowWrite, changes: Sequence[_Change], conditions: Sequence[ast.Node | None]) -> Recorded:

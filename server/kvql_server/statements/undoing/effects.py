@@ -46,6 +46,14 @@ def differences(path: Path, before: Any, after: Any) -> Iterator[tuple[Path, Any
             yield (*path, name), first, second
 
 
+def kind_of_change(facts: Facts, path: Path, old: Any, new: Any) -> Kind:
+    """Return how a changed part has got its value. Adding NULL gives NULL, whatever the part was."""
+    kind = facts.kind_at(path)
+    if kind in (Kind.ADDED, Kind.APPENDED) and cells.is_null(new) and not cells.is_null(old):
+        return Kind.SET
+    return kind
+
+
 def is_made_by_fields(facts: Facts, path: Path) -> bool:
     """Return whether a write has made an object only because it has written members of it."""
     return facts.named(path) not in (Kind.SET, Kind.COMPUTED)

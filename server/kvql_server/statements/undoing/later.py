@@ -68,7 +68,7 @@ class Later:
         self._effects: dict[Path, Effect] = {}
         self._reads: set[str] = set()
         self._carried: dict[Path, int] = {}
-        """For each part, the last write of all columns that has repeated its value."""
+        """For each part, the last write that has kept its value, but might have changed the right one."""
         self._settled: dict[Path, list[range]] = {}
 
     # ── reading the trail ─────────────────────────────────────────────────────────────────────────────────────
@@ -149,15 +149,27 @@ class Later:
         for path, old, new in effects.differences((), before, after):
             changed.add(path)
             if not (cells.is_object(new) and effects.is_made_by_fields(facts, path)):
-                self._add(path, Touch(revision, facts.kind_at(path), old, new, undone))
+                self._add(path, Touch(revision, effects.kind_of_change(facts, path, old, new), old, new, undone))
         for path, kind in facts.parts.items() if undone is None else ():
-            if path in changed or kind is Kind.SET_IF_CHANGED or cells.is_object(value := cells.at(after, path)):
+            if path in changed or kind is Kind.SET_IF_CHANGED:
                 continue
-            if kind is Kind.SET and changed and values.is_saved_whole(facts):
+            value = cells.at(after, path)
+            if value is None:  # the write may have missed an object around the part
+                self._carried |= {path[:length]: revision for length in range(1, len(path))}
+            if cells.is_object(value):
+                if kind is Kind.ADDED and value == cells.at(before, path):
+                    self._note_missed_removal(path, value, revision)
+            elif kind is Kind.SET and changed and values.is_saved_whole(facts):
                 self._carried[path] = revision
             else:  # an addition to NULL is lost
                 is_lost = kind is not Kind.SET and cells.is_null(value)
                 self._add(path, Touch(revision, Kind.COMPUTED if is_lost else kind, value, value, None))
+
+    def _note_missed_removal(self, path: Path, value: Any, revision: int) -> None:
+        """Note that ``object - name`` has found no member. It may have meant one that the episodes had removed."""
+        earlier = cells.at(self.rules.values.whole(self._episodes[0].before), path)
+        for name in cells.members(earlier).keys() - cells.members(value).keys():
+            self._carried[(*path, name)] = revision
 
     async def _note_uncommitted(self, now: Entry) -> None:
         values = self.rules.values
@@ -205,7 +217,8 @@ class Later:
     async def _passes_over(self, path: Path) -> bool:
         """Return whether the facts alone show that nothing has written a part. This spares comparing the values."""
         for step in await self._steps():
-            if (await self._facts(step)).named(path) is not None:
+            facts = await self._facts(step)
+            if facts.named(path) is not None or any(part[: len(path)] == path for part in facts.parts):
                 return False
             self._reads |= (await self.rules.trails.statements(step.revision)).reads
         return True
@@ -220,7 +233,9 @@ class Later:
         return False
 
     async def check_additions(self, path: Path, old: Any, written: Any, current: Any) -> None:
-        """Leave a doubt if somebody may have corrected a number by hand."""
+        """Leave a doubt if somebody may have corrected a number by hand, or has added to NULL."""
+        if cells.is_null(current):
+            self.doubt(path, "has lost a later addition, because it was NULL")
         refunded = (await self._effect(path)).amounts.get(counters.amount(written, old), 0)
         if refunded > self.episode.until or counters.amount(old, current) == 0:
             self.doubt(path, "has a later addition that cancels the undone change, and may be corrected twice")

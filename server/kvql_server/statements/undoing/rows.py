@@ -334,13 +334,25 @@ class PairUndo:
         shown = outcome._replace(conflict=conflict.reason)
         is_written = not (outcome.stays and self.values.changes_all) and self._write(key, now, shown)
         if report.keeps and outcome.stays:
-            report.skipped.add(conflict)
+            report.skipped.add(await self._with_new_key(conflict, key, episodes[-1]))
             self._note_skip(key, episodes)
         elif report.keeps:
             self._judge(key, outcome, episodes, now, later)
         if report.keeps and not is_written:
             report.show("SKIP", self.name, key, current, current, conflict.reason)
         return not (outcome.stays and self.values.changes_all)
+
+    async def _with_new_key(self, conflict: Conflict, key: str, episode: Episode) -> Conflict:
+        """Name the key that a skipped row got later, because the wrong value is there now."""
+        if not self._report.merges or self._report.skipped.is_full or episode.after is None or conflict.columns:
+            return conflict
+        # separate trails leave the scan of the others in its order
+        arrival = await Trails(self._commits, self.id[0]).arrival(key, episode.until)
+        if arrival is None or not self._commits.may_read(self._relation):
+            return conflict
+        new_key, entry = arrival
+        place = Conflict(self.name, "", new_key, self.values.title(None, entry)).place
+        return conflict._replace(reason=f"it has moved to {place}, where the change stays")
 
     def _note_skip(self, key: str, episodes: Sequence[Episode]) -> None:
         """Remember a key for ``moves``, unless the commits have only replaced values of its row with others."""

@@ -15,7 +15,7 @@ from kvql_server.engines.base import Change, Entry, Page, Removed
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.model.sameness import is_same_value
 from kvql_server.sql.history.recorded import Recorded, statements_of, writes_to
-from kvql_server.sql.history.row_facts import FactReader
+from kvql_server.sql.history.row_facts import FactReader, moves
 from kvql_server.statements.undoing.commits import Commits
 
 _LOOK_UPS_MAX: Final = 64
@@ -264,6 +264,18 @@ class Trails:
                         gone.pop()
                 for step in gone:
                     yield key, step
+
+    async def arrival(self, key: str, since: int) -> tuple[str, Entry | None] | None:
+        """If a row has left its key for another one after a revision, return that key and its first state there."""
+        ends = [step for step in await self.of(key) if step.revision > since and (step.after is None or step.creates)]
+        if not ends:
+            return None
+        revision = ends[0].revision
+        async for move in moves(self._commits.transaction.snapshot, self._storage, revision - 1, revision, self._work):
+            if move.old_key == key:
+                states = {step.revision: step.after for step in await self.of(move.new_key)}
+                return move.new_key, states.get(revision)
+        return None
 
     async def statements(self, revision: int) -> Statements:
         lines = await self.facts.statements(revision)

@@ -185,6 +185,7 @@ def test_the_other_ports_record_facts():
         "APPEND c x": "~",
         "HSET d f 1 g 2": "=.f =.g",
         "HDEL d f": "=.f",
+        "HSETNX d f 1": "~.f",
         "HINCRBY e f 1": "+.f",
         "EXPIRE e 1000": "-",
         "RENAME e f": "- from e",

@@ -82,6 +82,8 @@ def test_each_row_is_decided_and_only_the_doubtful_ones_are_named(bank: Store) -
         ["!UPDATE a SET bal = 0", DEPOSIT, "ALTER TABLE a RENAME bal TO b", "UPDATE a SET b = b + 1"],
         ["!UPDATE a SET bal = 0", DEPOSIT, "ALTER TABLE a ALTER bal TYPE numeric(8,2)", DEPOSIT],
         ["!UPDATE a SET bal = 0", DEPOSIT, "!ALTER TABLE a ADD c int", DEPOSIT, "!UPDATE a SET bal = 1", DEPOSIT],
+        ["!UPDATE a SET bal = 70", "UPDATE a SET bal = CASE WHEN id = 1 THEN bal + 5 END"],
+        ["!UPDATE a SET bal = 70", "UPDATE a SET bal = bal + NULL", "UPDATE a SET bal = coalesce(bal, 0) + 1"],
         ["!TRUNCATE a", DEPOSIT, DEPOSIT],
         ["!DELETE FROM a", DEPOSIT, DEPOSIT, "!DELETE FROM a", DEPOSIT],
         ["!UPDATE main REMOVE p WHERE key = 'h'", "UPDATE main SET p.y = 9 WHERE key = 'h'"],
@@ -122,6 +124,11 @@ def test_merge_gives_the_result_of_the_twin(commits: list[str], tmp_path: Path) 
         ("prefs.q = 0", "name = prefs ->> 'q'", 100, "prefs was read by a later write"),
         ("bal = 70", "bal = 75", 75, "later changes kept in 1 row"),
         ("tags = '{1,2}'", "tags = '{1,2,3}'", 100, "later changes kept in 1 row"),
+        ("prefs = NULL", "prefs = jsonb_set(prefs, '{z}', '1')", 100, "prefs is undone, although"),
+        ("prefs = '{}'", "prefs = jsonb_set(prefs, '{p,x}', '7')", 100, "prefs.p is undone, although"),
+        ("prefs = '{}'", "prefs = prefs - 'p'", 100, "prefs.p is undone, although"),
+        ("prefs.p = {}", "prefs.p.x = prefs.p.x + 1", 100, "prefs.p.x has lost a later addition"),
+        ("bal = 70", "id = 9", 100, "it has moved to a (id)=(9)"),
         ("bal = 900", "bal = bal - 500", 400, "violates check constraint"),
     ],
 )
@@ -129,7 +136,24 @@ def test_a_row_that_cannot_be_merged_is_named(bank: Store, accident: str, later:
     undo = bank.happen(f"UPDATE a SET {accident}")
     [message] = said(bank, f"UPDATE a SET {later} WHERE id = 1; {undo}{MERGE}")
     assert notice in message and "a (id)=(1)" in message
-    assert bank("SELECT bal FROM a WHERE id < 3") == [(bal,), (100,)]
+    assert bank("SELECT bal FROM a LIMIT 2") == [(bal,), (100,)]
+
+
+@pytest.mark.quick(1)
+@pytest.mark.parametrize(
+    "later",
+    [
+        "UPDATE a SET bal = (SELECT bal FROM a WHERE id = 1) + 500 WHERE id = 1",
+        "UPDATE a SET bal = bal + (SELECT bal FROM a WHERE id = 2) WHERE id = 1",
+        "UPDATE a SET bal = o.bal * 5 FROM a AS o WHERE o.id = a.id AND a.id = 1",
+        "WITH o AS (SELECT bal AS b FROM a WHERE id = 1) UPDATE a SET bal = b + 500 FROM o WHERE id = 1",
+        "INSERT INTO a SELECT id, bal * 5 FROM a WHERE id = 1 ON CONFLICT (id) DO UPDATE SET bal = excluded.bal",
+    ],
+)
+def test_a_write_that_queries_its_own_table_is_doubted(bank: Store, later: str) -> None:
+    undo = bank.happen("UPDATE a SET bal = 70")
+    bank(f"UPDATE a SET bal = (SELECT max(bal) FROM a AS OF REVISION {bank.revision - 1}) WHERE id = 3; {later}")
+    assert said(bank, undo + MERGE)[-1] == "1 row may still be wrong: a (id)=(1): bal was read by a later write"
 
 
 def test_a_conflict_names_its_path(bank: Store) -> None:
