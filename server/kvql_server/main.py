@@ -66,6 +66,7 @@ def main(context: click.Context) -> None:
 @click.option("--backup-key-file", metavar="FILE", help="Encrypt that backup with the key in this file.")
 @click.option("--backup-no-encryption", is_flag=True, default=None, help="Write it to S3 without a key.")
 @click.option("--backup-keep", metavar="DURATION", help="How long it keeps earlier states (7d).")
+@click.option("--backup-interval", metavar="DURATION", help="How often it gets the new commits (1s).")
 @click.option("--plain-text", is_flag=True, default=None, help="Without TLS; on loopback only.")
 @click.option(
     "--isolation",

@@ -77,6 +77,8 @@ class BackupProcess:
             command.append("--no-encryption")
         if settings.backup_keep:
             command.append(f"--keep={settings.backup_keep}")
+        if settings.backup_interval:
+            command.append(f"--interval={settings.backup_interval}")
         return [*command, "--", settings.data, settings.backup_to]
 
     def _watch(self) -> None:
@@ -134,7 +136,12 @@ class BackupProcess:
 def _checked_url(settings: Settings) -> str:
     """Return the URL of the backup without its options, or an empty text."""
     if not settings.backup_to:
-        if settings.backup_key_file or settings.backup_no_encryption or settings.backup_keep:
+        if (
+            settings.backup_key_file
+            or settings.backup_no_encryption
+            or settings.backup_keep
+            or settings.backup_interval
+        ):
             raise SettingsError("the settings of a backup need --backup-to URL")
         return ""
     if settings.engine != "hashtable":
@@ -146,6 +153,7 @@ def _checked_url(settings: Settings) -> str:
         settings.backup_keep or None,
         prefix="--backup-",
     )
+    backup_options.seconds_of(settings.backup_interval or None, "--backup-interval")
     return options.address.name
 
 

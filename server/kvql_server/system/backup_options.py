@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import re
 import sys
+from contextlib import suppress
 from dataclasses import dataclass, field
 from importlib.util import find_spec
 from typing import Final
@@ -88,6 +89,16 @@ def for_writing(url: str, key_file: str | None, declines: bool, keep: str | None
         return Options(address, key, history_ms(keep) / 1000 if keep is not None else None)
     except SettingsError:
         raise SettingsError(f"{prefix}keep must be a duration such as 30d, 1h or 0s, not {keep!r}") from None
+
+
+def seconds_of(duration: str | None, option: str) -> float | None:
+    """Raises SettingsError."""
+    if duration is None:
+        return None
+    with suppress(SettingsError):
+        if ms := history_ms(duration):
+            return ms / 1000
+    raise SettingsError(f"{option} must be a duration above 0, such as 30s or 5m, not {duration!r}")
 
 
 def address_of(url: str) -> Address:

@@ -78,6 +78,8 @@ class Settings(Struct, frozen=True):
     """Whether a backup in S3 may be written without a key."""
     backup_keep: str = ""
     """How long that backup keeps earlier states, such as ``30d``. The backup remembers it. Until then, it is ``7d``."""
+    backup_interval: str = ""
+    """The time between two points of that backup, such as ``30s``. Without it, that is one second."""
     max_bytes: int = 0
     """The approximate limit, in bytes, for all data, including history and dropped namespaces, counted as if they were
     in memory. 0 means no limit."""

@@ -15,7 +15,7 @@ import signal
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import closing
 from datetime import datetime, timedelta
 from itertools import islice
@@ -107,7 +107,9 @@ def _exit_codes(target: str) -> Iterator[None]:
 @click.option("--yes", is_flag=True, help="Repair without asking.")
 @click.option("--key-file", metavar="FILE", help="The key of an encrypted backup.")
 @click.option("--as-of", metavar="TIME|REVISION", help="Check this earlier state of a backup at a URL.")
-def verify(target: str, repair: bool, hashed: bool, yes: bool, key_file: str | None, as_of: str | None) -> None:
+@click.option("--store", metavar="ID", help="Check the points of this store, if several have written to the URL.")
+@click.option("--max-age", metavar="DURATION", help="Fail if the writer of the backup has been silent for longer.")
+def verify(target: str, repair: bool, hashed: bool, yes: bool, **flags: str | None) -> None:
     """Check every byte of a store. Changes nothing without --repair.
 
     A server on a folder must be stopped. Programs may use the folder, and servers a store in etcd
@@ -119,9 +121,9 @@ def verify(target: str, repair: bool, hashed: bool, yes: bool, key_file: str | N
     if backup_options.is_url(target):
         if repair:
             fail("a backup at a URL cannot be repaired; restore an earlier state with --as-of", USAGE)
-        _verify_backup(target, key_file, as_of, hashed=hashed)
+        _verify_backup(target, hashed=hashed, **flags)
         return
-    _need_url({"--key-file": key_file, "--as-of": as_of})
+    _need_url(flags)
     with _reported(target) as place:
         lock = place.lock(to_change=repair)
         try:
@@ -321,10 +323,11 @@ def reset_time(folder: str, yes: bool) -> None:
 @click.option("--as-of", metavar="TIME|REVISION", help="Copy the store as it was then: 42, or '2 hours ago'.")
 @click.option("--partial", is_flag=True, help="With --as-of, leave namespaces empty whose history is too short.")
 @click.option("--follow", is_flag=True, help="Send new commits to the URL every second, until SIGTERM or Ctrl-C.")
+@click.option("--interval", metavar="DURATION", help="With --follow, the time between two points (1s).")
 @click.option("--key-file", metavar="FILE", help="Encrypt the backup at the URL with the key in this file.")
 @click.option("--no-encryption", is_flag=True, help="Write to S3 without a key.")
 @click.option("--keep", metavar="DURATION", help="How long the URL keeps earlier states (as before, at first 7d).")
-@click.option("--take-over", is_flag=True, help="Write to the URL although a copy of this store has written there.")
+@click.option("--take-over", is_flag=True, help="Make this store the only writer of the URL, at once.")
 @click.option("--for-server", is_flag=True, hidden=True)
 def backup(target: str, to: str, as_of: str | None, partial: bool, **flags: Any) -> None:
     """Copy a store to the new folder TO, or bring the backup at the URL TO up to date. The store may be in use.
@@ -335,7 +338,7 @@ def backup(target: str, to: str, as_of: str | None, partial: bool, **flags: Any)
     if backup_options.is_url(to) and as_of is None and not partial:
         _send(target, to, **flags)
         return
-    _need_url({"--" + name.replace("_", "-"): value for name, value in flags.items()})
+    _need_url(flags)
     _refuse_backup_url(target)
     if as_of is not None:
         _copy_earlier(target, to, as_of, is_partial=partial)
@@ -444,9 +447,10 @@ def _progress() -> Iterator[Callable[[str], None]]:
 # ── continuous backups ────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def _need_url(options: dict[str, object]) -> None:
-    for name, value in options.items():
+def _need_url(flags: Mapping[str, object]) -> None:
+    for flag, value in flags.items():
         if value not in (None, False):
+            name = "--" + flag.replace("_", "-")
             fail(f"{name} needs the URL of a backup, such as file:///backups/kvql or s3://bucket/kvql", USAGE)
 
 
@@ -455,6 +459,7 @@ def _send(
     url: str,
     *,
     follow: bool,
+    interval: str | None,
     key_file: str | None,
     no_encryption: bool,
     keep: str | None,
@@ -469,21 +474,43 @@ def _send(
         fail("a backup at a URL needs a store in a folder; copy other stores to a new folder", USAGE)
     if follow and sys.platform == "win32":
         fail("--follow needs Linux or macOS; on Windows, repeat the backup with the Task Scheduler", USAGE)
+    if interval is not None and not follow:
+        fail("--interval needs --follow", USAGE)
     with _exit_codes(folder):
         options = backup_options.for_writing(url, key_file, no_encryption, keep)
-        with places.opened(folder), following.writer(folder, options) as writer:
-            writer.sender.forces = take_over
-            if follow:
+        interval_s = backup_options.seconds_of(interval, "--interval")
+        with places.opened(folder):
+            if not follow:
+                _send_once(folder, options, take_over=take_over)
+                return
+            with following.writer(folder, options) as writer:
+                writer.sender.forces = take_over
                 audit.start_logging("json" if for_server else "text", "info")
                 hangup.listen()
                 with ending.ending(options.address.name, with_input=for_server) as wait:
-                    writer.follow(wait)
-                return
-            with _progress() as writer.sender.show:
-                point = writer.once()
-    sent = f"{writer.sender.sent_bytes:,} bytes sent"
+                    writer.follow(wait, interval_s)
+
+
+def _send_once(folder: str, options: backup_options.Options, *, take_over: bool) -> None:
+    from kvql_server.tools.continuous import delegating, following
+
+    point = None
+    while point is None:
+        try:
+            with following.writer(folder, options) as writer, _progress() as writer.sender.show:
+                writer.sender.forces = take_over
+                point = writer.once(lambda sentence: _warn([sentence]))
+            sent = f"{writer.sender.sent_bytes:,} bytes sent"
+            warnings = [writer.rivalry, writer.upkeep_error]
+        except base.Locked:
+            # a follower keeps its own period, so it cannot take another one
+            if not (options.keep_s == 0 or (take_over and options.keep_s is None)):
+                raise
+            point = delegating.send(folder, options, forces=take_over)
+            sent = "sent by the running backup"
+            warnings = []
     click.echo(f"{options.address.name}: store {point.store}, up to revision {point.revision}, {sent}")
-    _warn(filter(None, [*point.lacks, writer.upkeep_error]))
+    _warn(filter(None, [*point.lacks, *warnings]))
 
 
 @click.command()
@@ -492,7 +519,8 @@ def _send(
 @click.option("--key-file", metavar="FILE", help="The key of an encrypted backup.")
 @click.option("--as-of", metavar="TIME|REVISION", help="Restore the store as it was then: 42, or '2 hours ago'.")
 @click.option("--partial", is_flag=True, help="With --as-of, leave namespaces empty whose history is too short.")
-def restore(url: str, to: str, key_file: str | None, as_of: str | None, partial: bool) -> None:
+@click.option("--store", metavar="ID", help="Restore this store, if several have written to the URL.")
+def restore(url: str, to: str, key_file: str | None, as_of: str | None, partial: bool, store: str | None) -> None:
     """Write a backup to the new folder DIR, with its history, and verify it.
 
     The backup is at file:///FOLDER or s3://BUCKET/PREFIX. A backup in a plain folder is a store already: copy it.
@@ -502,38 +530,54 @@ def restore(url: str, to: str, key_file: str | None, as_of: str | None, partial:
     if "://" in to:
         fail("DIR must be a folder; kvql-server copy can then move the store", USAGE)
     _exit_at_sigterm()
-    done = _restore(url, to, key_file, as_of, is_partial=partial)
+    done = _restore(url, to, key_file, as_of, store, is_partial=partial)
     click.echo(f"{to}: store {done.store}, up to revision {done.revision}, {done.size:,} bytes, verified")
     click.echo(f"from the point of {timestamp_text(from_micros(done.point.time))}")
     _warn(done.warnings)
 
 
-def _restore(url: str, to: str, key_file: str | None, as_of: str | None, *, is_partial: bool = False) -> Restoration:
+def _restore(
+    url: str, to: str, key_file: str | None, as_of: str | None, store: str | None, *, is_partial: bool = False
+) -> Restoration:
     from kvql_server.tools.continuous import restoring
     from kvql_server.tools.continuous.choosing import Moment
     from kvql_server.tools.continuous.points import Points
 
     moment = Moment() if as_of is None else Moment(*_moment(as_of))
     with _exit_codes(to), _progress() as show:
-        points = Points.at(backup_options.for_reading(url, key_file))
-        return restoring.restore(points, to, moment, show, is_partial=is_partial)
+        points = Points.for_restore(backup_options.for_reading(url, key_file), lambda sentence: _warn([sentence]))
+        return restoring.restore(points, to, moment, show, is_partial=is_partial, store=store)
 
 
-def _verify_backup(url: str, key_file: str | None, as_of: str | None, *, hashed: bool) -> None:
+def _verify_backup(
+    url: str, *, key_file: str | None, as_of: str | None, store: str | None, max_age: str | None, hashed: bool
+) -> None:
     import tempfile
 
     from kvql_server.engines.disk.os_files import OsReader
 
     _exit_at_sigterm()
     with _exit_codes("the temporary folder"), tempfile.TemporaryDirectory(prefix="kvql-verify-") as work:
-        done = _restore(url, folder := os.path.join(work, "store"), key_file, as_of)
+        limit_s = backup_options.seconds_of(max_age, "--max-age")
+        done = _restore(url, folder := os.path.join(work, "store"), key_file, as_of, store)
         for name, point in (("oldest", done.oldest), ("checked", done.point)):
             click.echo(f"{name} point: revision {point.revision}, {timestamp_text(from_micros(point.time))}")
         click.echo(f"{counted(done.points, 'point')}; a restore writes {done.size:,} bytes")
+        click.echo(f"newest sign of life: {_age(round(done.sign_age_s))} ago")
         _warn(done.warnings)
         click.echo(_verdict(done.examination))
         if hashed:
             _print_hash(OsReader(), dataclasses.replace(done.examination, folder=folder))
+    if limit_s is not None:
+        _check_age(done, limit_s)
+
+
+def _check_age(done: Restoration, limit_s: float) -> None:
+    if done.sign_age_s > limit_s:
+        fail(f"the writer of the backup has been silent for {_age(round(done.sign_age_s))}; start it again", FAILED)
+    failing_s = (done.sign.time - done.sign.failing_since) / 1_000_000
+    if done.sign.failing_since and failing_s > limit_s:
+        fail(f"the writer of the backup has been failing for {_age(round(failing_s))}; read its log", FAILED)
 
 
 # ── status ────────────────────────────────────────────────────────────────────────────────────────────────────────

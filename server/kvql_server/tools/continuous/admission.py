@@ -1,19 +1,15 @@
 """Decide whether a store may add points to a backup that has some.
 
 A restore takes the newest point. So a copy of the store, or a restored one, must not write while the store itself goes
-on: its older state would hide the right one.
+on: its older state would hide the right one. A store that passes here must still wait for ``signs.Silence``.
 """
 
 from __future__ import annotations
 
-from typing import Final
-
 from kvql_server.tools.continuous import marks
-from kvql_server.tools.continuous.errors import Refused
+from kvql_server.tools.continuous.errors import TAKE_OVER, Refused
 from kvql_server.tools.continuous.marks import Marks, Restored
 from kvql_server.tools.continuous.points import Point
-
-_TAKE_OVER: Final = "choose another URL, or stop the other store and run kvql-server backup once with --take-over"
 
 
 def admit(
@@ -22,20 +18,21 @@ def admit(
     """Raise :class:`Refused` unless the store may write. ``reach`` is the highest revision that it has used or
     reserved. If the operator ``forces`` it, any descendant of the backup's stores may."""
     is_same_folder = newest.lock_id == own.lock_id
-    if not is_same_folder and marks.is_held(newest.lock, newest.lock_id):
+    has_returned = any(one.store == store for one in newest.replaced)
+    if not is_same_folder and not (forces and has_returned) and marks.is_held(newest.lock, newest.lock_id):
         raise Refused(f"another process already writes to {url}; stop it, or choose another URL")
     if origin is not None and origin.backup != newest.backup:
         origin = None
-    has_written = own.report is not None and own.report.backup == newest.backup
+    has_written = has_returned or (own.report is not None and own.report.backup == newest.backup)
     if newest.store != store and origin is None and not has_written:
         raise Refused(f"{url} has the backup of another store, {newest.store}; restore that, or choose another URL")
     if forces:
         return
     if newest.store != store:
         if origin is None or (origin.newest_store, origin.newest_revision) != (newest.store, newest.revision):
-            raise Refused(f"another store, {newest.store}, has written to {url} meanwhile; {_TAKE_OVER}")
+            raise Refused(f"another store, {newest.store}, has written to {url} meanwhile; {TAKE_OVER}")
     elif reach < newest.revision:
         own.change_identity()  # otherwise it would be admitted as soon as it has enough commits of its own
-        raise Refused(f"{url} has revision {newest.revision}, which this store lacks; restore it, or {_TAKE_OVER}")
+        raise Refused(f"{url} has revision {newest.revision}, which this store lacks; restore it, or {TAKE_OVER}")
     elif not is_same_folder and (own.report is None or own.report.point != newest.number):
-        raise Refused(f"another copy of this store has written to {url} meanwhile; {_TAKE_OVER}")
+        raise Refused(f"another copy of this store has written to {url} meanwhile; {TAKE_OVER}")

@@ -21,6 +21,11 @@ class Moment(NamedTuple):
     revision: int | None = None
     time: int | None = None
 
+    def is_after(self, revision: int, time: int) -> bool:
+        if self.revision is not None:
+            return self.revision > revision
+        return self.time is None or self.time > time
+
 
 class Choice(NamedTuple):
     point: Point
@@ -33,9 +38,9 @@ class Choice(NamedTuple):
 class Chooser:
     """The points that a backup had at one moment. It reads few of them, and passes over damaged ones if it can."""
 
-    def __init__(self, points: Points) -> None:
-        self._points = points
-        self._numbers = array("q", (number for number, _ in points.numbers()))
+    def __init__(self, points: Points, numbers: array[int] | None = None) -> None:
+        self.points = points
+        self._numbers = points.likely_numbers() if numbers is None else numbers
         if not self._numbers:
             raise NoPlace(f"there is no backup at {points.url}")
         self.last_number = self._numbers[-1]
@@ -50,9 +55,9 @@ class Chooser:
         if index not in self._read:
             number = self._numbers[index]
             try:
-                self._read[index] = self._points.point(number)
+                self._read[index] = self.points.point(number)
             except Broken as e:
-                if self._points.far.exists(point_name(number)):  # otherwise it has ended meanwhile
+                if self.points.far.exists(point_name(number)):  # otherwise it has ended meanwhile
                     self.damage[number] = str(e)
                 raise
         return self._read[index]
@@ -83,6 +88,24 @@ class Chooser:
 
     def _index(self, number: int) -> int:
         return bisect_left(self._numbers, number)
+
+    def _before_store(self, point: Point) -> Point | None:
+        """Return the last point of the store that wrote before that of this point."""
+        return self._last_until(min(self._index(point.first), self._index(point.number)) - 1)
+
+    def until(self, number: int) -> Chooser | None:
+        """Return the points up to a number, if any are left."""
+        numbers = self._numbers[: self._index(number + 1)]
+        return Chooser(self.points, numbers) if numbers else None
+
+    def of_store(self, store: str) -> Chooser | None:
+        """Return the points up to the last one of a store."""
+        if self.newest.store == store:
+            return self
+        last: Point | None = self.newest
+        while last is not None and last.store != store:
+            last = self._before_store(last)
+        return None if last is None else self.until(last.number)
 
     def choose(self, moment: Moment, now: int) -> Choice:
         if moment.revision is not None:
@@ -119,7 +142,7 @@ class Chooser:
                 chosen = last
                 if revision > last.restored_revision:
                     break
-            last = self._last_until(min(self._index(last.first), self._index(last.number)) - 1)
+            last = self._before_store(last)
         if chosen is None:
             raise NoBackup(f"--as-of is in the future: the newest revision in the backup is {self.newest.revision}")
         point, before = self._first(self._index(chosen.first), chosen, lambda one: one.revision >= revision)

@@ -2,11 +2,19 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from kvql_server.tools.targets import NoBackup
+
+TAKE_OVER: Final = "choose another URL, or stop the other store and run kvql-server backup once with --take-over"
 
 
 class Away(NoBackup):
     """A call to the far end has failed. It may work later, and it may have had its effect."""
+
+
+class Busy(Away):
+    """The far end has answered with an error that passes, such as 503."""
 
 
 class Denied(Away):
@@ -19,6 +27,10 @@ class NoPlace(Denied):
 
 class Refused(NoBackup):
     """This store or key does not fit the backup."""
+
+
+class Waiting(NoBackup):
+    """This store may write only if the last writer stays silent."""
 
 
 class Broken(NoBackup):

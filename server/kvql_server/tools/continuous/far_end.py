@@ -1,4 +1,4 @@
-"""Call the far end of a backup with a time limit, and repeat calls that fail.
+"""Call the far end of a backup with a limit on its silence, and repeat calls that fail.
 
 Each call runs in a thread of its own, because neither obstore nor a frozen network disk returns for a signal.
 """
@@ -6,18 +6,18 @@ Each call runs in a thread of its own, because neither obstore nor a frozen netw
 from __future__ import annotations
 
 import os
-import queue
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
-from itertools import islice
-from typing import Any, Final, TypeVar
+from itertools import chain, islice, repeat
+from typing import Final, Generic, NamedTuple, TypeVar
 
 from kvql_server.system.backup_options import Address, FolderAddress
 from kvql_server.tools.continuous import objects
-from kvql_server.tools.continuous.errors import Away, Denied, Refused
+from kvql_server.tools.continuous.errors import Away, Busy, Denied, Refused
 from kvql_server.tools.continuous.in_folder import InFolder
 from kvql_server.tools.continuous.objects import TEMPORARY, Listed, Objects
 
@@ -25,9 +25,13 @@ T = TypeVar("T")
 
 PAUSES_S: tuple[float, ...] = (0.05, 0.1, 0.2, 0.4, 0.8, 1, 1, 1, 1)
 """The pauses between the attempts of one call. No attempt begins later than ``LIMIT_S`` after the first."""
+PATIENCE_S = 600.0
+"""How long a restore from S3 goes on after these attempts."""
+PATIENT_PAUSE_S = 3.0
 _GRACE: Final = 1.1
 """The limit here is a little longer than that of obstore, which also ends the request."""
-_CALLS_MAX: Final = 8
+_SPARE_CALLS: Final = 6
+_PAGE_BYTES: Final = 400_000
 _DELETED_AT_ONCE: Final = 1000
 
 
@@ -39,53 +43,126 @@ def objects_at(address: Address) -> Objects:
     return InS3(address)
 
 
+class Manner(NamedTuple):
+    """How to call a far end. The default suits a writer, which soon makes a new attempt anyway."""
+
+    readers: int = 1
+    """The number of objects that are read at a time."""
+    patience_s: float = 0
+    warn: Callable[[str], None] | None = None
+
+
+class _Task(Generic[T]):
+    """Runs a function in a thread. Unlike those of ``concurrent.futures``, it does not delay the end of the process."""
+
+    _result: T
+
+    def __init__(self, function: Callable[[], T]) -> None:
+        self.done = threading.Event()
+        self._error: BaseException | None = None
+        threading.Thread(target=self._run, args=(function,), name="kvql-far-end", daemon=True).start()
+
+    def _run(self, function: Callable[[], T]) -> None:
+        try:
+            self._result = function()
+        except BaseException as e:  # noqa: BLE001 - the caller raises it again
+            self._error = e
+        self.done.set()
+
+    def result(self) -> T:
+        self.done.wait()
+        if self._error is not None:
+            raise self._error
+        return self._result
+
+
 class FarEnd:
     """The place of a backup. Any thread may use it. All methods raise ``Away``."""
 
-    def __init__(self, name: str, place: Objects) -> None:
+    def __init__(self, name: str, place: Objects, manner: Manner | None = None) -> None:
         self.name = name
         self._place = place
-        self._calls = threading.Semaphore(_CALLS_MAX)
-        """Bounds the threads that a frozen far end holds."""
+        self._manner = manner or Manner()
+        self._calls = threading.Semaphore(2 * self._manner.readers + _SPARE_CALLS)
+        """Bounds the threads that a frozen far end holds. Each reader may need a second one for ``_answers``."""
+        self._has_answered = False
+        self._has_warned = False
 
-    def _limited(self, call: Callable[[], T]) -> T:
-        outcome: queue.SimpleQueue[tuple[Any, BaseException | None]] = queue.SimpleQueue()
+    def below(self, folder: str) -> FarEnd:
+        far = FarEnd(f"{self.name}/{folder}", self._place.below(folder), self._manner)
+        far._has_answered = self._has_answered
+        return far
 
-        def run() -> None:
+    def _silent(self) -> Away:
+        return Away(f"{self.name} has not answered for {objects.LIMIT_S:g} seconds")
+
+    def _start(self, call: Callable[[], T]) -> _Task[T]:
+        def run() -> T:
             try:
-                outcome.put((call(), None))
-            except BaseException as e:  # noqa: BLE001 - the caller raises it again
-                outcome.put((None, e))
+                return call()
             finally:
                 self._calls.release()
 
-        if self._calls.acquire(blocking=False):
-            threading.Thread(target=run, name="kvql-far-end", daemon=True).start()
-            with suppress(queue.Empty):
-                result: T
-                result, error = outcome.get(timeout=objects.LIMIT_S * _GRACE)
-                if error is not None:
-                    raise error
-                return result
-        raise Away(f"{self.name} has not answered for {objects.LIMIT_S:g} seconds")
+        if not self._calls.acquire(blocking=False):
+            raise self._silent()
+        return _Task(run)
 
-    def _call(self, function: Callable[..., T], *arguments: object) -> T:
-        call = partial(function, *arguments)
-        ends_s = time.monotonic() + objects.LIMIT_S
-        for pause_s in PAUSES_S:
+    def _limited(self, call: Callable[[], T], size: int = 0) -> T:
+        """Make a call that moves up to ``size`` bytes. Its progress is not visible, so a short call beside it shows
+        whether the link is slow or dead."""
+        half_s = objects.LIMIT_S * _GRACE / 2
+        ends_s = time.monotonic() + half_s + size / objects.RATE_MIN
+        task = self._start(call)
+        while not task.done.wait(half_s):
+            checked_s = time.monotonic()
+            if checked_s < ends_s and self._answers(half_s):
+                continue
+            if not task.done.wait(max(0, checked_s + half_s - time.monotonic())):
+                raise self._silent()
+        return task.result()
+
+    def _answers(self, within_s: float) -> bool:
+        with suppress(Away):
+            probe = self._start(partial(self._place.exists, f"{TEMPORARY}/probe"))
+            if probe.done.wait(within_s):
+                with suppress(Busy, Denied):  # these are answers, too
+                    probe.result()
+                return True
+        return False
+
+    def _call(self, function: Callable[..., T], *arguments: object, size: int = 0, is_read: bool = False) -> T:
+        pauses = chain(PAUSES_S, repeat(None))
+        began_s = time.monotonic()
+        while True:
             try:
-                return self._limited(call)
+                result = self._limited(partial(function, *arguments), size)
+            except Denied:
+                raise
             except Away as e:
-                if isinstance(e, Denied) or time.monotonic() > ends_s:
-                    raise
-            time.sleep(pause_s)
-        return self._limited(call)
+                self._has_answered |= isinstance(e, Busy)
+                spent_s = time.monotonic() - began_s
+                pause_s = next(pauses)
+                if pause_s is None or spent_s > objects.LIMIT_S:
+                    # an address that has never answered is probably mistyped
+                    if not (is_read and self._has_answered and spent_s < self._manner.patience_s):
+                        raise
+                    self._warn(e)
+                    pause_s = PATIENT_PAUSE_S
+                time.sleep(pause_s)
+            else:
+                self._has_answered = True
+                return result
+
+    def _warn(self, error: Away) -> None:
+        if self._manner.warn is not None and not self._has_warned:
+            self._has_warned = True
+            self._manner.warn(f"{error}; trying again for up to {self._manner.patience_s:g} seconds")
 
     def prepare(self, device: int | None) -> int | None:
         return self._call(self._place.prepare, device)
 
     def put(self, name: str, data: bytes) -> None:
-        self._call(self._place.put, name, data)
+        self._call(self._place.put, name, data, size=len(data))
 
     def create(self, name: str, data: bytes) -> bool:
         """Write an object unless there is another one of this name. Return whether it has this content now."""
@@ -93,16 +170,30 @@ class FarEnd:
         return self._call(self._place.create, name, data) or self.get(name) == data
 
     def get(self, name: str) -> bytes | None:
-        return self._call(self._place.get, name)
+        return self._call(self._place.get, name, size=objects.TRANSFER_BYTES_MAX, is_read=True)
+
+    def get_all(self, wanted: Iterable[tuple[str, int]]) -> Iterator[bytes | None]:
+        """Yield objects in the order of these names and sizes, and read the next ones meanwhile."""
+        ahead: deque[tuple[_Task[bytes | None], int]] = deque()
+        for name, size in wanted:
+            room = objects.TRANSFER_BYTES_MAX - size
+            while ahead and (len(ahead) >= self._manner.readers or sum(taken for _, taken in ahead) > room):
+                yield ahead.popleft()[0].result()
+            ahead.append((_Task(partial(self.get, name)), size))
+        while ahead:
+            yield ahead.popleft()[0].result()
 
     def exists(self, name: str) -> bool:
-        return self._call(self._place.exists, name)
+        return self._call(self._place.exists, name, is_read=True)
+
+    def page(self, folder: str, after: str) -> tuple[list[Listed], bool]:
+        return self._call(self._place.page, folder, after, size=_PAGE_BYTES, is_read=True)
 
     def listed(self, folder: str, after: str = "") -> Iterator[Listed]:
         """Yield the objects of a folder in the order of their names. Only one page is in memory."""
         has_more = True
         while has_more:
-            page, has_more = self._call(self._place.page, folder, after)
+            page, has_more = self.page(folder, after)
             if not page:
                 return
             yield from page

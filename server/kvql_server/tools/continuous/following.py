@@ -6,7 +6,7 @@ import logging
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from typing import Final
 
 from msgspec.structs import replace
@@ -15,8 +15,8 @@ from kvql_server.engines import base
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.system.backup_options import Options
 from kvql_server.system.backup_reports import Report
-from kvql_server.tools.continuous import retention
-from kvql_server.tools.continuous.errors import Denied, Refused
+from kvql_server.tools.continuous import lines, marks, retention, signs
+from kvql_server.tools.continuous.errors import Denied, Refused, Waiting
 from kvql_server.tools.continuous.marks import Marks
 from kvql_server.tools.continuous.points import Point, Points
 from kvql_server.tools.continuous.sending import Sender
@@ -24,6 +24,7 @@ from kvql_server.tools.status import read_manifest
 from kvql_server.tools.targets import NoBackup
 
 EVERY_S = 1.0
+"""The default interval, and the pause after a failure."""
 DAMAGED_S = 10.0
 """The pause after damage in the store. It may go away, if a merge or a PURGE removes the file."""
 _UPKEEP_S: Final = 3600.0
@@ -43,6 +44,16 @@ class Writer:
         self._own = own
         self._report = own.report or Report(points.url, time.time_ns() // 1000)
 
+    @property
+    def rivalry(self) -> str:
+        """A warning if this store writes a side line."""
+        if self.sender.replaced is None:
+            return ""
+        return (
+            f"a restored store has taken {self._points.url} while this one was silent, and the backup keeps both; run "
+            "kvql-server backup once with --take-over for the right store"
+        )
+
     def send(self) -> Point:
         """Bring the backup up to date, and return its newest point."""
         sender = self.sender
@@ -55,7 +66,7 @@ class Writer:
             point=point.number,
             revision=sender.revision,
             current_at=sender.current_at,
-            error=self.upkeep_error,
+            error=self.rivalry or self.upkeep_error,
             lacks="; ".join(point.lacks),
         )
         return point
@@ -76,45 +87,68 @@ class Writer:
     def _prune(self) -> float | None:
         """Return when more can end. A failure is only reported, because the backup is not less valid."""
         now_s = time.time()
+        sender = self.sender
         try:
-            due_s = retention.prune(self._points, self.sender.keep_s, now_s)
+            ends = [retention.prune(sender.points, sender.keep_s, now_s)]
+            if (newest := sender.newest) is not None:
+                ends.append(lines.remove_closed(self._points, newest.point, sender.keep_s, now_s))
         except _FAILURES as e:
             self.upkeep_error = f"old points could not be removed: {e}"
             return now_s
         self.upkeep_error = ""
-        return due_s
+        return min(filter(None, ends), default=None)
 
-    def once(self) -> Point:
+    def once(self, warn: Callable[[str], None] = lambda sentence: None) -> Point:
         with self._reported():
             self.sender.connect()
             self.sender.find_lost()
-        point = self.send()
+        point = self._send_after_silence(warn)
         self._prune()
-        self._write_report(error=self.upkeep_error)
+        self._write_report(error=self.rivalry or self.upkeep_error)
         return point
+
+    def _send_after_silence(self, warn: Callable[[str], None]) -> Point:
+        try:
+            return self.send()
+        except Waiting as e:
+            warn(str(e))
+        while True:
+            time.sleep(EVERY_S)
+            with suppress(Waiting):
+                return self.send()
 
     # ── following ─────────────────────────────────────────────────────────────────────────────────────────────
 
-    def follow(self, wait: Callable[[float], bool]) -> None:
-        """Send every second. ``wait`` pauses for some seconds, and returns True to end after one more attempt."""
+    def follow(self, wait: Callable[[float], bool], interval_s: float | None = None) -> None:
+        """Send at intervals. ``wait`` pauses for some seconds, and returns True to end after one more attempt."""
         ended = threading.Event()
+        self.sender.follows = True
+        threading.Thread(target=self._show_life, args=(ended,), name="kvql-signs", daemon=True).start()
         threading.Thread(target=self._keep_up, args=(ended,), name="kvql-retention", daemon=True).start()
         self._write_report()
         try:
-            self._follow(wait)
+            self._follow(wait, interval_s or EVERY_S)
             point = self.send()
+            self.sender.follows = False
+            with suppress(*_FAILURES):  # without this sign, a moved folder only waits a minute
+                self.sender.show_life()
             _LOG.info("stopped; %s has all commits up to revision %d", self._points.url, point.revision)
         finally:
             ended.set()
 
-    def _follow(self, wait: Callable[[float], bool]) -> None:
+    def _follow(self, wait: Callable[[float], bool], interval_s: float) -> None:
         url = self._points.url
         failure: str | None = None
-        lacks: tuple[str, ...] = ()
+        warned: tuple[str, ...] = ()
         while True:
-            due_s = time.monotonic() + EVERY_S
+            began_s = time.monotonic()
+            due_s = began_s + EVERY_S
             try:
-                point = self.send()
+                point = self._send_as_requested()
+            except Waiting as e:
+                if failure != str(e):
+                    _LOG.warning("%s", e)
+                failure = str(e)
             except _FAILURES as e:
                 if self._is_final(e):
                     raise
@@ -127,12 +161,46 @@ class Writer:
                 if failure != "":
                     _LOG.info("%s has all commits up to revision %d, and follows the store", url, point.revision)
                 failure = ""
-                for sentence in point.lacks:
-                    if sentence not in lacks:
+                due_s = began_s + interval_s
+                warnings = (*point.lacks, self.rivalry)
+                for sentence in warnings:
+                    if sentence and sentence not in warned:
                         _LOG.warning("%s", sentence)
-                lacks = point.lacks
-            if wait(max(0, due_s - time.monotonic())):
+                warned = warnings
+            if self._pause(wait, due_s):
                 return
+
+    def _send_as_requested(self) -> Point:
+        requests = self._own.requests()
+        if marks.TAKE_OVER in requests:
+            self.sender.forces = True
+            self.sender.is_outdated = True
+        try:
+            return self.send()
+        finally:
+            if marks.TAKE_OVER in requests and self.sender.forces:  # its command reports the failure
+                self.sender.forces = False
+                self.sender.is_outdated = True
+            self._own.remove_requests(requests)
+
+    def _pause(self, wait: Callable[[float], bool], due_s: float) -> bool:
+        """Wait until the next attempt is due or needed. Return whether it is time to end."""
+        while not wait(min(EVERY_S, max(0, due_s - time.monotonic()))):
+            if time.monotonic() >= due_s or self.sender.is_outdated or self._own.requests():
+                return False
+        return True
+
+    def _show_life(self, ended: threading.Event) -> None:
+        """Write signs beside the sender, which may need hours for one point."""
+        has_failed = False
+        while not ended.wait(EVERY_S if has_failed else signs.EVERY_S):
+            try:
+                self.sender.show_life()
+                has_failed = False
+            except _FAILURES as e:
+                if not has_failed:
+                    _LOG.warning("the sign of life could not be written: %s", e)
+                has_failed = True
 
     def _is_final(self, error: Exception) -> bool:
         if isinstance(error, Denied):
@@ -170,7 +238,7 @@ class Writer:
             due_s: float | None = time.time()
         else:
             for name in lost:
-                _LOG.warning("%s/%s is missing or cut short, and is sent again", self._points.url, name)
+                _LOG.warning("%s/%s is missing or cut short, and is sent again", self.sender.points.url, name)
             due_s = self._prune()
         if self.upkeep_error not in ("", before):
             _LOG.error("%s", self.upkeep_error)

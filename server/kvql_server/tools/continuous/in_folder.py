@@ -17,10 +17,10 @@ from kvql_server.engines.disk.program_lock import wait_for
 from kvql_server.system.backup_options import FolderAddress
 from kvql_server.system.os_calls import native
 from kvql_server.tools.continuous.errors import Away, Denied, NoPlace, Refused
-from kvql_server.tools.continuous.objects import PIECES, POINTS, TEMPORARY, Listed
+from kvql_server.tools.continuous.objects import PIECES, POINTS, SIGNS, TEMPORARY, Listed
 
 PAGE_NAMES = 50_000
-_FOLDERS: Final = (POINTS, PIECES, TEMPORARY)
+_FOLDERS: Final = (POINTS, PIECES, SIGNS, TEMPORARY)
 _LASTING: Final = (errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOTDIR, errno.EEXIST, errno.ENAMETOOLONG)
 _NO_LINKS: Final = (errno.EPERM, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL)
 
@@ -33,6 +33,9 @@ class InFolder:
         self._root = address.path
         self._files = OsFiles()
         self._device: int | None = None
+
+    def below(self, folder: str) -> InFolder:
+        return InFolder(FolderAddress(self._path(folder)))
 
     def _path(self, name: str) -> str:
         return os.path.join(self._root, name)

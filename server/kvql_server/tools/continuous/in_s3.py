@@ -6,15 +6,16 @@ import os
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from datetime import timedelta
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from obstore.exceptions import AlreadyExistsError, BaseError, PermissionDeniedError, UnauthenticatedError
 from obstore.store import S3Store
 
 from kvql_server.system.backup_options import S3Address
 from kvql_server.tools.continuous import objects
-from kvql_server.tools.continuous.errors import Away, Denied, NoPlace
+from kvql_server.tools.continuous.errors import Away, Busy, Denied, NoPlace
 from kvql_server.tools.continuous.objects import Listed
 
 PAGE_NAMES = 1000
@@ -22,26 +23,59 @@ _SECRETS: Final = ("AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_ACCESS_KEY
 _CAUSE_LENGTH_MAX: Final = 200
 _LASTING: Final = re.compile(r"30\d|40[013-7]|501")
 """The statuses of HTTP that a repetition does not change."""
+_PASSING: Final = ("RequestTimeout", "BadDigest", "IncompleteBody", "XAmzContentSHA256Mismatch")
+"""The codes of S3 that come with such a status, but mean that a request was harmed on its way."""
+_SHORT_BYTES: Final = 1 << 16
+
+
+class _Unsupported(Denied):
+    """The provider does not accept some part of the request."""
+
+    def __init__(self, message: str, *, is_unimplemented: bool) -> None:
+        super().__init__(message)
+        self.is_unimplemented = is_unimplemented
 
 
 class InS3:
     """Implements ``Objects``."""
 
     def __init__(self, address: S3Address) -> None:
-        self._name = address.name
+        self._address = address
         self._where = address.name + (f" at {address.endpoint}" if address.endpoint else "")
-        endpoint: dict[str, Any] = {"endpoint": address.endpoint} if address.endpoint else {}
-        limit = timedelta(seconds=objects.LIMIT_S)
+        self._clients: dict[tuple[bool, bool], S3Store] = {}
+        self._sends_checksums = True
         with self._translated():
-            self._store = S3Store(
-                address.bucket,
-                prefix=address.prefix or None,
-                region=address.region,
-                client_options={"allow_http": address.endpoint.startswith("http:"), "timeout": limit},
-                # obstore would try for minutes, and report our own object as that of another writer
-                retry_config={"max_retries": 0},
-                **endpoint,
-            )
+            self._store = self._client(is_long_upload=False, has_checksum=True)
+
+    def _client(self, *, is_long_upload: bool, has_checksum: bool) -> S3Store:
+        if (known := self._clients.get((is_long_upload, has_checksum))) is not None:
+            return known
+        address = self._address
+        config: dict[str, Any] = {}
+        if address.endpoint:  # obstore prefers the second, and would take it from the environment
+            config |= {"endpoint": address.endpoint, "aws_endpoint_url_s3": address.endpoint}
+        if has_checksum:
+            config["checksum_algorithm"] = "SHA256"
+        options: Any = {
+            "allow_http": address.endpoint.startswith("http:"),
+            "timeout": timedelta(seconds=objects.TRANSFER_BYTES_MAX / objects.RATE_MIN),
+        }
+        if not is_long_upload:  # obstore counts the time of an upload as silence
+            options["read_timeout"] = timedelta(seconds=objects.LIMIT_S)
+        client = S3Store(
+            address.bucket,
+            prefix=address.prefix or None,
+            region=address.region,
+            client_options=options,
+            # obstore would report our own object as that of another writer
+            retry_config={"max_retries": 0},
+            **config,
+        )
+        self._clients[is_long_upload, has_checksum] = client
+        return client
+
+    def below(self, folder: str) -> InS3:
+        return InS3(replace(self._address, prefix=f"{self._address.prefix}/{folder}".lstrip("/")))
 
     @contextmanager
     def _translated(self) -> Iterator[None]:
@@ -68,23 +102,48 @@ class InS3:
         answer = status[0].removeprefix("status code: ") + (f" ({code[1]})" if code else "")
         if isinstance(error, PermissionDeniedError | UnauthenticatedError) or status[1] in ("401", "403"):
             return Denied(f"access to {self._where} is denied: {answer}; check the credentials and their rights")
-        is_lasting = _LASTING.fullmatch(status[1]) and "RequestTimeout" not in answer
-        return (Denied if is_lasting else Away)(f"cannot use {self._where}: it answers {answer}")
+        message = f"cannot use {self._where}: it answers {answer}"
+        if not _LASTING.fullmatch(status[1]) or (code is not None and code[1] in _PASSING):
+            return Busy(message)
+        if status[1] in ("400", "501"):
+            return _Unsupported(message, is_unimplemented=status[1] == "501" or "NotImplemented" in answer)
+        return Denied(message)
 
     def prepare(self, device: int | None) -> None:
         """Do nothing: a prefix needs no preparation."""
 
     def put(self, name: str, data: bytes) -> None:
-        with self._translated():
-            self._store.put(name, data, use_multipart=False)
+        self._write(name, data, "overwrite")
 
     def create(self, name: str, data: bytes) -> bool:
-        with self._translated():
-            try:
-                self._store.put(name, data, mode="create")
-            except AlreadyExistsError:
-                return False
-        return True
+        try:
+            return self._write(name, data, "create")
+        except _Unsupported as e:
+            if not e.is_unimplemented:
+                raise
+            raise Denied(f"{e}; a backup needs conditional writes (If-None-Match), so use another provider") from None
+
+    def _write(self, name: str, data: bytes, mode: Literal["create", "overwrite"]) -> bool:
+        """Send a checksum if the provider accepts it. A bucket with Object Lock demands one."""
+
+        def attempt(*, has_checksum: bool) -> bool:
+            with self._translated():
+                client = self._client(is_long_upload=len(data) > _SHORT_BYTES, has_checksum=has_checksum)
+                try:
+                    client.put(name, data, mode=mode, use_multipart=False)
+                except AlreadyExistsError:
+                    if mode != "create":
+                        raise
+                    return False
+            return True
+
+        has_checksum = self._sends_checksums
+        try:
+            return attempt(has_checksum=has_checksum)
+        except _Unsupported:
+            is_written = attempt(has_checksum=not has_checksum)
+        self._sends_checksums = not has_checksum
+        return is_written
 
     def get(self, name: str) -> bytes | None:
         with self._translated():

@@ -22,6 +22,9 @@ from kvql_server.system.backup_reports import Report
 from kvql_server.system.os_calls import FileLock, native
 
 RESTORED: Final = "restored.json"
+SEND: Final = ".send"
+TAKE_OVER: Final = ".take-over"
+"""The endings of the files with which a command asks a follower for an attempt."""
 LOCK_WAIT_S = 0.5
 _UNWRITABLE: Final = (errno.EROFS, errno.EACCES, errno.EPERM, errno.ENOSPC, errno.EDQUOT)
 
@@ -57,10 +60,20 @@ def _identity(status: os.stat_result) -> str:
 def is_held(path: bytes, identity: str) -> bool:
     """Return whether a process on this machine holds the lock of a ``Marks``."""
     with suppress(OSError):
-        if _identity(os.stat(path)) == identity:
-            with closing(open_lock(os.fsdecode(path), read_only=True)) as file:
-                return not file.try_lock(shared=True)
+        return _identity(os.stat(path)) == identity and is_locked(os.fsdecode(path))
     return False
+
+
+def is_locked(path: str) -> bool:
+    with closing(open_lock(path, read_only=True)) as file:
+        return not file.try_lock(shared=True)
+
+
+def stem_of(folder: str, address: Address) -> str:
+    """Return the path of the files for a URL, without their endings."""
+    endpoint = address.endpoint if isinstance(address, S3Address) else ""
+    key = hashlib.sha256(os.fsencode(f"{address.name} {endpoint}")).hexdigest()[:16]
+    return os.path.join(os.path.abspath(folder), f"backup-{key}")
 
 
 class Marks:
@@ -68,9 +81,7 @@ class Marks:
 
     def __init__(self, folder: str, address: Address) -> None:
         """Raises :class:`base.Locked` if another process sends this folder to this URL."""
-        endpoint = address.endpoint if isinstance(address, S3Address) else ""
-        key = hashlib.sha256(os.fsencode(f"{address.name} {endpoint}")).hexdigest()[:16]
-        stem = os.path.join(os.path.abspath(folder), f"backup-{key}")
+        self._stem = stem = stem_of(folder, address)
         self.lock = os.fsencode(f"{stem}.lock")
         self._report_path = f"{stem}.json"
         self._file = _opened(f"{stem}.lock")
@@ -82,6 +93,15 @@ class Marks:
                 self.close()
                 raise base.Locked(f"another process already writes the backup of {folder} to {address.name}")
         self.report = backup_reports.read(self._report_path)
+        self.remove_requests(self.requests())  # those of a killed command, or of the original of this folder
+
+    def requests(self) -> list[str]:
+        return [kind for kind in (SEND, TAKE_OVER) if os.path.exists(self._stem + kind)]
+
+    def remove_requests(self, kinds: list[str]) -> None:
+        for kind in kinds:
+            with suppress(OSError):
+                os.unlink(self._stem + kind)
 
     def write(self, report: Report) -> None:
         """Try to replace the report. A backup is not less valid without it."""

@@ -7,10 +7,15 @@ from typing import Final, NamedTuple, Protocol
 
 POINTS: Final = "points"
 PIECES: Final = "pieces"
+SIGNS: Final = "signs"
 TEMPORARY: Final = "temporary"
-"""The three folders of a backup. The name of an object is one of them, a slash, and the rest."""
+"""The folders of a backup. The name of an object is one of them, a slash, and the rest."""
 LIMIT_S = 20.0
-"""The time limit of one call."""
+"""How long the far end may be silent during a call."""
+RATE_MIN: Final = 5_000
+"""The bytes per second below which a transfer counts as stuck, although the far end answers other calls."""
+TRANSFER_BYTES_MAX: Final = 16 << 20
+"""The size of all objects that are under way at a time."""
 
 
 class Listed(NamedTuple):
@@ -22,6 +27,9 @@ class Listed(NamedTuple):
 
 class Objects(Protocol):
     """Each method raises ``Away`` if it fails. An object is visible whole or not at all."""
+
+    def below(self, folder: str) -> Objects:
+        """Return the place of another backup inside this one. This makes no request."""
 
     def prepare(self, device: int | None) -> int | None:
         """Get ready for writing. A folder takes the file system on which it was last seen, and returns its own."""

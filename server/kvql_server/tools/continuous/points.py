@@ -8,21 +8,24 @@ from __future__ import annotations
 
 import re
 import zlib
-from collections.abc import Iterator
+from array import array
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final, NamedTuple, TypeAlias, TypeVar
 
 import msgspec
 
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.manifest import Manifest
-from kvql_server.system.backup_options import Options
+from kvql_server.system.backup_options import Options, S3Address
+from kvql_server.tools.continuous import far_end
 from kvql_server.tools.continuous.errors import Broken
-from kvql_server.tools.continuous.far_end import FarEnd, objects_at
+from kvql_server.tools.continuous.far_end import FarEnd, Manner, objects_at
 from kvql_server.tools.continuous.objects import PIECES, POINTS, Listed
 from kvql_server.tools.continuous.sealing import DIGEST_BYTES, Sealer
 
 T = TypeVar("T")
 
+_S3_READERS: Final = 32
 _POINT: Final = re.compile(rf"{POINTS}/([0-9]{{16}})")
 _PIECE: Final = re.compile(rf"{PIECES}/([0-9]{{16}})-([0-9a-f]{{{2 * DIGEST_BYTES}}})")
 
@@ -31,6 +34,8 @@ class Piece(msgspec.Struct, array_like=True, frozen=True, gc=False):
     number: int
     digest: bytes
     size: int
+    sealed_size: int = 0
+    """The size of its object, or 0 in format 1."""
 
     @property
     def name(self) -> str:
@@ -46,6 +51,17 @@ class Listing(msgspec.Struct, frozen=True):
 
     manifest: bytes
     files: Contents
+
+
+class Replaced(msgspec.Struct, frozen=True):
+    """A store that has lost the main line by its silence, with the figures of its last point there."""
+
+    store: str
+    number: int
+    revision: int
+    until: int
+    closed_at: int = 0
+    """The time of the ``--take-over`` that has ended its right to return, or 0."""
 
 
 class Point(msgspec.Struct, frozen=True, kw_only=True):
@@ -74,6 +90,7 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
     listing: tuple[Piece, ...]
     appended: Contents
     """The pieces of the log that follow those in the listing."""
+    replaced: tuple[Replaced, ...] = ()
 
 
 class Whole(NamedTuple):
@@ -107,10 +124,50 @@ class Points:
         self.far = far
         self.url = far.name
         self.sealer = Sealer(far.name, key)
+        self._key = key
 
     @classmethod
     def at(cls, options: Options) -> Points:
         return cls(FarEnd(options.address.name, objects_at(options.address)), options.key)
+
+    @classmethod
+    def for_restore(cls, options: Options, warn: Callable[[str], None]) -> Points:
+        address = options.address
+        manner = Manner(_S3_READERS, far_end.PATIENCE_S, warn) if isinstance(address, S3Address) else None
+        return cls(FarEnd(address.name, objects_at(address), manner), options.key)
+
+    def side_line(self, entry: Replaced) -> Points:
+        return Points(self.far.below(f"line-{entry.number}"), self._key)
+
+    def likely_numbers(self, after: int = 0) -> array[int]:
+        """Return the numbers of the points, without listing the hundreds of pages of a busy week.
+
+        Retention leaves gaps only among the oldest points. So read the first page, and search for the last one.
+        """
+        first, has_more = self._page(after)
+        numbers = array("q", first)
+        if first and has_more:
+            numbers.extend(range(first[-1] + 1, self._last_number(first[-1], len(first)) + 1))
+        return numbers
+
+    def _page(self, after: int) -> tuple[list[int], bool]:
+        page, has_more = self.far.page(POINTS, point_name(after) if after > 0 else "")
+        return [int(found[1]) for one in page if (found := _POINT.fullmatch(one.name))], has_more
+
+    def _last_number(self, low: int, step: int) -> int:
+        """Go on from the point ``low`` in growing steps until a page is empty, and then bisect."""
+        high: int | None = None
+        while high is None or low < high:
+            after = low + step if high is None else (low + high) // 2
+            numbers, has_more = self._page(after)
+            if not numbers:
+                high = after
+            elif has_more:
+                low = numbers[-1]
+                step *= 8
+            else:
+                return numbers[-1]
+        return low
 
     def numbers(self, after: int = 0) -> Iterator[tuple[int, Listed]]:
         """Yield the points from the oldest to the newest."""
@@ -118,14 +175,16 @@ class Points:
             if found := _POINT.fullmatch(one.name):
                 yield int(found[1]), one
 
-    def pieces(self, start: int = 0) -> Iterator[Piece]:
+    def pieces(self, start: int = 0) -> Iterator[tuple[int, Listed]]:
         """Yield the pieces in the order of their numbers, from ``start`` on."""
         for one in self.far.listed(PIECES, f"{PIECES}/{start:016d}" if start else ""):
             if found := _PIECE.fullmatch(one.name):
-                yield Piece(int(found[1]), bytes.fromhex(found[2]), one.size - self.sealer.extra_bytes)
+                yield int(found[1]), one
 
-    def _content(self, name: str) -> bytes:
-        sealed = self.far.get(name)
+    def sealed_size(self, piece: Piece) -> int:
+        return piece.sealed_size or piece.size + self.sealer.extra_bytes
+
+    def _opened(self, name: str, sealed: bytes | None) -> bytes:
         if sealed is None:
             raise Broken(f"{self.url}/{name} is missing")
         return self.sealer.open(name, sealed)
@@ -136,26 +195,27 @@ class Points:
         except msgspec.DecodeError:
             raise Broken(f"{self.url}/{name} is damaged") from None
 
-    def point(self, number: int) -> Point:
-        name = point_name(number)
-        return self._decoded(name, self._content(name), Point)
+    def read(self, name: str, kind: type[T]) -> T:
+        return self._decoded(name, self._opened(name, self.far.get(name)), kind)
 
-    def piece(self, piece: Piece) -> bytes:
-        content = self._content(piece.name)
-        if self.sealer.digest(content) != piece.digest:
-            raise Broken(f"{self.url}/{piece.name} is damaged")
-        return content
+    def point(self, number: int) -> Point:
+        return self.read(point_name(number), Point)
+
+    def contents(self, pieces: Sequence[Piece]) -> Iterator[bytes]:
+        found = self.far.get_all((piece.name, self.sealed_size(piece)) for piece in pieces)
+        for piece, sealed in zip(pieces, found, strict=True):
+            content = self._opened(piece.name, sealed)
+            if self.sealer.digest(content) != piece.digest:
+                raise Broken(f"{self.url}/{piece.name} is damaged")
+            yield content
 
     def whole(self, point: Point) -> Whole:
         name = point_name(point.number)
-        listing = self._decoded(name, zlib.decompress(b"".join(map(self.piece, point.listing))), Listing)
+        listing = self._decoded(name, zlib.decompress(b"".join(self.contents(point.listing))), Listing)
         found = manifest.decode(listing.manifest, f"{self.url}/{name}")
         if found.files != listing.files.keys():
             raise Broken(f"{self.url}/{name} is damaged")
         return Whole(point, found, listing.files)
-
-    def put(self, piece: Piece, content: bytes) -> None:
-        self.far.put(piece.name, self.sealer.seal(piece.name, content))
 
     def create(self, point: Point) -> bool:
         """Write a point. Return False if another one has its number."""

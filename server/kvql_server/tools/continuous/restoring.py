@@ -1,4 +1,4 @@
-"""Write a point of a backup as a store with a new id, and check every byte of it. One piece is in memory at a time."""
+"""Write a point of a backup as a new store, and check every byte of it. Few pieces are in memory at a time."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from kvql_server.engines.disk.files import File, write_all
 from kvql_server.engines.disk.os_files import OsFiles, OsReader
 from kvql_server.engines.disk.published import View
 from kvql_server.engines.hashtable.layers.file import Pieces
+from kvql_server.tools.continuous import lines, signs
 from kvql_server.tools.continuous.choosing import Choice, Chooser, Moment
 from kvql_server.tools.continuous.destination import Destination
 from kvql_server.tools.continuous.errors import Away, Broken
@@ -44,6 +45,9 @@ class Restoration:
     points: int
     warnings: list[str]
     examination: Examination
+    sign: signs.Sign
+    sign_age_s: float
+    """The writer's last sign of life, and its age when it was read."""
 
 
 def restore(
@@ -53,12 +57,13 @@ def restore(
     show: Callable[[str], None] = lambda progress: None,
     *,
     is_partial: bool = False,
+    store: str | None = None,
 ) -> Restoration:
     """Raise :class:`NoBackup` if this fails; then nothing is left of the store."""
     try:
         with closing(Destination(to)) as destination:
             destination.begin()
-            done = _restore(points, destination.folder, moment, show, is_partial=is_partial)
+            done = _restore(points, destination.folder, store, moment, show, is_partial=is_partial)
             destination.finish()
             return done
     except OSError as e:
@@ -66,14 +71,17 @@ def restore(
 
 
 def _restore(
-    points: Points, folder: str, moment: Moment, show: Callable[[str], None], *, is_partial: bool
+    points: Points, folder: str, store: str | None, moment: Moment, show: Callable[[str], None], *, is_partial: bool
 ) -> Restoration:
     show("looking for the point")
     began = time.time_ns() // 1000
-    chooser, choice = _download(points, folder, moment, show)
+    chooser, choice = _download(points, folder, store, moment, show)
+    points = chooser.points
     point = choice.point
     newest = chooser.newest
     oldest = chooser.oldest
+    sign = signs.newest(points, newest)
+    sign_age_s = max(0, time.time() - sign.time / 1_000_000)
     warnings = list(point.lacks)
     warnings += [f"{error}; this state does not need it" for error in chooser.damage.values()]
     if choice.moment != Moment():
@@ -89,13 +97,16 @@ def _restore(
         manifest.write_spare(OsFiles(), folder, found)
     Restored(found.store, done.revision, began, point.backup, newest.store, newest.revision).write(folder)
     size = sum(line.size for line in done.lines())
-    return Restoration(found.store, done.revision, size, point, oldest, len(chooser), warnings, done)
+    return Restoration(found.store, done.revision, size, point, oldest, len(chooser), warnings, done, sign, sign_age_s)
 
 
-def _download(points: Points, folder: str, moment: Moment, show: Callable[[str], None]) -> tuple[Chooser, Choice]:
+def _download(
+    main: Points, folder: str, store: str | None, moment: Moment, show: Callable[[str], None]
+) -> tuple[Chooser, Choice]:
     """Choose a point, protect it from retention, and write its files. Begin again if it has ended all the same."""
     for _ in range(_CHOOSE_AGAIN):
-        chooser = Chooser(points)
+        chooser = lines.select(main, store, moment)
+        points = chooser.points
         number = chooser.last_number
         try:
             choice = chooser.choose(moment, time.time_ns() // 1000)
@@ -108,14 +119,13 @@ def _download(points: Points, folder: str, moment: Moment, show: Callable[[str],
                 raise
         for name in os.listdir(folder):
             os.unlink(os.path.join(folder, name))
-    raise Away(f"the points of {points.url} end faster than they can be read; keep them for longer")
+    raise Away(f"the points of {main.url} end faster than they can be read; keep them for longer")
 
 
 class _Download:
     """Writes the files of a point into an empty folder."""
 
     def __init__(self, points: Points, whole: Whole, folder: str, show: Callable[[str], None]) -> None:
-        self._points = points
         self._folder = folder
         self._show = show
         self._files = OsFiles()
@@ -123,6 +133,13 @@ class _Download:
         self._manifest = replace(whole.manifest, store=os.urandom(8).hex(), copied_at=whole.point.time)
         self._size = sum(piece.size for piece in chain(*self._contents.values()))
         self._done = 0
+        found = whole.manifest
+        self._history = sorted(found.history_files)
+        names = [*(each.file for each in found.segments), *(each.file for each in found.layers), *self._history]
+        if found.checkpoint is not None:
+            names.append(found.checkpoint.file)
+        self._arriving = points.contents([piece for name in names for piece in self._contents[name]])
+        """The contents of all pieces, in the order in which ``run`` writes the files."""
 
     def run(self) -> None:
         found = self._manifest
@@ -135,7 +152,7 @@ class _Download:
             with self._written(layer.file, self._contents[layer.file]) as file:
                 view: Any = View(file, file.size())
                 write_all(file, Pieces(view, layer.file).header._replace(store=store).encode(), 0)
-        for name in found.history_files:
+        for name in self._history:
             with self._written(name, self._contents[name]):
                 pass
         if found.checkpoint is not None:
@@ -153,7 +170,7 @@ class _Download:
         """Write pieces into a new file from an offset on. Sync it after the caller's changes."""
         with closing(self._files.create(self._path(name))) as file:
             for piece in pieces:
-                write_all(file, self._points.piece(piece), offset)
+                write_all(file, next(self._arriving), offset)
                 offset += piece.size
                 self._done += piece.size
                 self._show(f"copied {self._done:,} of {self._size:,} bytes")

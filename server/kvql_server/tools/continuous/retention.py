@@ -43,11 +43,11 @@ def leased(points: Points, number: int) -> Iterator[None]:
 
     try:
         write()
-    except Away as e:
-        if not isinstance(e, Denied):  # raise again unless the far end answers, as a full one does
-            points.far.exists(point_name(number))
+    except Denied:
         name = ""
-    else:
+    except Away:  # raise again unless the far end answers, as a full one does
+        points.far.exists(point_name(number))
+    if name:
         threading.Thread(target=renew, name="kvql-lease", daemon=True).start()
     try:
         yield
@@ -74,8 +74,8 @@ def prune(points: Points, keep_s: float, now_s: float) -> float | None:
             return now_s
         named |= points.whole(points.point(number)).pieces
     names = {piece.name for piece in named}
-    earlier = takewhile(lambda piece: piece.number <= oldest, points.pieces())
-    points.far.delete(piece.name for piece in earlier if piece.name not in names)
+    earlier = takewhile(lambda found: found[0] <= oldest, points.pieces())
+    points.far.delete(one.name for _, one in earlier if one.name not in names)
     if spared:
         return now_s
     ends = [one.time_s + LEASE_S for one in points.far.listed(TEMPORARY)]

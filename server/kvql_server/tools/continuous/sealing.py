@@ -1,4 +1,4 @@
-"""Put the content of an object into its envelope, which detects damage. With a key, it is encrypted by AES-256-GCM.
+"""Compress the content of an object into its envelope, which detects damage. With a key, encrypt it by AES-256-GCM.
 
 The name of an object is part of its checksum or tag, so no object can stand in for another. Only a key needs the
 package cryptography, which is large, and does not load under Wine 8.
@@ -9,9 +9,9 @@ from __future__ import annotations
 import hmac
 import os
 import struct
+import zlib
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
-from zlib import crc32
 
 from kvql_server.engines import base
 from kvql_server.tools.continuous.errors import Broken, Refused
@@ -19,7 +19,10 @@ from kvql_server.tools.continuous.errors import Broken, Refused
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-FORMAT: Final = 1
+FORMAT: Final = 2
+_UNCOMPRESSED_FORMAT: Final = 1
+_LEVEL: Final = 1
+"""Higher levels of zlib save little more, and take the CPU from the server."""
 MAGIC: Final = b"KVQLbak\n"
 DIGEST_BYTES: Final = 20
 _HEADER: Final = struct.Struct("<8sI8s")
@@ -33,7 +36,7 @@ _TAG_BYTES: Final = 16
 def _crc(*parts: bytes | memoryview) -> bytes:
     crc = 0
     for part in parts:
-        crc = crc32(part, crc)
+        crc = zlib.crc32(part, crc)
     return crc.to_bytes(_CRC_BYTES, "little")
 
 
@@ -67,6 +70,7 @@ class Sealer:
         return hmac.digest(self._digest_key, content, "sha256")[:DIGEST_BYTES]
 
     def seal(self, name: str, content: bytes) -> bytes:
+        content = zlib.compress(content, _LEVEL)
         if self._cipher is None:
             return b"".join((self._header, content, _crc(name.encode(), content)))
         nonce = os.urandom(_NONCE_BYTES)
@@ -77,14 +81,15 @@ class Sealer:
         header = sealed[: _HEADER.size]
         is_whole = len(sealed) >= _HEADER_BYTES and sealed[_HEADER.size : _HEADER_BYTES] == _crc(header)
         if is_whole and header.startswith(MAGIC):
-            self._check_header(name, header)
-            content = self._content(name, memoryview(sealed)[_HEADER_BYTES:])
+            _, version, key_id = _HEADER.unpack(header)
+            self._check_header(name, version, key_id)
+            content = self._content(name, sealed[:_HEADER_BYTES], memoryview(sealed)[_HEADER_BYTES:])
             if content is not None:
-                return content
+                with suppress(zlib.error):
+                    return content if version == _UNCOMPRESSED_FORMAT else zlib.decompress(content)
         raise Broken(f"{self._url}/{name} is damaged")
 
-    def _check_header(self, name: str, header: bytes) -> None:
-        _, version, key_id = _HEADER.unpack(header)
+    def _check_header(self, name: str, version: int, key_id: bytes) -> None:
         if version > FORMAT:
             raise base.NewerFormat.of(f"{self._url}/{name}", version, FORMAT)
         if key_id == self._key_id:
@@ -95,12 +100,12 @@ class Sealer:
             raise Refused(f"the backup at {self._url} is not encrypted; leave out the key file, or use another URL")
         raise Refused(f"the backup at {self._url} is encrypted with another key; give its key file")
 
-    def _content(self, name: str, body: memoryview) -> bytes | None:
+    def _content(self, name: str, header: bytes, body: memoryview) -> bytes | None:
         if self._cipher is None:
             content = body[:-_CRC_BYTES]
             return bytes(content) if body[-_CRC_BYTES:] == _crc(name.encode(), content) else None
         from cryptography.exceptions import InvalidTag
 
         with suppress(InvalidTag, ValueError):
-            return self._cipher.decrypt(body[:_NONCE_BYTES], body[_NONCE_BYTES:], self._header + name.encode())
+            return self._cipher.decrypt(body[:_NONCE_BYTES], body[_NONCE_BYTES:], header + name.encode())
         return None

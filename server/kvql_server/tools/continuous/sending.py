@@ -6,12 +6,16 @@ space here.
 
 from __future__ import annotations
 
+import math
 import os
+import threading
 import time
 from array import array
 from collections.abc import Callable
 from contextlib import closing, suppress
 from typing import Final, NamedTuple
+
+from msgspec.structs import replace
 
 from kvql_server.engines.disk.files import File, Reader
 from kvql_server.engines.disk.manifest import Manifest
@@ -19,12 +23,21 @@ from kvql_server.engines.disk.record import SEGMENT_HEADER_BYTES
 from kvql_server.engines.hashtable import checkpoint_file
 from kvql_server.engines.hashtable.layers.file import HEADER_BYTES, PIECE, Layer
 from kvql_server.tools.check_history import without_files
-from kvql_server.tools.continuous import log_ends, marks
+from kvql_server.tools.continuous import lines, log_ends, marks, signs
 from kvql_server.tools.continuous.admission import admit
-from kvql_server.tools.continuous.errors import Away, Broken, NoPlace, Refused
+from kvql_server.tools.continuous.errors import TAKE_OVER, Away, Broken, NoPlace, Refused
 from kvql_server.tools.continuous.log_ends import LogEnd
 from kvql_server.tools.continuous.marks import Marks
-from kvql_server.tools.continuous.points import Contents, Piece, Point, Points, Whole, encode_listing, point_name
+from kvql_server.tools.continuous.points import (
+    Contents,
+    Piece,
+    Point,
+    Points,
+    Replaced,
+    Whole,
+    encode_listing,
+    point_name,
+)
 from kvql_server.tools.continuous.retention import KEEP_S
 from kvql_server.tools.source import LostHistory, Source, open_all, read_history
 from kvql_server.tools.targets import NoBackup
@@ -48,7 +61,7 @@ class _Look(NamedTuple):
 
 
 class Sender:
-    """Adds points to one backup. Only ``find_lost`` may be called from another thread."""
+    """Adds points to one backup. Only ``find_lost`` and ``show_life`` may be called from other threads."""
 
     def __init__(
         self, reader: Reader, folder: str, store: str, points: Points, own: Marks, keep_s: float | None = None
@@ -64,10 +77,18 @@ class Sender:
         self.show: Callable[[str], None] = lambda progress: None
         self.forces = False
         """Whether to take the backup over from a related store."""
+        self.follows = False
+        self.points = points
+        """The line to which it writes."""
+        self.replaced: Replaced | None = None
+        """The entry of this store in the main line, while it writes a side line."""
+        self.is_outdated = False
+        """Whether the next attempt must find out again what the backup has."""
         self._reader = reader
         self._folder = folder
         self._store = store
-        self._points = points
+        self._main = points
+        self._main_last: Point | None = None
         self._own = own
         self._keep_s = keep_s
         self._origin = marks.restored(folder, store)
@@ -80,6 +101,13 @@ class Sender:
         self._has_probed = False
         self._has_written = False
         self._has_failed = False
+        self._failing_since = 0
+        self._outage_s = -math.inf
+        self._silence: signs.Silence | None = None
+        self._publishing = threading.Lock()
+        """Keeps ``show_life`` from taking a new point of this sender for that of another one."""
+        self._unnamed: dict[str, int] = {}
+        """The sizes of the objects that a killed sender has left for the next point."""
         self._pieces: dict[bytes, Piece] = {}
         """The pieces that the next point may name, by their digests."""
         self._files: Contents = {}
@@ -96,10 +124,26 @@ class Sender:
     @property
     def _lasting_keep_s(self) -> float:
         """The period for later writers. It is never 0, which an operator passes to erase purged values once."""
-        return self._keep_s or (KEEP_S if self._last is None else self._last.keep_s)
+        last = self._last or self._main_last
+        return self._keep_s or (KEEP_S if last is None else last.keep_s)
 
     def send(self) -> bool:
         """Bring the backup up to date. Return whether this took a new point."""
+        if self.is_outdated:
+            self.is_outdated = False
+            self._next = 0
+        try:
+            is_new = self._attempts()
+        except Exception as e:
+            self._failing_since = self._failing_since or time.time_ns() // 1000
+            if isinstance(e, Away):
+                self._outage_s = time.monotonic()
+            raise
+        self._failing_since = 0
+        self.forces = False
+        return is_new
+
+    def _attempts(self) -> bool:
         for _ in range(_ATTEMPTS):
             try:
                 if self._has_failed:  # hold no file of the store while waiting for a far end that is still away
@@ -111,7 +155,30 @@ class Sender:
                 return is_new
             except _Overtaken:
                 self._next = 0
-        raise Away(f"the newest point of {self._points.url} keeps changing")
+        raise Away(f"the newest point of {self.points.url} keeps changing")
+
+    def show_life(self) -> None:
+        """Write a sign of life, unless another store has taken the line."""
+        with self._publishing:
+            number = self._next
+            if not (number and self._is_admitted):
+                return
+            exists = self.points.far.exists
+            is_overtaken = exists(point_name(number)) or (number > 1 and not exists(point_name(number - 1)))
+        if is_overtaken or self._is_closed():
+            self.is_outdated = True
+        else:
+            self._write_sign()
+
+    def _is_closed(self) -> bool:
+        if self.replaced is None or self._main_last is None:
+            return False
+        self._main_last = self._last_readable(self._main, _numbers(self._main, self._main_last.number))
+        return lines.open_for(self._main_last, self._store) is None
+
+    def _write_sign(self) -> None:
+        now = time.time_ns() // 1000
+        signs.write(self.points, signs.Sign(self._store, self._own.lock_id, now, self.follows, self._failing_since))
 
     # ── the state of the far end ──────────────────────────────────────────────────────────────────────────────
 
@@ -119,23 +186,23 @@ class Sender:
         """Find out what the backup has, unless this is known."""
         if self._next:
             return
-        self.device = self._points.far.prepare(self.device)
-        numbers = self._numbers()
-        last = self._last_readable(numbers)
+        numbers, last = self._find_line()
         if self._has_written and last is not None and last.run != self._run and last.number >= self._last_number:
             self._own.change_identity()
-            raise Refused(f"another process has written to {self._points.url}; only one may")
+            raise Refused(f"another process has written to {self.points.url}; only one may")
         number = numbers[-1] + 1 if numbers else 1
         pieces: list[Piece] = []
+        self._unnamed = {}
         with suppress(NoPlace):
-            pieces += [piece for piece in self._points.pieces(number) if piece.number == number]  # of a killed sender
+            self._unnamed = {one.name: one.size for _, one in self.points.pieces(number)}
         newest = None
         with suppress(Broken):  # then all is sent again
             if last is not None and last.number == number - 1:
-                newest = self._points.whole(last)
+                newest = self.points.whole(last)
                 pieces += newest.pieces
         self._last = last
-        self._is_admitted = last is None
+        self._is_admitted = False
+        self._silence = None
         self._ends = {}
         self._pieces = {piece.digest: piece for piece in pieces}
         self._files = {} if newest is None else newest.files
@@ -148,39 +215,47 @@ class Sender:
     def _last_number(self) -> int:
         return 0 if self._last is None else self._last.number
 
-    def _numbers(self) -> array[int]:
-        """Return the numbers of some of the newest points. A backup may have very many."""
+    def _find_line(self) -> tuple[array[int], Point | None]:
+        """Choose the line for this store. Return its newest numbers, and its last readable point."""
         known = 0 if self._own.report is None else self._own.report.point
-        numbers = array("q")
-        with suppress(NoPlace):  # some providers create a bucket with its first object
-            if known > _ATTEMPTS:
-                numbers.extend(number for number, _ in self._points.numbers(known - _ATTEMPTS))
-            if not numbers:
-                numbers.extend(number for number, _ in self._points.numbers())
-        return numbers
+        self.device = self._main.far.prepare(self.device)
+        numbers = _numbers(self._main, known)
+        self._main_last = last = self._last_readable(self._main, numbers)
+        entry = None if self.forces else lines.open_for(last, self._store)
+        if entry != self.replaced or self.forces:
+            self.replaced = entry
+            self.newest = None
+            self.points = self._main if entry is None else self._main.side_line(entry)
+            self._has_written = False
+        if entry is not None:
+            self.points.far.prepare(self.device)
+            numbers = _numbers(self.points, known)
+            last = self._last_readable(self.points, numbers)
+        return numbers, last
 
-    def _last_readable(self, numbers: array[int]) -> Point | None:
+    def _last_readable(self, points: Points, numbers: array[int]) -> Point | None:
         for number in reversed(numbers):
             with suppress(Broken):
-                return self._points.point(number)
+                return points.point(number)
         if numbers and not (self._own.report is not None and self._own.report.point in numbers):
-            raise Refused(f"all points of {self._points.url} are damaged; remove them, or choose another URL")
+            raise Refused(f"all points of {points.url} are damaged; remove them, or choose another URL")
         return None
 
     def _check_newest(self) -> None:
         """Otherwise the next point could name pieces that somebody has removed."""
-        if self._next > 1 and not self._points.far.exists(point_name(self._next - 1)):
+        if self._next > 1 and not self.points.far.exists(point_name(self._next - 1)):
             raise _Overtaken
 
     def find_lost(self) -> list[str]:
         """Return the pieces of the newest point that are missing or cut. The next attempt sends them again."""
         if (newest := self.newest) is None:
             return []
-        lost = newest.pieces
-        for piece in self._points.pieces():
-            lost.discard(piece)
-        self._lost.extend(lost)
-        return sorted(piece.name for piece in lost)
+        lost = {piece.name: piece for piece in newest.pieces}
+        for _, one in self.points.pieces():
+            if one.name in lost and one.size == self.points.sealed_size(lost[one.name]):
+                del lost[one.name]
+        self._lost.extend(lost.values())
+        return sorted(lost)
 
     def _forget_lost(self) -> None:
         while self._lost:
@@ -223,21 +298,35 @@ class Sender:
         for piece in self._files.get(name, ()):
             if offset + piece.size > self._ends[name].offset:
                 break
-            if self._points.sealer.digest(file.read_at(piece.size, offset)) != piece.digest:
+            if self.points.sealer.digest(file.read_at(piece.size, offset)) != piece.digest:
                 break
             same.append(piece)
             offset += piece.size
         return tuple(same)
 
     def _admit(self, reach: int) -> None:
+        if self._is_admitted:
+            return
         last = self._last
-        if not self._is_admitted and last is not None and last.run != self._run:
-            admit(self._points.url, last, self._own, self._store, reach, self._origin, forces=self.forces)
+        if self.replaced is not None and reach < self.replaced.revision:
+            raise Refused(
+                f"{self._main.url} has revision {self.replaced.revision}, which this store lacks; {TAKE_OVER}"
+            )
+        if last is not None and last.run != self._run:
+            admit(self.points.url, last, self._own, self._store, reach, self._origin, forces=self.forces)
+            if not self.forces and (last.store, last.lock_id) != (self._store, self._own.lock_id):
+                self._silence = self._silence or signs.Silence(self.points, last, self._store, self._own.lock_id)
+                self._silence.check(self._outage_s)
         self._is_admitted = True
+        if last is not None or self.replaced is not None or self.follows:
+            with suppress(Away):  # on a full far end, retention must still get its chance
+                self._write_sign()
 
     def _is_newest(self, found: Manifest, files: Contents) -> bool:
         newest = self.newest
         if newest is None or newest.point.keep_s != self._lasting_keep_s:
+            return False
+        if self.forces and any(not one.closed_at for one in newest.point.replaced):
             return False
         return self._has_listing(newest) and (newest.manifest, newest.files) == (found, files)
 
@@ -300,25 +389,31 @@ class Sender:
         return tuple(self._send_piece(content[at : at + PIECE_BYTES]) for at in range(0, len(content), PIECE_BYTES))
 
     def _send_piece(self, content: bytes) -> Piece:
-        digest = self._points.sealer.digest(content)
+        digest = self.points.sealer.digest(content)
         known = self._pieces.get(digest)
         if known is not None and known.size == len(content):
             return known
         piece = Piece(self._next, digest, len(content))
+        sealed = self.points.sealer.seal(piece.name, content)
+        piece = replace(piece, sealed_size=len(sealed))
+        if self._unnamed.get(piece.name) != len(sealed):
+            self._put(piece.name, sealed)
+        self._pieces[digest] = piece
+        return piece
+
+    def _put(self, name: str, sealed: bytes) -> None:
         self._probe()
         try:
-            self._points.put(piece, content)
+            self.points.far.put(name, sealed)
         except NoPlace:
             self._next = 0  # a folder may be back empty
             raise
-        self._pieces[digest] = piece
-        self.sent_bytes += len(content)
+        self.sent_bytes += len(sealed)
         self.show(f"sent {self.sent_bytes:,} bytes")
-        return piece
 
     def _probe(self) -> None:
         if not self._has_probed:
-            self._points.far.check_creation(lambda name: self._points.sealer.seal(name, b""))
+            self.points.far.check_creation(lambda name: self.points.sealer.seal(name, b""))
             self._has_probed = True
 
     # ── the point ─────────────────────────────────────────────────────────────────────────────────────────────
@@ -333,13 +428,13 @@ class Sender:
         whole = Whole(self._point(look, listing, appended), found, listed)
         self._probe()
         self._check_newest()
-        if not self._points.create(whole.point):
-            raise _Overtaken
+        with self._publishing:
+            if not self.points.create(whole.point):
+                raise _Overtaken
+            self._next += 1
         self._has_written = True
-        self.forces = False
         self._last = whole.point
         self.newest = whole
-        self._next += 1
         self._files = dict(files)
         self._pieces = {piece.digest: piece for piece in whole.pieces}
 
@@ -350,9 +445,10 @@ class Sender:
             first, previous_until = last.first, self.current_at
         else:
             first, previous_until = self._next, look.began if origin is None or self.forces else origin.time
+        related = last or self._main_last
         return Point(
             number=self._next,
-            backup=os.urandom(8).hex() if last is None else last.backup,
+            backup=os.urandom(8).hex() if related is None else related.backup,
             store=self._store,
             revision=look.revision,
             time=look.began,
@@ -367,7 +463,17 @@ class Sender:
             lacks=tuple(filter(None, self._left_out.values())),
             listing=listing,
             appended=appended,
+            replaced=lines.replaced_after(last, self._store, look.began, forces=self.forces),
         )
+
+
+def _numbers(points: Points, known: int) -> array[int]:
+    """Return the numbers of some of the newest points. ``known`` is that of a recent one, or 0."""
+    with suppress(NoPlace):  # some providers create a bucket with its first object
+        if known > _ATTEMPTS and (numbers := points.likely_numbers(known - _ATTEMPTS)):
+            return numbers
+        return points.likely_numbers()
+    return array("q")
 
 
 def _appended(listed: Contents, files: Contents) -> Contents | None:

@@ -1,5 +1,5 @@
 import pytest
-from kvql_server.tools.continuous import far_end, marks
+from kvql_server.tools.continuous import far_end, marks, signs
 
 from tests.server.tools.continuous.rig import Backup, filled
 
@@ -8,6 +8,8 @@ from tests.server.tools.continuous.rig import Backup, filled
 def _impatient(monkeypatch):
     monkeypatch.setattr(far_end, "PAUSES_S", (0, 0))
     monkeypatch.setattr(marks, "LOCK_WAIT_S", 0)
+    monkeypatch.setattr(far_end, "PATIENT_PAUSE_S", 0)
+    monkeypatch.setattr(signs, "SILENCE_S", 0)
 
 
 @pytest.fixture

@@ -17,7 +17,8 @@ def numbers(backup):
 
 
 def has(backup, text):
-    return any(text in path.read_bytes() for path in backup.objects())
+    opened = backup.points.sealer.open
+    return any(text in opened(f"pieces/{path.name}", path.read_bytes()) for path in backup.objects("pieces"))
 
 
 def test_a_point_ends_a_period_after_it_was_replaced(con, data, backup, tmp_path, monkeypatch):
@@ -126,7 +127,7 @@ def test_a_lease_that_comes_while_its_point_is_removed_keeps_the_pieces(con, dat
 
     backup.far.around = around
     retention.prune(backup.points, 0, time.time() + 1)
-    assert numbers(backup) == [2] and all(map(backup.points.piece, first.pieces))
+    assert numbers(backup) == [2] and all(backup.points.contents(list(first.pieces)))
     retention.prune(Backup(backup.folder).points, 0, time.time() + retention.LEASE_S + 1)
     assert not has(backup, b"secret") and backup.objects("temporary") == []
 

@@ -3,6 +3,7 @@
 import os
 import shutil
 import threading
+import zlib
 
 import pytest
 from kvql_server.engines import base
@@ -33,7 +34,7 @@ def test_an_idle_store_sends_nothing(con, data, backup):
         writer.send()
         assert backup.far.calls == []
     backup.send(data)
-    assert not {"put", "create", "delete"} & set(backup.far.calls)
+    assert [name for name in backup.far.calls if name in ("put", "create", "delete")] == ["put"]  # its sign of life
 
 
 def test_a_killed_first_backup_goes_on_where_it_was(con, data, backup):
@@ -159,6 +160,8 @@ def test_with_a_key_every_object_is_encrypted(con, data, tmp_path):
     point = backup.send(data)
     for path in backup.objects():
         assert not [word for word in (b"secret", b"KVQLl", b"KVQr", point.store.encode()) if word in path.read_bytes()]
+        with pytest.raises(zlib.error):  # compression alone would hide the words, too
+            zlib.decompress(path.read_bytes()[24:])
     for key, message in ((None, "is encrypted; give its key"), (KEY + b"2", "with another key")):
         with pytest.raises(Refused, match=message):
             Backup(backup.folder, key).restore(tmp_path / "back")
@@ -232,7 +235,7 @@ def test_of_two_writers_on_different_machines_only_one_goes_on(con, data, backup
     with backup.writer(data) as writer:
         writer.send()
         backup.restore(tmp_path / "back")
-        backup.send(tmp_path / "back")
+        assert run("backup", tmp_path / "back", backup.url, "--take-over").exit_code == 0
         con.execute("DELETE FROM t WHERE id = 1")
         with pytest.raises(Refused, match="another process has written"):
             writer.send()

@@ -1,0 +1,63 @@
+"""Carry out ``backup --take-over`` and ``backup --keep 0s`` beside a follower, so that its server need not stop.
+
+The command creates a file in the folder of the store. The follower makes an attempt at once, and removes the file.
+"""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+from typing import Final
+
+from kvql_server.engines import base
+from kvql_server.engines.disk.os_files import OsReader
+from kvql_server.system import backup_reports
+from kvql_server.system.backup_options import Options
+from kvql_server.tools.continuous import lines, marks, retention
+from kvql_server.tools.continuous.choosing import Chooser
+from kvql_server.tools.continuous.errors import Refused
+from kvql_server.tools.continuous.points import Point, Points
+from kvql_server.tools.status import read_manifest
+
+_WAIT_S: Final = 600.0
+_POLL_S: Final = 0.05
+
+
+def send(folder: str, options: Options, *, forces: bool) -> Point | None:
+    """Return the newest point after the follower's attempt, or None if the follower has ended meanwhile."""
+    store = read_manifest(OsReader(), folder).store
+    points = Points.at(options)
+    Chooser(points).newest  # noqa: B018 - a wrong key must fail before anything changes
+    if not _ask(marks.stem_of(folder, options.address), marks.TAKE_OVER if forces else marks.SEND):
+        return None
+    newest = Chooser(points).newest
+    if (entry := lines.open_for(newest, store)) is not None:
+        points = points.side_line(entry)
+        newest = Chooser(points).newest
+    if newest.store != store:
+        raise Refused(f"another store, {newest.store}, has written to {points.url} meanwhile")
+    if options.keep_s == 0:
+        retention.prune(points, 0, time.time())
+        lines.remove_closed(points, newest, 0, time.time())
+    return newest
+
+
+def _ask(stem: str, kind: str) -> bool:
+    request = Path(stem + kind)
+    asked_at = time.time_ns() // 1000
+    ends_s = time.monotonic() + _WAIT_S
+    request.touch()
+    try:
+        while request.exists():
+            if not marks.is_locked(f"{stem}.lock"):
+                return False
+            if time.monotonic() > ends_s:
+                raise base.Locked("the process that writes this backup does not answer; stop it, and try again")
+            time.sleep(_POLL_S)
+    finally:
+        request.unlink(missing_ok=True)
+    report = backup_reports.read(f"{stem}.json")
+    if report is None or report.current_at < asked_at:
+        cause = "try again" if report is None or not report.error else report.error
+        raise Refused(f"the process that writes this backup has failed: {cause}")
+    return True

@@ -1,0 +1,97 @@
+"""Find the lines of a backup that two stores claim, and choose one for a restore.
+
+Silence does not prove that a store is lost. If a replaced store returns, it writes a *side line*: a whole backup of its
+own below the URL. So each line has one writer, and neither can harm the other. The points of the main line list the
+replaced stores. ``--take-over`` closes all side lines with one new point.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from kvql.values import from_micros, timestamp_text
+from kvql_server.tools.continuous import signs
+from kvql_server.tools.continuous.choosing import Chooser, Moment
+from kvql_server.tools.continuous.errors import NoPlace, Refused
+from kvql_server.tools.continuous.objects import PIECES, POINTS, SIGNS, TEMPORARY
+from kvql_server.tools.continuous.points import Point, Points, Replaced
+
+
+def open_for(newest: Point | None, store: str) -> Replaced | None:
+    """Return the entry that lets a store write a side line."""
+    entries = () if newest is None else newest.replaced
+    return next((one for one in entries if one.store == store and not one.closed_at), None)
+
+
+def replaced_after(last: Point | None, store: str, now: int, *, forces: bool) -> tuple[Replaced, ...]:
+    """Return the entries for the point that a store writes after ``last``."""
+    if last is None:
+        return ()
+    if forces:
+        return tuple(replace(one, closed_at=one.closed_at or now) for one in last.replaced)
+    if last.store != store:
+        return (*last.replaced, Replaced(last.store, last.number, last.revision, last.until))
+    return last.replaced
+
+
+def remove_closed(main: Points, newest: Point, keep_s: float, now_s: float) -> float | None:
+    """Remove the side lines that were closed a period ago. Return the time at which the next one ends."""
+    ends = []
+    for entry in [one for one in newest.replaced if one.closed_at]:
+        end_s = entry.closed_at / 1_000_000 + keep_s
+        if keep_s and end_s > now_s:
+            ends.append(end_s)
+            continue
+        far = main.side_line(entry).far
+        with suppress(NoPlace):
+            for folder in (POINTS, PIECES, SIGNS, TEMPORARY):
+                far.delete(one.name for one in far.listed(folder))
+    return min(ends, default=None)
+
+
+def select(main: Points, store: str | None, moment: Moment) -> Chooser:
+    """Return the points that have the state of a store at a moment. Without a store, only one may claim the backup."""
+    whole = Chooser(main)
+    if store is None:
+        _refuse_rivals(main, whole.newest)
+        store = whole.newest.store
+    chosen = whole.of_store(store)
+    for entry in reversed(whole.newest.replaced):
+        if entry.store != store or (side := _side(main, entry)) is None:
+            continue
+        is_back = chosen is not None and chosen.last_number > entry.number
+        if is_back and moment.is_after(side.newest.revision, entry.closed_at):
+            break
+        if moment.is_after(entry.revision, entry.until):
+            return side
+        chosen = whole.until(entry.number) or side
+    if chosen is None:
+        raise Refused(f"{main.url} has no point of the store {store}; its newest point is of {whole.newest.store}")
+    return chosen
+
+
+def _side(main: Points, entry: Replaced) -> Chooser | None:
+    with suppress(NoPlace):
+        return Chooser(main.side_line(entry))
+    return None
+
+
+def _refuse_rivals(main: Points, newest: Point) -> None:
+    rivals = []
+    for entry in [one for one in newest.replaced if not one.closed_at]:
+        if (side := _side(main, entry)) is not None:
+            rivals.append(_choice(side.newest, "the earlier store, which has returned"))
+        elif main.side_line(entry).far.exists(signs.NAME):
+            rivals.append(_choice(entry, "the earlier store, which has returned, but has no new point yet"))
+    if rivals:
+        choices = "".join([*rivals, _choice(newest, "the restored store")])
+        raise Refused(
+            f"more than one store writes to {main.url}; choose one:\n{choices}"
+            "to end this, run kvql-server backup once with --take-over for the right store"
+        )
+
+
+def _choice(last: Point | Replaced, role: str) -> str:
+    return f"  --store {last.store}  {role}: revision {last.revision}, {timestamp_text(from_micros(last.until))}\n"
