@@ -14,7 +14,8 @@ from kvql.dialects import KVQL
 from kvql.errors import Error
 from kvql.names import counted
 from kvql.span import Span
-from kvql.values import Type, from_python, type_of
+from kvql.values import Type, from_python, parse_interval, type_of
+from kvql.values.texts import shorten
 
 if TYPE_CHECKING:
     from kvql.compiler.nested import Nested
@@ -166,6 +167,12 @@ def text_of(operand: ast.Operand, parameters: Parameters, what: str) -> str:
 def ttl_ms_of(operand: ast.Operand, parameters: Parameters) -> int:
     """Return a time to live as a number of milliseconds, rounded up."""
     value = value_of(operand, parameters)
+    if type(value) is str:  # many languages have no type for durations
+        try:
+            value = parse_interval(value)
+        except Error as e:
+            message = f"a TTL must be a duration, not {shorten(value)}"
+            raise errors.error(errors.INVALID, message, hint=e.hint, span=operand.span, part=5) from None
     if type(value) is not timedelta:
         raise errors.error(
             errors.INVALID,

@@ -8,17 +8,20 @@ from __future__ import annotations
 import json
 import queue
 import re
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
 import grpc
+import pytest
 from google.protobuf.message import Message
 from google.rpc import status_pb2
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql.v1 import kvql_pb2_grpc
-from tests.servers import WAIT_S, Server
+from tests import needs
+from tests.servers import ADMIN, PASSWORD, WAIT_S, Server
 
 PAGE: Final = Path(__file__).parents[2] / "docs" / "protocol.md"
 _BLOCK: Final = re.compile(r"^```exchange\n(.*?)^```", re.MULTILINE | re.DOTALL)
@@ -138,3 +141,18 @@ def test_the_examples_are_true(server: Server) -> None:
             real = client.receive(method)
             assert matches(written, real), json.dumps(real, default=list, ensure_ascii=False)
     client.channel.close()
+
+
+@pytest.mark.long
+def test_the_calls_with_grpcurl(server: Server) -> None:
+    needs.program("grpcurl", "micromamba install -c conda-forge grpcurl")
+    needs.program("jq", "apt-get install jq")
+    (script,) = re.findall(r"^```sh\n(.*?)^```", PAGE.read_text(encoding="utf-8"), re.MULTILINE | re.DOTALL)
+    places = {"7443": server.port, '"ann"': f'"{ADMIN}"', "battery staple": PASSWORD, "certs/ca.pem": server.ca}
+    for written, real in places.items():
+        assert written in script
+        script = script.replace(written, str(real))
+    output = subprocess.check_output(["bash", "-ec", script], cwd=PAGE.parents[1], text=True, timeout=WAIT_S)
+    assert f"# {output.splitlines()[-1]}\n" in script
+    with server.connect("demo") as con:
+        assert con.execute("SELECT key, value, key.ttl BETWEEN 30m AND 1h").fetchall() == [("plums", 5, True)]

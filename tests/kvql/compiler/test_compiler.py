@@ -259,9 +259,15 @@ def test_invalid_values(value: object, sqlstate: str) -> None:
     assert (error.sqlstate, error.span) == (sqlstate, Span(6, 7))
 
 
-@pytest.mark.parametrize("ttl", [60, "60s", None, timedelta(0), timedelta(seconds=-1), 1.5])
+@pytest.mark.parametrize(
+    "ttl", [60, "60", "", "0s", "-1s", "1 month", "9" * 30 + "d", None, timedelta(0), timedelta(seconds=-1), 1.5]
+)
 def test_a_ttl_is_a_positive_duration(ttl: object) -> None:
     assert refusal(ast.Put((pair("k", 1),), ttl=P(0)), [ttl]).sqlstate == "22023"
+
+
+def test_a_ttl_may_be_a_text() -> None:
+    assert compile_statement(ast.Expire(L("a"), P(0)), ["1 minute 5s"]).expire.ttl_ms == 65_000
 
 
 def test_a_ttl_is_never_rounded_to_zero() -> None:
