@@ -10,7 +10,7 @@ from functools import cached_property
 from typing import NamedTuple
 
 from kvql.values import from_micros, timestamp_text
-from kvql_server.tools.continuous.errors import Broken, NoPlace
+from kvql_server.tools.continuous.errors import Broken, Ended, NoPlace
 from kvql_server.tools.continuous.points import Point, Points, point_name
 from kvql_server.tools.targets import NoBackup
 
@@ -57,8 +57,9 @@ class Chooser:
             try:
                 self._read[index] = self.points.point(number)
             except Broken as e:
-                if self.points.far.exists(point_name(number)):  # otherwise it has ended meanwhile
-                    self.damage[number] = str(e)
+                if not self.points.far.exists(point_name(number)):
+                    raise Ended(str(e)) from None
+                self.damage[number] = str(e)
                 raise
         return self._read[index]
 

@@ -38,3 +38,7 @@ class Broken(NoBackup):
 
     def __init__(self, message: str) -> None:
         super().__init__(message, damaged=True)
+
+
+class Ended(Broken):
+    """Retention has removed a point since it was listed."""

@@ -20,7 +20,7 @@ from kvql_server.engines.hashtable.layers.file import Pieces
 from kvql_server.tools.continuous import lines, signs
 from kvql_server.tools.continuous.choosing import Choice, Chooser, Moment
 from kvql_server.tools.continuous.destination import Destination
-from kvql_server.tools.continuous.errors import Away, Broken
+from kvql_server.tools.continuous.errors import Away, Broken, Ended
 from kvql_server.tools.continuous.marks import Restored
 from kvql_server.tools.continuous.points import Piece, Point, Points, Whole, point_name
 from kvql_server.tools.continuous.retention import leased
@@ -105,7 +105,10 @@ def _download(
 ) -> tuple[Chooser, Choice]:
     """Choose a point, protect it from retention, and write its files. Begin again if it has ended all the same."""
     for _ in range(_CHOOSE_AGAIN):
-        chooser = lines.select(main, store, moment)
+        try:
+            chooser = lines.select(main, store, moment)
+        except Ended:
+            continue
         points = chooser.points
         number = chooser.last_number
         try:

@@ -27,6 +27,12 @@ def run(*arguments):
     return CliRunner().invoke(main, [str(each) for each in arguments])
 
 
+def succeeds(*arguments):
+    done = run(*arguments)
+    assert done.exit_code == 0, (done.output, done.exception)
+    return done.output
+
+
 def connect(folder):
     return kvql.connect(folder, autocommit=True)
 

@@ -22,6 +22,10 @@ MISUSES = [
     ("backup data gs://bucket/far", "must begin with file:// or s3://"),
     ("backup data FAR --as-of 1", "TO must be a folder"),
     ("backup data FAR --keep soon", "--keep must be a duration"),
+    ("backup data FAR --interval 5s", "--interval needs --follow"),
+    ("backup data FAR --follow --interval 0s", "--interval must be a duration above 0"),
+    ("verify FAR --max-age soon", "--max-age must be a duration"),
+    ("verify data --max-age 1h", "--max-age needs the URL"),
     ("backup data FAR --key-file none", "cannot read the key file none"),
     ("backup data FAR --key-file short", "must have 32 to 4096 bytes"),
     ("backup data FAR --key-file key --no-encryption", "exclude each other"),
@@ -141,7 +145,7 @@ def followers(server):
 
 @pytest.mark.long
 def test_a_server_starts_and_watches_its_follower(backup, tmp_path):
-    server = Server(tmp_path, arguments=("--backup-to", backup.url)).start()
+    server = Server(tmp_path, arguments=("--backup-to", backup.url, "--backup-interval", "300ms")).start()
     try:
         with server.connect("main") as con:
             con.execute("CREATE TABLE t (id int PRIMARY KEY)")

@@ -1,0 +1,140 @@
+"""S3 is slow, fails for a while, and charges for requests and bytes."""
+
+import base64
+import hashlib
+import random
+import shutil
+import signal
+import threading
+from contextlib import closing
+
+import pytest
+from kvql_server.system import backup_options
+from kvql_server.tools.continuous import far_end, in_folder, objects, sending
+from kvql_server.tools.continuous.points import Points, point_name
+
+from tests.server.tools.continuous import seaweed
+from tests.server.tools.continuous.fake_s3 import FakeS3
+from tests.server.tools.continuous.rig import KEY, Backup, connect, filled, rows, run, succeeds
+from tests.servers import WAIT_S
+from tests.stores.make import HERE
+
+pytestmark = pytest.mark.long
+CHECKSUM = "x-amz-checksum-sha256"
+
+
+@pytest.fixture
+def s3(monkeypatch):
+    monkeypatch.setattr(signal, "signal", lambda number, handler: None)
+    for name, value in seaweed.KEYS.items():
+        monkeypatch.setenv(name, value)
+    with closing(FakeS3()) as server:
+        yield server
+
+
+def test_a_restore_reads_in_parallel_and_outlasts_errors(s3, con, data, tmp_path, monkeypatch):
+    monkeypatch.setattr(sending, "PIECE_BYTES", 1000)
+    succeeds("backup", data, s3.url, "--no-encryption")
+    points = Points.at(backup_options.for_reading(s3.url, None))
+    files = points.whole(points.point(1)).files
+    wanted = {f"/bucket/shop/{piece.name}" for pieces in files.values() for piece in pieces}
+    asked = set()
+    together = threading.Event()
+    first_errors = [(503, "SlowDown")] * 20
+    later_errors = [(500, "InternalError")] * 20
+
+    def before(request):
+        if first_errors:
+            return first_errors.pop()
+        if request.path in wanted:
+            asked.add(request.path)
+            if len(asked) >= 8:
+                together.set()
+            if not together.wait(WAIT_S):
+                return 403, "ReadsOneAtATime"
+        return later_errors.pop() if later_errors and request.path == max(wanted) else None
+
+    s3.before = before
+    assert "(SlowDown); trying again for up to 600 seconds" in succeeds("restore", s3.url, tmp_path / "back")
+    assert rows(tmp_path / "back") == rows(data) and later_errors == []
+    monkeypatch.setattr(far_end, "PATIENCE_S", 0.05)
+    s3.before = lambda request: (503, "SlowDown")
+    assert run("restore", s3.url, tmp_path / "never").exit_code == 15
+
+
+def test_an_upload_may_take_long_while_the_far_end_answers(s3, monkeypatch):
+    monkeypatch.setattr(objects, "LIMIT_S", 1)
+    probes = threading.Semaphore(0)
+
+    def before(request):
+        if request.command == "HEAD":
+            probes.release()
+        else:
+            assert all(probes.acquire(timeout=WAIT_S) for _ in range(3))
+
+    s3.before = before
+    content = random.Random(1).randbytes(1 << 20)
+    far = Points.at(backup_options.for_reading(s3.url, None)).far
+    answers = far._answers
+    monkeypatch.setattr(far, "_answers", lambda within_s: answers(WAIT_S))  # the machine may be busy
+    far.put("pieces/large", content)
+    assert s3.objects == {"shop/pieces/large": content}
+
+
+def test_the_endpoint_of_the_url_wins(s3, con, data, monkeypatch):
+    with closing(FakeS3()) as other:
+        for name in ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"):
+            monkeypatch.setenv(name, other.endpoint)
+        succeeds("backup", data, s3.url, "--no-encryption")
+        assert s3.objects and not other.objects
+
+
+def test_providers_differ_in_checksums_and_conditional_writes(s3, con, data):
+    def with_object_lock(request):
+        right = base64.b64encode(hashlib.sha256(request.body).digest()).decode()
+        return (400, "InvalidRequest") if request.command == "PUT" and request.headers[CHECKSUM] != right else None
+
+    def without(header):
+        return lambda request: (501, "NotImplemented") if request.headers[header] else None
+
+    for s3.before in (with_object_lock, without(CHECKSUM)):
+        succeeds("backup", data, s3.url, "--no-encryption")
+        s3.objects.clear()
+    s3.before = without("If-None-Match")
+    done = run("backup", data, s3.url, "--no-encryption")
+    assert done.exit_code == 15 and "needs conditional writes (If-None-Match)" in done.output
+
+
+def test_the_newest_point_is_found_without_listing_all(backup, monkeypatch):
+    monkeypatch.setattr(in_folder, "PAGE_NAMES", 3)
+    backup.points.far.prepare(None)
+    numbers = [2, *range(50, 350)]
+    for count, number in enumerate(numbers, 1):
+        (backup.folder / point_name(number)).touch()
+        if count < 15 or count > 297:
+            backup.far.calls.clear()
+            assert list(backup.points.likely_numbers()) == numbers[:count]
+            assert len(backup.far.calls) <= 16
+
+
+def test_a_table_is_sent_compressed(data, backup):
+    filled(data, 2000).close()
+    plain = sum(piece.size for piece in backup.points.whole(backup.send(data)).pieces)
+    assert sum(path.stat().st_size for path in backup.objects()) < 0.4 * plain
+
+
+@pytest.mark.parametrize(("name", "key"), [("plain", None), ("encrypted", KEY)])
+def test_a_backup_of_format_1_is_restored_and_continued(name, key, data, tmp_path):
+    """Release 0.5.0 wrote it: a table of 20 rows, and then a second point without the last five."""
+    backup = Backup(shutil.copytree(HERE / "backup-1" / name, tmp_path / "far"), key)
+    table = [(n, f"v{n}") for n in range(1, 21)]
+    backup.restore(data)
+    assert rows(data) == table[:15]
+    backup.restore(tmp_path / "earlier", 2)
+    with connect(data) as con, backup.writer(data) as writer:
+        con.execute("RESTORE REVISION 3")
+        writer.send()
+        assert writer.sender.find_lost() == []
+        assert {piece.number for piece in writer.sender.newest.pieces} >= {1, 3}
+    backup.restore(tmp_path / "back")
+    assert rows(tmp_path / "back") == rows(tmp_path / "earlier") == table
