@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from datetime import datetime, timedelta
 from functools import partial
 from itertools import compress
@@ -14,7 +15,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.names import SCORE
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import VALUE_BYTES_MAX, Json, to_interval_micros, to_micros, type_of
+from kvql.values import VALUE_BYTES_MAX, Json, parse_interval, to_interval_micros, to_micros, type_of
 from kvql.values.json_text import STORED_NULL
 from kvql_server.catalog.records import ALWAYS, Field, Namespace
 from kvql_server.engines.base import Entry
@@ -404,6 +405,9 @@ def end_of(column: str, value: Any, now: int) -> int | None:
     range."""
     if value is None:
         return None
+    if column == TTL and type(value) is str:
+        with suppress(errors.Error):  # any other text gets the error below
+            value = parse_interval(value)
     if column == TTL and isinstance(value, timedelta):
         micros = to_interval_micros(value)
         rules.check_ttl(-(-micros // 1000))
