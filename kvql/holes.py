@@ -37,9 +37,10 @@ class Place(NamedTuple):
         expressions among them as they are."""
         message = self.message
         if copy is not None:
-            message = copy
+            part: Any = copy
             for step in self.path:
-                message = message[step] if isinstance(step, int) else getattr(message, step)
+                part = part[step] if isinstance(step, int) else getattr(part, step)
+            message = part
         held = getattr(message, self.name)
         if self.name == "keys":
             held[:] = values

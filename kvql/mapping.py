@@ -244,7 +244,8 @@ class Store(Pairs[V], MutableMapping[str, V]):
         if held.blocks or held.undone or self._replica is not None or self._local is not threading.local:
             with self._connection(writes=writes) as connection:
                 return work(connection, *arguments)
-        return self._pool._call(self._call_alone, (work, arguments, writes))
+        result: T = self._pool._call(self._call_alone, (work, arguments, writes))
+        return result
 
     def _call_alone(self, connection: Connection, call: tuple[Callable[..., T], tuple[Any, ...], bool]) -> T:
         """Run an operation outside all blocks. It starts no task, so it needs little of ``_borrow``."""

@@ -19,7 +19,8 @@ def query(namespace: ast.Name, where: ast.Expression | None) -> ast.Select:
     """Return the query. A pair has the columns of a member, with NULL for ``member`` and ``score``."""
     key, kind, _, _, value, expiry = members.COLUMNS
     null = ast.Literal(None)
-    items = tuple(map(ast.Item, (key, kind, null, null, value, expiry)))
+    columns: list[ast.Expression] = [key, kind, null, null, value, expiry]
+    items = tuple(map(ast.Item, columns))
     pairs = ast.Select(items, source=ast.Source(namespace), where=where)
     both = ast.Combined(pairs, (ast.SetStep("UNION", members.query(namespace), all=True),))
     return ast.Select((ast.Item(ast.Star()),), source=both)

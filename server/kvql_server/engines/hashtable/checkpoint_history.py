@@ -233,7 +233,7 @@ def read_steps(payload: bytes) -> tuple[str, list[Step]]:
     columns = decode_steps(payload)
     states = iter(decode_states(columns.states))
     revisions, which = numbers_of("q", columns.revisions), numbers_of("H", columns.which)
-    steps = []
+    steps: list[Step] = []
     for key, flags, revision, number in zip(columns.keys, columns.flags, revisions, which, strict=True):
         previous = next(states) if flags & _HAD else None
         entry = None if flags & _GONE else LATER

@@ -92,7 +92,8 @@ async def zscan(pairs: Pairs, key: bytes, cursor: bytes, *options: bytes) -> lis
 
 async def zrandmember(pairs: Pairs, key: bytes, *options: bytes) -> Any:
     count = random_count_of(options, b"WITHSCORES") if options else 1
-    found = await at_random(pairs, (await pairs.open(SortedSet, key)).sample, count, itemgetter(0))
+    members = await pairs.open(SortedSet, key)
+    found = await at_random(pairs, members.sample, count, lambda scored: scored[0])
     if options:
         return await shown(pairs, found, with_scores=len(options) > 1)
     return found[0][0] if found else None

@@ -20,6 +20,7 @@ from kvql.compiler.expressions import compile_expression
 from kvql.errors import Error
 from kvql.full_names import own_name
 from kvql.names import exact
+from kvql.node import Node as SyntaxNode
 from kvql.parser import parse
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.model import facts, statement_lines
@@ -205,7 +206,7 @@ def _closed(tokens: list[str]) -> str:
 # ── from the tree to its writes ───────────────────────────────────────────────────────────────────────────────────
 
 
-def _of_node(node: ast.Node) -> Iterator[Recorded]:
+def _of_node(node: SyntaxNode) -> Iterator[Recorded]:
     match node:
         case ast.RestoreRevision():
             ends = [int(str(end.value)) for end in (node.first, node.last) if isinstance(end, ast.Literal)]
@@ -256,15 +257,15 @@ def _is_whole(condition: ast.Expression | None) -> bool:
     return condition is None or condition.find(ast.Column) is None
 
 
-def _names_in(trees: Sequence[ast.Node | None]) -> frozenset[str]:
+def _names_in(trees: Sequence[SyntaxNode | None]) -> frozenset[str]:
     columns = [column for tree in trees if tree is not None for column in tree.find_all(ast.Column)]
     return frozenset([exact(part) for column in columns for part in column.parts])
 
 
-def _queried(statement: ast.Node, table: str) -> frozenset[str]:
+def _queried(statement: SyntaxNode, table: str) -> frozenset[str]:
     """Return the names that a statement may read from the present rows of a table, by a query or a join."""
 
-    def is_read_in(tree: ast.Node) -> bool:
+    def is_read_in(tree: SyntaxNode) -> bool:
         present = [one for one in tree.find_all(ast.Source) if one.as_of is None and not one.history]
         return any(read.namespace.text == table for one in present for read in (one, *one.joins))
 
@@ -277,7 +278,7 @@ def _queried(statement: ast.Node, table: str) -> frozenset[str]:
     return _names_in([*queries, *[column for column in qualified if exact(column.parts[0]) not in own]])
 
 
-def _of_changes(write: ast.RowWrite, changes: Sequence[_Change], conditions: Sequence[ast.Node | None]) -> Recorded:
+def _of_changes(write: ast.RowWrite, changes: Sequence[_Change], conditions: Sequence[SyntaxNode | None]) -> Recorded:
     """Describe a SET clause."""
     qualifier = own_name(_table(write)) if write.alias is None else write.alias.text
     path_of = partial(_path, qualifier)
@@ -337,7 +338,7 @@ def _write(change: _Change, qualifier: str) -> Write:
 
 
 def _tree(value: ast.Expression) -> Node:
-    def without_query(node: ast.Node) -> ast.Node:
+    def without_query(node: SyntaxNode) -> SyntaxNode:
         return ast.Literal(1) if isinstance(node, ast.Subquery) else node
 
     return tree_of(compile_expression(value.transform(without_query), Parameters()))

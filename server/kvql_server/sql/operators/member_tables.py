@@ -61,6 +61,8 @@ class MemberTable(Table):
         lookup: Lookup | None = None,
         pushed: Pushed | None = None,
         rows: Rows | None = None,
+        *,
+        may_stop: bool = False,
     ) -> AsyncIterator[Page]:
         """Yield the members by key, and those of one collection in its own order."""
         self.freeze()

@@ -296,7 +296,7 @@ class Rows(Documents):
             return facts
         target = {field.number: field.name for field in self._target.fields}
         names = {one.name: target[one.number] for one in self._past.fields_at(revision) if one.number in target}
-        parts = {(): facts.parts[()]} if () in facts.parts else {}
+        parts = {path: kind for path, kind in facts.parts.items() if not path}
         parts |= {(names[path[0]], *path[1:]): kind for path, kind in facts.parts.items() if path and path[0] in names}
         return facts._replace(parts=parts)
 

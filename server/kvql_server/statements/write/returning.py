@@ -38,7 +38,8 @@ class Returning:
         self._builder = builder = context.builder
         self._memory = Memory(context.settings.query_bytes_max, context.work.held)
         self._row_max = context.settings.message_bytes_max - MESSAGE_SPARE_BYTES
-        if not builder.call.is_served:  # in process, nothing is sent, and the largest value must fit
+        # in process, nothing is sent, and the largest value must fit
+        if builder.call is not None and not builder.call.is_served:
             self._row_max += LARGE_VALUE_BYTES_MAX
         self._reply = 0
         self._inserts = plan.old.presence is not None
