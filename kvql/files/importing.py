@@ -28,6 +28,8 @@ from kvql.values import Json, Type, display, literal, quote, type_of
 
 _PREVIEW: Final = tuple([ResultColumn(name, Type.TEXT) for name in ("kind", "name", "value")])
 _ROWS_SHOWN: Final = 5
+_ESCAPE_LENGTH_MAX: Final = len(r"\u001b")
+"""The most characters that a byte of a value takes in a file."""
 _SAVEPOINT: Final = ast.Name("strict import")
 
 
@@ -84,6 +86,9 @@ class _Import:
         except Error as e:
             e.item = e.part = 0
             raise e.at(None if statement.namespace is None else statement.namespace.span) from None
+        if value_bytes := self._target.found.large_value_bytes:
+            row_length_max = chosen.row_length_max + _ESCAPE_LENGTH_MAX * value_bytes
+            self._options = chosen = replace(chosen, row_length_max=row_length_max)
         if statement.is_copy:
             chosen = copying.placed(chosen, statement, self._form, list(self._target.declared))
             self._options = chosen = copying.with_cells(chosen, statement, self._form, source)

@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from kvql import ast, errors
 from kvql.errors import Error
+from kvql.files.pages import ROW_LENGTH_MAX
 from kvql.names import exact, listed, nearest
 from kvql.values import Json, literal
 from kvql.values.date_texts import converter
@@ -71,6 +72,8 @@ class Options:
     """Set by COPY. It is not an option of the language."""
     cells: str = ""
     """Set by COPY: ``CSV_CELLS`` or ``TEXT_CELLS``. If it is empty, the cells are read as IMPORT reads them."""
+    row_length_max: int = ROW_LENGTH_MAX
+    """IMPORT raises it for a namespace with large values. It is not an option of the language."""
 
 
 class _Wrong(Exception):

@@ -16,7 +16,7 @@ from kvql.values.date_texts import TimeForm
 ROWS_MAX: Final = 2000
 """The maximum number of rows in a page. A page is written with one commit."""
 ROW_LENGTH_MAX: Final = 16 << 20
-"""The maximum length of a row in the file, in characters."""
+"""The maximum length of a row in the file, in characters, unless the namespace allows large values."""
 COLUMNS_MAX: Final = 4096
 PIECE_LENGTH: Final = 1 << 20
 """The number of characters that a query reads in one step."""
@@ -147,8 +147,8 @@ class Findings:
 NAME: Final = "\0name"
 
 
-def too_long(line: int) -> Error:
-    return errors.error(errors.TOO_COMPLEX, f"line {line} has more than {ROW_LENGTH_MAX:,} characters")
+def too_long(line: int, most: int) -> Error:
+    return errors.error(errors.TOO_COMPLEX, f"line {line} has more than {most:,} characters")
 
 
 def field_value(text: str) -> Any:

@@ -17,7 +17,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.files import text as texts
 from kvql.files.options import CSV_CELLS, Options
-from kvql.files.pages import ROW_LENGTH_MAX, Findings, too_long
+from kvql.files.pages import Findings, too_long
 from kvql.files.readers.blocks import EMPTY_TEXT, Block, Row, as_columns
 from kvql.files.readers.delimited import chunks_from, columns_of, open_quote
 from kvql.files.readers.dialects import NO_QUOTE, Dialect
@@ -127,8 +127,8 @@ class Copied:
                 start += chunk
                 if len(start) > _START and probe.line.match(start):
                     return start[: texts.last_line_end(start)]
-                if len(start) > ROW_LENGTH_MAX:
-                    raise too_long(first_line)
+                if len(start) > self._options.row_length_max:
+                    raise too_long(first_line, self._options.row_length_max)
         return start
 
     def _detected(self, start: str, width: int | None) -> _Syntax:
@@ -190,8 +190,8 @@ class Copied:
             yield block
             line += texts.line_ends(text[:used])
             text = text[used:]
-            if len(text) > ROW_LENGTH_MAX:
-                raise too_long(line)
+            if len(text) > self._options.row_length_max:
+                raise too_long(line, self._options.row_length_max)
             wanted = 2 * len(text)  # otherwise a long row would be parsed again after each chunk
         text = self._ended(text)
         block, used = self._block(text, line, widths)

@@ -19,7 +19,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.files import text as texts
 from kvql.files.options import ALIGNED, Options
-from kvql.files.pages import COLUMNS_MAX, ROW_LENGTH_MAX, Findings, too_long
+from kvql.files.pages import COLUMNS_MAX, Findings, too_long
 from kvql.files.readers.blocks import Block, Row, as_columns, block_of
 from kvql.files.readers.dialects import NO_QUOTE, Dialect, lines_of, loose_cells, marked, rows_of, unmarked
 from kvql.files.readers.header import SAMPLE_ROWS
@@ -46,7 +46,7 @@ class Delimited:
     def __init__(
         self, source: Source, options: Options, findings: Findings, key_names: Collection[str], *, prefers_tabs: bool
     ) -> None:
-        csv.field_size_limit(max(csv.field_size_limit(), 2 * ROW_LENGTH_MAX))
+        csv.field_size_limit(max(csv.field_size_limit(), 2 * options.row_length_max))
         self._source, self._options, self._findings, self._encoding = source, options, findings, options.encoding
         self._keeps_blank = options.placement is not None and not options.comment
         """Whether empty lines stay, because COPY reports them. numpy would leave them out."""
@@ -72,18 +72,21 @@ class Delimited:
     def _start(self, first_line: int) -> str:
         """Return the first whole lines of the file."""
         start: str = ""
+        most = self._options.row_length_max
         with closing(chunks_from(self._source, self._encoding, first_line, counts=False)) as chunks:
             for chunk in chunks:
                 start += chunk
-                if len(start) > _START and (cut := texts.last_line_end(start)) and texts.line_ends(start) > 2:
+                cut = texts.last_line_end(start)
+                if len(start) > _START and cut and texts.line_ends(start[:cut]) > 2:
                     return start[:cut]
-                if len(start) > ROW_LENGTH_MAX:
-                    raise too_long(first_line + texts.line_ends(start))
+                if len(start) - cut > most:
+                    raise too_long(first_line + texts.line_ends(start), most)
         return start
 
     def blocks(self, first_line: int, widths: range, size: int) -> Iterator[Block]:
         """Yield the rows from a line on. Raise 42601 at a quote that is not closed."""
         text, line, wanted, is_open = "", first_line, 0, False
+        most = self._options.row_length_max
         self._comments = [0, 0]
         for chunk in chunks_from(self._source, self._encoding, first_line):
             text += chunk
@@ -95,11 +98,11 @@ class Delimited:
                 yield block
                 is_open = used < cut and text.find(self._sniffer.dialect.quote, cut) < 0
                 line, text = line + (block.lines or texts.line_ends(text[:used])), text[used:]
-            if len(text) > ROW_LENGTH_MAX + _BLOCK:
-                raise open_quote(line, text) if '"' in text and texts.line_ends(text) else too_long(line)
+            if len(text) > most + _BLOCK:
+                raise open_quote(line, text) if '"' in text and texts.line_ends(text) else too_long(line, most)
             if is_due:
                 # wait for twice as much text: otherwise a long row would be parsed again after each chunk
-                wanted = max(size, min(2 * len(text), ROW_LENGTH_MAX))
+                wanted = max(size, min(2 * len(text), most))
         if text:
             self._dialect_for(text + "\n", line)
             block, used = self._block(text, line, widths, is_whole=not size)

@@ -24,7 +24,6 @@ from kvql.files.pages import (
     COLUMNS_MAX,
     NAME,
     PIECE_LENGTH,
-    ROW_LENGTH_MAX,
     ROWS_MAX,
     Column,
     Findings,
@@ -121,26 +120,28 @@ class JsonRows:
     def _find_shape(
         self, chunks: Callable[[], Iterator[str]], key_names: Collection[str], is_named_lines: bool
     ) -> Shape:
+        most = self._options.row_length_max
         path, layout = self._options.path, _GIVEN.get(self._options.layout or "")
         if path is not None or layout is not None:
-            next(self._inside(scanner := Scanner(chunks()), path or ()))
+            next(self._inside(scanner := Scanner(chunks(), most), path or ()))
             if layout is not None and scanner.peek() != "{":
                 raise scanner.mistake(f"the layout {self._options.layout} needs an object,")
             shape = Shape(layout or (Layout.ARRAY if scanner.peek() == "[" else Layout.MEMBERS), path or ())
-        elif has_lines(chunks(), is_named_so=is_named_lines):
+        elif has_lines(chunks(), most, is_named_so=is_named_lines):
             shape = Shape(Layout.LINES)
         else:
-            shape = shape_of(lambda: Scanner(chunks()), key_names, is_named_lines=is_named_lines)
+            shape = shape_of(lambda: Scanner(chunks(), most), key_names, is_named_lines=is_named_lines)
         if shape.header is not None:
-            next(self._inside(scanner := Scanner(chunks()), (*shape.path[:-1], shape.header)))
+            next(self._inside(scanner := Scanner(chunks(), most), (*shape.path[:-1], shape.header)))
             self._header = scanner.value()
         self._left_out.clear()
         return shape
 
     def _texts(self, size: int) -> Generator[_Texts, None, None]:
         with closing(self._chunks()) as chunks:
+            most = self._options.row_length_max
             is_on_lines = self._shape.layout is Layout.LINES
-            yield from _on_lines(chunks, size) if is_on_lines else self._scanned(Scanner(chunks), size)
+            yield from _on_lines(chunks, size, most) if is_on_lines else self._scanned(Scanner(chunks, most), size)
         self._note()
 
     def __iter__(self) -> Iterator[_Objects]:
@@ -360,7 +361,7 @@ class JsonRows:
             note(f"{what} in {counted(count, 'row')}, {'first ' * (count > 1)}in line {line}")
 
 
-def _on_lines(chunks: Iterator[str], size: int) -> Iterator[_Texts]:
+def _on_lines(chunks: Iterator[str], size: int, most: int) -> Iterator[_Texts]:
     """Yield the lines of about ``size`` characters at a time. If it is 0, yield pages for IMPORT."""
     line, rest = 1, ""
     for chunk in chain(chunks, [""]):
@@ -374,8 +375,8 @@ def _on_lines(chunks: Iterator[str], size: int) -> Iterator[_Texts]:
                 lines = range(line + at, line + min(count, at + step))
                 yield _Texts(lines, rows[at : at + step], text=text if size else "")
             line += count
-        if len(rest) > ROW_LENGTH_MAX and len(rest) - texts.last_line_end(rest) > ROW_LENGTH_MAX:
-            raise too_long(line + texts.line_ends(rest))
+        if len(rest) > most and len(rest) - texts.last_line_end(rest) > most:
+            raise too_long(line + texts.line_ends(rest), most)
 
 
 def _split(text: str) -> list[str]:

@@ -36,8 +36,9 @@ def is_whole(text: str) -> bool:
 class Scanner:
     """A place in a JSON text that is read in chunks."""
 
-    def __init__(self, chunks: Iterator[str]) -> None:
+    def __init__(self, chunks: Iterator[str], row_length_max: int = ROW_LENGTH_MAX) -> None:
         self._chunks = chunks
+        self._row_length_max = row_length_max
         self._text = ""
         self._at = 0
         self._line, self._counted = 1, 0
@@ -107,8 +108,8 @@ class Scanner:
                     return text[at:end]
 
     def _grow(self) -> bool:
-        if len(self._text) - self._at > ROW_LENGTH_MAX:
-            message = f"the row in line {self.line} has more than {ROW_LENGTH_MAX:,} characters"
+        if len(self._text) - self._at > self._row_length_max:
+            message = f"the row in line {self.line} has more than {self._row_length_max:,} characters"
             hint = "if the rows are inside it, name their member: WITH (path = 'data')"
             raise errors.error(errors.TOO_COMPLEX, message, hint=hint)
         return self._more()

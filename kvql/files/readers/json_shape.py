@@ -10,7 +10,6 @@ from enum import Enum
 from typing import Final, NamedTuple
 
 from kvql import errors
-from kvql.files.pages import ROW_LENGTH_MAX
 from kvql.files.readers.json_scan import Scanner, is_whole
 from kvql.names import KEY, listed, short
 from kvql.values import quote
@@ -61,12 +60,15 @@ class _Survey:
     """The members that are arrays of arrays, and may be rows."""
 
 
-def has_lines(chunks: Iterator[str], *, is_named_so: bool) -> bool:
+def has_lines(chunks: Iterator[str], row_length_max: int, *, is_named_so: bool) -> bool:
     """Return whether a file is JSON Lines, even if some of its first lines are wrong."""
     start = ""
+    count = 0
     for chunk in chunks:
         start += chunk
-        if len(start) > ROW_LENGTH_MAX or len(re.findall(r"\S[ \t]*[\r\n]", start[: 4 * len(chunk)])) > _LINES:
+        if "\n" in chunk or "\r" in chunk:
+            count += len(re.findall(r"\S[ \t]*[\r\n]", chunk))
+        if len(start) > row_length_max or count > _LINES:
             break
     lines = [line.rstrip() for line in re.split("[\r\n]+", start, maxsplit=_LINES)[:_LINES] if line.strip()]
     if not lines or lines[0].lstrip()[0] not in "[{":
