@@ -15,6 +15,7 @@ from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from enum import Enum
 from fractions import Fraction
+from functools import cached_property
 from pathlib import PurePath
 from typing import Any, Final
 from uuid import UUID
@@ -71,10 +72,23 @@ def _parts(value: Any) -> Iterable[Any]:
     if isinstance(value, PurePath) and kind.__module__.startswith("pathlib"):
         return [str(value)]
     if "__dataclass_params__" in vars(kind) and vars(kind)["__dataclass_params__"].eq:
-        return [getattr(value, field.name) for field in dataclasses.fields(value)]
+        return _state_of_dataclass(value)
     if isinstance(value, type) and "<locals>" not in value.__qualname__:
         return [_class_name(value)]
     raise NoText(kind.__name__)
+
+
+def _state_of_dataclass(value: Any) -> list[Any]:
+    """Return the fields, and any further attributes, such as those that ``__post_init__`` makes from an InitVar."""
+    fields = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    further = {
+        name: item
+        for name, item in getattr(value, "__dict__", {}).items()
+        if name not in fields
+        and name != "__orig_class__"  # ``typing`` sets it for Box[int](…)
+        and not isinstance(getattr(type(value), name, None), cached_property)
+    }
+    return [*fields.values(), further] if further else list(fields.values())
 
 
 def _listed(values: Iterable[Any]) -> str:

@@ -17,6 +17,7 @@ from kvql.cache.claims import Claim, Claims
 from kvql.cache.keys import CallKeys
 from kvql.client.dict_values import MISSING
 from kvql.mapping import Store
+from kvql.values.limits import INTEGER_MAX, INTEGER_MIN
 from kvql.values.types import from_python, to_python
 
 T = TypeVar("T")
@@ -55,7 +56,7 @@ class Memoized:
     def _blocking(self, function: Callable[..., Any]) -> Callable[..., Any]:
         def call(*args: Any, **kwargs: Any) -> Any:
             key = self._keys.of(args, kwargs)
-            result = self._store.get(key, MISSING)
+            result = self._read(key)
             if result is not MISSING:
                 return result
             if not self._may_wait(key):
@@ -84,7 +85,7 @@ class Memoized:
 
         async def call(*args: Any, **kwargs: Any) -> Any:
             key = self._keys.of(args, kwargs)
-            result = await aside(lambda: self._store.get(key, MISSING))
+            result = await aside(self._read, key)
             if result is not MISSING:
                 return result
             if not self._may_wait(key):
@@ -102,6 +103,16 @@ class Memoized:
                 await asyncio.to_thread(self._claims.release, claim)
 
         return call
+
+    def _read(self, key: str) -> Any:
+        return self._as_result(self._store.get(key, MISSING))
+
+    def _as_result(self, value: Any) -> Any:
+        """Restore an int above 64 bits, which is stored as a DECIMAL. So a Decimal of that form is not cached."""
+        if type(value) is not Decimal or self._store._has_decoder:
+            return value
+        is_large_int = value.as_tuple().exponent == 0 and not INTEGER_MIN <= value <= INTEGER_MAX
+        return int(value) if is_large_int else value
 
     def _may_wait(self, key: str) -> bool:
         # a transaction would not see the result of another caller
@@ -121,7 +132,7 @@ class Memoized:
 
     def _read_again(self, key: str) -> Any:
         [(_, exists)] = self._store._rows("HAS ?", [key], writes=False)  # HAS does not count as a further miss
-        return self._store.get(key, MISSING) if exists else MISSING
+        return self._read(key) if exists else MISSING
 
     @contextmanager
     def _computing(self, key: str, claim: Claim) -> Iterator[None]:
@@ -152,7 +163,7 @@ class Memoized:
         store = self._store
         try:
             value = from_python(store._encode(result))
-            read = store._decode(to_python(value))
+            read = self._as_result(store._decode(to_python(value)))
         except Exception as e:  # noqa: BLE001 - an encoder can raise anything, and the warning reports it
             return f"{e.message if isinstance(e, errors.Error) else e}; {_OTHER_TYPES}"
         if isinstance(value, timedelta) or not _is_same(result, read):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import enum
+import functools
 import json
 import pickle
 import threading
@@ -115,7 +116,7 @@ def test_plain_results_come_back_as_they_were(cache):
 
 
 @pytest.mark.parametrize(
-    "result", [(1,), {1: 2}, [Decimal(1)], {1}, date.min, Colour.RED, timedelta(1), 2**70, bytes(200_000)], ids=type
+    "result", [(1,), {1: 2}, [Decimal(1)], {1}, date.min, Colour.RED, timedelta(1), 10**1000, bytes(200_000)], ids=type
 )
 def test_other_results_are_returned_with_one_warning(cache, result):
     function = cache.memoize()(lambda: result)
@@ -187,3 +188,40 @@ async def test_one_task_takes_over_from_a_cancelled_one(cache):
     others = asyncio.gather(*[slow() for _ in range(8)])
     first.cancel()
     assert await others == [7] * 8 and len(calls) == 2
+
+
+def test_a_result_above_64_bits_is_cached_with_its_type(cache):
+    calls = []
+
+    @cache.memoize()
+    def same(number):
+        calls.append(number)
+        return number
+
+    numbers = [2**63, -(10**100), Decimal(5), Decimal("1" * 30 + ".0")]
+    assert [repr(same(number)) for number in numbers * 2] == list(map(repr, numbers * 2))
+    assert calls == numbers
+    with pytest.warns(kvql.CacheWarning):
+        assert [type(same(Decimal(2**63))) for _ in range(2)] == [Decimal, Decimal]
+
+
+def test_the_state_of_a_dataclass_beside_its_fields_is_part_of_the_key(cache):
+    @dataclasses.dataclass
+    class Rate:
+        percent: dataclasses.InitVar[int]
+
+        def __post_init__(self, percent):
+            self.factor = percent / 100
+
+        @functools.cached_property
+        def lock(self):
+            return threading.Lock()
+
+    @cache.memoize()
+    def tax(rate):
+        return rate.factor
+
+    assert [tax(Rate(7)), tax(Rate(19))] == [0.07, 0.19]
+    used = Rate(7)
+    with used.lock:
+        assert tax.cache_key(used) == tax.cache_key(Rate(7))
