@@ -23,6 +23,7 @@ from kvql.client.dict_values import (
     checked_key,
     checked_prefix,
     duration,
+    increment,
     is_number,
     pattern_of,
     unchanged,
@@ -172,14 +173,16 @@ class Pairs(ABC, Generic[V]):
 
     def _incr_decoded(self, key: str, by: Any, ttl: float | timedelta | None) -> Any:
         """Add in Python, because the store cannot read an encoded number. Call this in a transaction."""
-        number: Any = self.get(key, MISSING)
-        if number is MISSING:
+        stored = self._stored(checked_key(key))
+        if stored is MISSING:
             self.set(key, by, ttl)
             return by
+        number: Any = self._decode(stored)
         if number is not None and not is_number(number):
             raise _not_a_number(key)
         total = (number or 0) + by
-        self._rows(f"UPDATE {self._name} SET value = ? WHERE key = ?", [self._encode(total), key])
+        expression, operand = increment(stored, self._encode(total))
+        self._rows(f"UPDATE {self._name} SET value = {expression} WHERE key = ?2", [operand, key])
         return total
 
     @overload

@@ -94,6 +94,25 @@ def is_number(value: object) -> bool:
     return isinstance(value, Real | Decimal) and not isinstance(value, bool)
 
 
+def increment(old: Any, new: Any) -> tuple[str, Any]:
+    """Return an expression that turns one encoded number into another, and the value of its parameter ``?1``.
+
+    The expression is an addition where that is exact, so that an undo can merge it. Otherwise it at least reads the old
+    value, so that an undo reports the pair as doubtful."""
+    if _is_small_number(old) and _is_small_number(new):
+        difference = new - old
+        if repr(old + difference) == repr(new):
+            return "value + ?1", difference
+    if all(type(text) is str and re.fullmatch(r"0|-?[1-9][0-9]{0,17}", text) for text in (old, new)):
+        return "CAST(CAST(value AS BIGINT) + ?1 AS TEXT)", int(new) - int(old)
+    return "CASE WHEN value IS NULL THEN ?1 ELSE ?1 END", new
+
+
+def _is_small_number(value: Any) -> bool:
+    """Return whether a value is a number whose differences fit into 64 bits."""
+    return type(value) in (int, float) and bool(abs(value) < 2**62)
+
+
 def duration(ttl: float | timedelta | None) -> timedelta | None:
     return ttl if ttl is None or isinstance(ttl, timedelta) else timedelta(seconds=ttl)
 

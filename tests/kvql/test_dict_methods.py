@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+import json
 import pickle
 from datetime import timedelta
 from decimal import Decimal
@@ -175,3 +176,14 @@ async def test_half_of_a_nested_block_is_never_committed(tasks_store, monkeypatc
     with pytest.raises(kvql.Error, match="has been rolled back"):
         await task
     assert await tasks_store.count() == 0
+
+
+@pytest.mark.parametrize(
+    ("encoder", "decoder"),
+    [(int, int), (json.dumps, json.loads), (lambda euros: euros * 100, lambda cents: cents // 100)],
+)
+def test_undo_merges_an_incr_with_a_codec(encoder, decoder):
+    with kvql.open(":memory:", encoder=encoder, decoder=decoder) as store:
+        assert [store.incr("n", by) for by in (10, 100, 1)] == [10, 110, 111]
+        store.undo(store.history("n")[1].revision, on_conflict="merge")
+        assert store["n"] == 11

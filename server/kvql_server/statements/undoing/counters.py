@@ -136,9 +136,10 @@ def with_additions(before: Any, after: Any, now: Any) -> Any:
         return None
     if _text_of(before) is None and _text_of(now) is None:
         return part_of(number, like=before if type(before) is float else now)
-    # as INCRBYFLOAT stores its result
+    # INCRBYFLOAT stores a whole result as an integer. So a whole number in a text is from a program that needs a text
+    stays_text = (_text_of(now) or "").removeprefix("-").isdigit()
     is_integer = number == number.to_integral_value() and abs(number) < 2**63
-    value = int(number) if is_integer else f"{number.normalize(_EXACT):f}"
+    value = int(number) if is_integer and not stays_text else f"{number.normalize(_EXACT):f}"
     return msgspec.Raw(msgspec.json.encode(value)) if type(now) is msgspec.Raw else value
 
 
