@@ -137,10 +137,11 @@ def test_django_serves_ten_times_the_size_of_its_cache(roomy, start):
         con.execute(
             "CREATE NAMESPACE db1 WITH (keys = 'text', max_bytes = 3000000, evict = TRUE, max_value_bytes = '2MB')"
         )
+        hits_before = client.info()["keyspace_hits"]
         assert start(SITE, url).stdout.read() == "1\n"
         counts = {name: int(value) for kind, name, value in con.execute("DESCRIBE db1") if kind == "cache"}
         status = {name: value for name, *_, value in con.execute("SHOW STATUS")}
-        assert counts["hits"] == client.info()["keyspace_hits"] == 2 * 99
+        assert counts["hits"] == client.info()["keyspace_hits"] - hits_before == 2 * 99
         assert client.info()["evicted_keys"] == status["cache_evictions_total"] >= counts["evictions"] > 90
 
 
@@ -185,3 +186,16 @@ def test_large_values_pass_through_history_exports_and_copies(tmp_path):
     )
     with kvql.Cache(tmp_path / "copy", namespace="imported") as copy:
         assert dict(copy) == values
+
+
+def test_each_read_on_the_redis_port_counts_once_and_keeps_its_pair(roomy):
+    url = f"rediss://{ADMIN}:{PASSWORD}@localhost:{roomy.redis_port}/2?ssl_ca_certs={roomy.ca}"
+    with cache_on(roomy, namespace="db2", max_bytes=10_000) as cache, closing(redis.from_url(url)) as client:
+        cache.update(a=1, b=1, c=1, d=1, unread=1)
+        cache.push("e", 1)
+        for command in ("GETEX a", "GETRANGE b 0 1", "STRLEN c", "TOUCH d", "LRANGE e 0 1"):
+            client.execute_command(*command.split())
+        assert cache.stats()["hits"] == 5
+        for number in range(30):
+            cache[f"x{number}"] = bytes(500)
+        assert [key for key in cache if key < "x"] == list("abcde")

@@ -85,7 +85,7 @@ _UNNAMED: Final = {
     b"DEL": Command(keys.delete, -2, "write"),
     b"UNLINK": Command(keys.delete, -2, "write"),
     b"EXISTS": Command(keys.exists, -2, "read"),
-    b"TOUCH": Command(keys.exists, -2, "read"),
+    b"TOUCH": Command(keys.touch, -2, "read"),
     b"TYPE": Command(keys.type_, 2, "read"),
     b"RENAME": Command(keys.rename, 3, "write"),
     b"RENAMENX": Command(keys.renamenx, 3, "write"),

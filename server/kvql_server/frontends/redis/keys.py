@@ -21,6 +21,13 @@ async def exists(pairs: Pairs, *keys: bytes) -> int:
     return sum(entry is not None for entry in await pairs.get_many(await pairs.names(keys)))
 
 
+async def touch(pairs: Pairs, *keys: bytes) -> int:
+    """Do the same as ``exists``, and count the pairs as read, so that a cache keeps them."""
+    names = await pairs.names(keys)
+    entries = map(pairs.count_lookup, names, await pairs.get_many(names))
+    return sum(entry is not None for entry in entries)
+
+
 async def type_(pairs: Pairs, key: bytes) -> Any:
     entry = await pairs.get(key_of(key))
     return Status(b"none" if entry is None else type_of(entry.value))

@@ -150,11 +150,14 @@ class Pairs:
             marks = self.call.marks(self.transaction, self.namespace)
             if marks is not None:
                 marks.note(padded(self._record, (key,))[0], entry)
+        self._count_for_info(entry)
+        return entry
+
+    def _count_for_info(self, entry: Entry | None) -> None:
         if entry is None:
             self.session.usage.misses += 1
         else:
             self.session.usage.hits += 1
-        return entry
 
     def count_reply(self, items: Iterable[bytes | None]) -> None:
         """Count the memory of a reply with many items. Raises error 53400 if the user has too little left."""
@@ -216,7 +219,7 @@ class Pairs:
         self._record = record
         self._is_readable = None if writes else record is not None  # a write may create the namespace
         if not writes:
-            self.count_lookup(name, entry)
+            self._count_for_info(entry)  # ``find`` has counted it for eviction
         try:
             return kind(self.transaction, self.call, self.namespace, name, record, entry)
         except WrongKind:

@@ -60,13 +60,18 @@ async def mget(pairs: Pairs, *keys: bytes) -> list[bytes | None]:
     return out
 
 
+async def _read(pairs: Pairs, key: bytes) -> bytes | None:
+    name = key_of(key)
+    return _string(pairs.count_lookup(name, await pairs.get(name)))
+
+
 async def strlen(pairs: Pairs, key: bytes) -> int:
-    return len(_string(await pairs.get(key_of(key))) or b"")
+    return len(await _read(pairs, key) or b"")
 
 
 async def getrange(pairs: Pairs, key: bytes, first: bytes, last: bytes) -> bytes:
     start, end = integer_of(first), integer_of(last)
-    value = _string(await pairs.get(key_of(key))) or b""
+    value = await _read(pairs, key) or b""
     if end < start < 0:
         return b""
     # as in Redis, an end before the first byte counts as the first byte
@@ -133,7 +138,7 @@ async def getex(pairs: Pairs, key: bytes, *options: bytes) -> bytes | None:
     is_timed = len(words) == 2 and words[0] in UNITS
     if not is_timed and words not in ([], [b"PERSIST"]):
         raise Refusal(SYNTAX)
-    entry = await pairs.get(name)
+    entry = pairs.count_lookup(name, await pairs.get(name))
     value = _string(entry)
     at = expires_at(pairs, words[0], options[1], "getex") if is_timed else None
     if entry is not None and words:
