@@ -33,7 +33,7 @@ from kvql.client.dict_values import (
 from kvql.client.rows import Row
 from kvql.client.texts import GET, GET_TEXT
 from kvql.compiler import Given
-from kvql.names import resembles_summary
+from kvql.names import STILL_WRONG, resembles_summary
 from kvql.values import Json
 from kvql.values.texts import shorten
 
@@ -338,6 +338,11 @@ class Pairs(ABC, Generic[V]):
                 raise ValueError(f"on_conflict must be one of {_ON_CONFLICT}, not {on_conflict!r}")
             statement += f" ON CONFLICT {on_conflict}"
         cursor = self._call(Connection.execute, statement, [revision])
+        for notice in cursor.notices:  # the caller has no cursor to read them
+            if STILL_WRONG in notice.message:
+                from kvql.client.doubts import emit
+
+                emit(errors.ResultWarning(notice.message))
         return cursor.rowcount
 
     def _newest_revision(self) -> int:

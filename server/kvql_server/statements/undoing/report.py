@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Hashable, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
 
-from kvql.names import counted, listed, short
+from kvql.names import STILL_WRONG, counted, listed, short
 from kvql.result import Notice, ResultColumn, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
@@ -295,7 +295,7 @@ class Report:
             notices.append(Notice(f"merged exactly with later writes: {counted(tally.count, noun)}{kept}"))
         if (tally := self.doubtful).count:
             hint = "check them; HISTORY OF shows their earlier values"
-            notices.append(Notice(f"{counted(tally.count, noun)} may still be wrong: {tally}", hint))
+            notices.append(Notice(f"{counted(tally.count, noun)} {STILL_WRONG}: {tally}", hint))
         if (tally := self.kept).count:
             hint = "a program may have computed them from the undone values; for such numbers, add COUNTERS"
             message = f"later changes kept in {counted(tally.count, noun)}{tally.by_column}: {tally}"
