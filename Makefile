@@ -128,7 +128,7 @@ grammar: $(STAMP) ## generate kvql/_gen from grammar/kvql.lark
 sync: $(STAMP) ## generate kvql/_sync from kvql/_async
 	@$(RUN) tools/make_sync.py
 
-reference: $(STAMP) ## write docs/reference from the grammar and by running its examples, and docs/settings.md
+reference: $(STAMP) ## write docs/reference from the grammar and by running its examples, and docs/server/settings.md
 	@$(RUN) tools/make_types.py
 	@$(RUN) tools/make_reference.py
 	@$(RUN) tools/make_settings.py
@@ -139,7 +139,7 @@ docs: $(DOCS_STAMP) ## build the manual as a site with search in build/docs; a b
 
 pictures: $(STAMP) ## draw the pictures in docs from a real shell and a real browser; look at them
 	@$(RUN) tools/make_pictures.py
-	@$(RUN) -m tests.server.frontends.http.console.picture docs/console.png
+	@$(RUN) -m tests.server.frontends.http.console.picture docs/pictures/console.png
 
 CONSOLE_TOOLS := tools/console/node_modules/.package-lock.json
 

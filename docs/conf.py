@@ -15,7 +15,7 @@ import kvql
 project = "KVQL"
 release = kvql.__version__
 extensions = ["myst_parser", "sphinx.ext.autodoc"]
-exclude_patterns = ["adr/template.md"]
+exclude_patterns = ["internals/adr/template.md"]
 myst_heading_anchors = 4
 smartquotes = False  # they would change quotes and dashes that readers must type
 highlight_language = "text"
@@ -31,7 +31,7 @@ INDEXES = {
     "operations": r"operations/[\w-]+",
     "upgrading": r"upgrading/[\d.]+",
     "reference/index": r"[\w-]+",
-    "adr/README": r"\d[\w-]+",
+    "internals/adr/README": r"\d[\w-]+",
 }
 """The pages whose links make the menu, each with a pattern for the pages below it."""
 

@@ -56,8 +56,8 @@ COLOURS: Final = {
 def main() -> None:
     """Play each script and draw the last screen."""
     for name, script in PICTURES.items():
-        (ROOT / "docs" / name).write_text(svg(screen(script)), encoding="utf-8")
-        print(f"docs/{name}")
+        (ROOT / "docs/pictures" / name).write_text(svg(screen(script)), encoding="utf-8")
+        print(f"docs/pictures/{name}")
 
 
 def screen(script: str) -> list[list[Char]]:

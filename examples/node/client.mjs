@@ -1,5 +1,5 @@
 // Usage: KVQL_PASSWORD=… node client.mjs HOST:PORT CA_FILE USER
-// A short client on proto/. It neither refreshes its token nor repeats a lost request: see docs/protocol.md.
+// A short client on proto/. It neither refreshes its token nor repeats a lost request: see docs/internals/protocol.md.
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';

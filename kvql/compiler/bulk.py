@@ -1,4 +1,4 @@
-"""Send many writes in one message, which is much faster than one message for each (``docs/adr/0003``).
+"""Send many writes in one message, which is much faster than one message for each (``docs/internals/adr/0003``).
 
 A run is a series of writes that fit into one message: statements of the same kind, such as PUT, with the same time to
 live and comment. Each write still succeeds or fails by itself. ``Run`` collects the statements of a script. ``RowRuns``

@@ -1,7 +1,7 @@
 """Spell the values of JSON columns so that they arrive unchanged in another table.
 
 A table reads a text for a JSON column as JSON, and one without constraints takes only objects and arrays. Any other
-value gets through in its exact spelling: U+0000, followed by its JSON text (``docs/format/rows.md``).
+value gets through in its exact spelling: U+0000, followed by its JSON text (``docs/internals/format/rows.md``).
 """
 
 from __future__ import annotations

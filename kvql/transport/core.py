@@ -5,7 +5,7 @@ Always use it as ``core.grpc``, because a fork replaces the object.
 gRPC's C core depends on its threads, which do not exist in a forked child, and it cannot be restarted. Its own fork
 support is unsafe: threads in the child read from the parent's sockets, and sometimes crash. So KVQL switches fork
 support off, and a forked child loads a second instance of the package ``grpc``. The C core is loaded from a copy of its
-file, because the operating system does not load the same file twice (``docs/adr/0025``).
+file, because the operating system does not load the same file twice (``docs/internals/adr/0025``).
 
 If the program has already imported grpc itself, KVQL also loads a second instance, because the program may need fork
 support. The program's instance stays in ``sys.modules``.

@@ -5,7 +5,7 @@ Requests that change nothing can always be repeated. A write can be repeated if 
 are reused with a growing sequence number, so that the server stores few outcomes for each connection.
 
 To store the outcome, the server must write a second pair. So many tasks with one write each are much cheaper if their
-writes share a request, and with it the key (``docs/adr/0017``).
+writes share a request, and with it the key (``docs/internals/adr/0017``).
 """
 
 from __future__ import annotations

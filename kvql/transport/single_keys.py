@@ -1,6 +1,7 @@
 """Combine statements on one key each, such as ``GET a``, into one request, and give each its own result.
 
-The server may execute these statements in any order. If one fails, this does not affect the others (``docs/adr/0022``).
+The server may execute these statements in any order. If one fails, this does not affect the others
+(``docs/internals/adr/0022``).
 """
 
 from __future__ import annotations

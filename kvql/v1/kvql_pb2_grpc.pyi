@@ -3,7 +3,7 @@
 isort:skip_file
 The protocol of KVQL. `make proto` generates kvql/v1 from this file.
 
-To write a client, read docs/protocol.md first. It shows each step with an example. This file describes each field.
+To write a client, read docs/internals/protocol.md first. It shows each step with an example. This file describes each field.
 
 Lanes: each request of a session belongs to a lane, a number that the client chooses. The server executes the
 requests of one lane in order, and different lanes concurrently. A lane has at most one open transaction. If callers

@@ -109,7 +109,8 @@ JSON_NULL: Final = Json("null")
 EXACT_MARK: Final = "\0"
 """In a row that is written, a string for a JSON column that begins with this character continues with a JSON text."""
 STORED_NULL: Final = EXACT_MARK + "null"
-"""The string that a row has for JSON's null, because its own ``null`` means NULL (``docs/format/rows.md``)."""
+"""The string that a row has for JSON's null, because its own ``null`` means NULL
+(``docs/internals/format/rows.md``)."""
 
 
 def is_json_null(value: Any) -> bool:

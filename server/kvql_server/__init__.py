@@ -1,1 +1,2 @@
-"""The server of KVQL, and the store that runs inside a program. ``docs/architecture.md`` describes its packages."""
+"""The server of KVQL, and the store that runs inside a program. ``docs/internals/architecture.md`` describes its
+packages."""

@@ -1,4 +1,4 @@
-"""A small driver that follows ``docs/protocol.md``. It uses only gRPC and the code that protoc generates from
+"""A small driver that follows ``docs/internals/protocol.md``. It uses only gRPC and the code that protoc generates from
 ``kvql.proto``.
 
 It sends all statements as text, one after the other. The conformance cases run with it, so they also show that the page

@@ -15,8 +15,8 @@ from tests.servers import BIN
 
 PAGES = [
     ROOT / "README.md",
-    ROOT / "docs" / "files.md",
-    ROOT / "docs" / "shell.md",
+    ROOT / "docs/guides/files.md",
+    ROOT / "docs/guides/shell.md",
     ROOT / "docs" / "guides" / "json.md",
     ROOT / "docs" / "reference" / "scripts.md",
     ROOT / "docs" / "reference" / "transactions.md",

@@ -1,4 +1,5 @@
-"""docs/proofs.md: every promise of docs/guarantees.md names tests, and every test that is named exists."""
+"""docs/internals/proofs.md: every promise of docs/how/guarantees.md names tests, and every test that is named
+exists."""
 
 from __future__ import annotations
 
@@ -9,8 +10,8 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs" / "proofs.md").read_text(encoding="utf-8")
-PROMISES = (ROOT / "docs" / "guarantees.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/internals/proofs.md").read_text(encoding="utf-8")
+PROMISES = (ROOT / "docs/how/guarantees.md").read_text(encoding="utf-8")
 TEST = re.compile(r"`(tests/[\w/]+\.py)::(\w+(?:::\w+)?)`")
 MODULE = re.compile(r"`(tests/[\w/]+\.py|tests/[\w/]+/)`")
 

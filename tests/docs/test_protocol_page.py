@@ -1,4 +1,4 @@
-"""Sends the messages of ``docs/protocol.md`` to a server, in their order, and compares the answers.
+"""Sends the messages of ``docs/internals/protocol.md`` to a server, in their order, and compares the answers.
 
 ``…`` stands for the rest of a text, the other fields of a message, or any list. A ``revision`` can be any number.
 """
@@ -23,7 +23,7 @@ from kvql.v1 import kvql_pb2_grpc
 from tests import needs
 from tests.servers import ADMIN, PASSWORD, WAIT_S, Server
 
-PAGE: Final = Path(__file__).parents[2] / "docs" / "protocol.md"
+PAGE: Final = Path(__file__).parents[2] / "docs/internals/protocol.md"
 _BLOCK: Final = re.compile(r"^```exchange\n(.*?)^```", re.MULTILINE | re.DOTALL)
 _STEP: Final = re.compile(r"^(\w*) ?([→←]) (.*?)(?=^\w* ?[→←]|\Z)", re.MULTILINE | re.DOTALL)
 _REQUESTS: Final[dict[str, Any]] = {

@@ -1,4 +1,4 @@
-"""The tables in ``docs/threats.md`` name only settings and tests that exist."""
+"""The tables in ``docs/internals/threats.md`` name only settings and tests that exist."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from kvql_server.system.settings import Settings
 
 from tests.docs.test_guarantees import ROOT, TEST, names
 
-PAGE = (ROOT / "docs" / "threats.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/internals/threats.md").read_text(encoding="utf-8")
 LIMITS = "| threat | limit | setting | test |\n|---|---|---|---|\n"
 RIGHTS = "| threat | protection | test |\n|---|---|---|\n"
 

@@ -1,4 +1,4 @@
-"""docs/settings.md lists every setting, and the server accepts its example."""
+"""docs/server/settings.md lists every setting, and the server accepts its example."""
 
 from __future__ import annotations
 

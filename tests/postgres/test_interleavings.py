@@ -1,7 +1,7 @@
 """PostgreSQL and KVQL play the same interleavings at READ COMMITTED, with the same rows, errors and waits.
 
-The statements avoid the differences that ``docs/locks.md`` and ``docs/rare-cases.md`` list. ``test_locks.py`` of the
-port shows those.
+The statements avoid the differences that ``docs/guides/locks.md`` and ``docs/rare-cases.md`` list. ``test_locks.py`` of
+the port shows those.
 """
 
 from __future__ import annotations

@@ -73,7 +73,8 @@ def test_operations(server, record):
         passwords |= re.findall(r"USER (\w+) PASSWORD '([^']*)'", text)
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/files.md"])
+# the page about files has moved between releases
+@pytest.mark.parametrize("page", ["README.md", next(ROOT.glob("docs/**/files.md")).relative_to(ROOT).as_posix()])
 def test_commands(page, tmp_path, record):
     (tmp_path / "examples").symlink_to(ROOT / "examples")
     environment = {**os.environ, "PATH": f"{BIN}{os.pathsep}{os.environ['PATH']}", "HOME": str(tmp_path)}

@@ -85,7 +85,7 @@ def test_session(
 def test_the_screens_in_the_documents_are_real() -> None:
     """Each block ``kvql-terminal`` is a part of a transcript. The line ``⋮`` stands for lines that are left out."""
     transcripts = "".join(path.read_text(encoding="utf-8") for path in HERE.glob("*.out"))
-    page = (HERE.parents[2] / "docs" / "shell.md").read_text(encoding="utf-8")
+    page = (HERE.parents[2] / "docs/guides/shell.md").read_text(encoding="utf-8")
     blocks = re.findall(r"^```kvql-terminal\n(.*?)^```", page, re.MULTILINE | re.DOTALL)
     assert blocks
     for block in blocks:
@@ -95,5 +95,5 @@ def test_the_screens_in_the_documents_are_real() -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("name", ["shell.svg", "prompt.svg"])
 def test_the_pictures_in_the_documents_are_real(name: str) -> None:
-    picture = (HERE.parents[2] / "docs" / name).read_text(encoding="utf-8")
+    picture = (HERE.parents[2] / "docs/pictures" / name).read_text(encoding="utf-8")
     assert picture == svg(screen(PICTURES[name])), "run: make pictures"

@@ -1,4 +1,5 @@
-"""Lists, sets, sorted sets, large hashes and streams. They consist of ordinary pairs (``docs/format/collections.md``).
+"""Lists, sets, sorted sets, large hashes and streams. They consist of ordinary pairs
+(``docs/internals/format/collections.md``).
 
 A collection has a *head*: the pair under its key, with its kind, its size and its time to live. Each *member* is a pair
 in a second storage of the namespace. ``RPUSH jobs a b`` writes three pairs::

@@ -1,7 +1,7 @@
 """Make and read the pairs of members. Their key is that of the collection, ``SEPARATOR`` and a *place*.
 
 A place begins with a letter for its kind, so a pair can be read without its head. The rest is ASCII, and has a bounded
-length however long the member is. ``docs/format/collections.md`` has the table.
+length however long the member is. ``docs/internals/format/collections.md`` has the table.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Describe what a write has done to one row. Undo and PURGE decide by these *facts*.
 
 The values before and after a write do not show whether it has set a number to 11 or added 1 to it, nor that a new key
-continues an old row. So each put carries a short text (``docs/format/log.md``), which the engine keeps with that step
-of the history and erases with it. The text has no value but the earlier key.
+continues an old row. So each put carries a short text (``docs/internals/format/log.md``), which the engine keeps with
+that step of the history and erases with it. The text has no value but the earlier key.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The form in which a commit keeps its statements (``docs/format/log.md``).
+"""The form in which a commit keeps its statements (``docs/internals/format/log.md``).
 
 Each statement is a line, which begins with a line feed. It has the namespaces that the statement names, then its text,
 with a tab after each. The names decide who may read the text.

@@ -1,6 +1,7 @@
 """Describe the session that makes a commit: its id, its application, and in process the user of the system.
 
-A commit keeps these as one text (``docs/format/log.md``). The server chooses the id; the client claims the application.
+A commit keeps these as one text (``docs/internals/format/log.md``). The server chooses the id; the client claims the
+application.
 """
 
 from __future__ import annotations

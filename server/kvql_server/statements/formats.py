@@ -22,7 +22,7 @@ from kvql_server.engines.base import Engine
 CONSTRAINTS: Final = 9
 """The first format of a folder with constraints, sequences and views."""
 ROW_VALUES: Final = 10
-"""The first format of a folder whose rows can have values that JSON lacks (``docs/format/rows.md``)."""
+"""The first format of a folder whose rows can have values that JSON lacks (``docs/internals/format/rows.md``)."""
 COLUMN_CHANGES: Final = 11
 """The first format of a folder whose rows can have earlier columns than their table."""
 SCHEMAS: Final = 11

@@ -1,6 +1,6 @@
 """Record how far each continuous backup is, for ``kvql-server status`` and the metrics.
 
-The process that writes a backup keeps a report in the folder of the store (``docs/format/backup.md``).
+The process that writes a backup keeps a report in the folder of the store (``docs/internals/format/backup.md``).
 """
 
 from __future__ import annotations

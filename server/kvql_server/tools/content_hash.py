@@ -1,5 +1,5 @@
 """Compute a hash over all pairs of a store, with their revisions and times. The hash does not depend on how the files
-of the store are written (see ``docs/format/hash.md``)."""
+of the store are written (see ``docs/internals/format/hash.md``)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-// A small driver for Node.js that follows docs/protocol.md.
+// A small driver for Node.js that follows docs/internals/protocol.md.
 import { randomBytes } from 'node:crypto';
 import { crc32 } from 'node:zlib';
 import grpc from '@grpc/grpc-js';

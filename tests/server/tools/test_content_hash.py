@@ -119,7 +119,7 @@ def test_every_field_changes_the_hash() -> None:
 
 @pytest.mark.parametrize("expires_at", [None, 1_700_000_000_000_001])
 def test_the_hash_is_the_documented_one(expires_at: int | None) -> None:
-    """Compute the hash as docs/format/hash.md describes it, independently of the code."""
+    """Compute the hash as docs/internals/format/hash.md describes it, independently of the code."""
 
     def text(chars: str) -> bytes:
         data = chars.encode("utf-8")

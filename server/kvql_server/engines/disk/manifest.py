@@ -1,4 +1,5 @@
-"""Read and write MANIFEST, the list of a store's files. Each change replaces the whole file (docs/format/folder.md)."""
+"""Read and write MANIFEST, the list of a store's files. Each change replaces the whole file
+(docs/internals/format/folder.md)."""
 
 from __future__ import annotations
 
@@ -23,9 +24,9 @@ Since format 4, namespaces can have indexes: an older release would let pairs vi
 declared fields can have defaults: an older release would ignore them, and lose them when it changes the namespace.
 Since format 7, layers can take the place of the checkpoint. Since format 8, they can have the entries of indexes,
 which an older release would take for namespaces. Since format 9, the catalog can have constraints, sequences and views,
-which an older release would ignore. Since format 10, rows can have values that JSON lacks (``docs/format/rows.md``).
-Since format 12, rows can be erased: an older release would ignore the marks in the log, and show the rows.
-``docs/format/folder.md`` lists what format 13 has added."""
+which an older release would ignore. Since format 10, rows can have values that JSON lacks
+(``docs/internals/format/rows.md``). Since format 12, rows can be erased: an older release would ignore the marks in the
+log, and show the rows. ``docs/internals/format/folder.md`` lists what format 13 has added."""
 STATEMENTS: Final = 11
 """The first format whose log has the statements of commits. An older release takes such a record for damage."""
 ORIGINS: Final = 12

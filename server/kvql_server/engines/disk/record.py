@@ -1,4 +1,5 @@
-"""Encode and decode the files of the log, and the records in them. ``docs/format/log.md`` describes every byte."""
+"""Encode and decode the files of the log, and the records in them. ``docs/internals/format/log.md`` describes every
+byte."""
 
 from __future__ import annotations
 

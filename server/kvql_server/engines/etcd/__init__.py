@@ -5,7 +5,7 @@
 - ``metrics`` reads the size of etcd's database where the usual call is only for the user root.
 - ``leadership`` makes sure that only one server writes to the store, and that each write is carried out once.
 - ``space`` refuses writes before etcd is full.
-- ``files`` implements the operations of ``disk.files``. ``docs/format/etcd.md`` describes the keys.
+- ``files`` implements the operations of ``disk.files``. ``docs/internals/format/etcd.md`` describes the keys.
 - ``extents`` compresses the parts of the log.
 - ``new_store`` writes a copy of another store.
 - ``presence`` publishes which servers stand by.

@@ -34,7 +34,7 @@ from kvql_server.engines.store_lock import Lock
 _log: Final = logging.getLogger(__name__)
 
 FORMAT: Final = b"8"
-"""``docs/format/etcd.md`` lists what each format has added."""
+"""``docs/internals/format/etcd.md`` lists what each format has added."""
 LEADER: Final = b"leader"
 BEAT: Final = b"beat"
 GATEWAYS: Final = b"gateways"

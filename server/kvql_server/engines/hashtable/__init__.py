@@ -1,5 +1,5 @@
-"""The default engine: hash tables in memory, a write-ahead log, and an LSM tree on disk. ``docs/architecture.md`` has a
-picture, and ``docs/format/`` describes the files.
+"""The default engine: hash tables in memory, a write-ahead log, and an LSM tree on disk.
+``docs/internals/architecture.md`` has a picture, and ``docs/internals/format/`` describes the files.
 
 ``engine.HashTableEngine`` is the only engine class. It owns these parts, and none inherits from another:
 

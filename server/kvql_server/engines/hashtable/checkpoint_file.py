@@ -1,4 +1,5 @@
-"""Write and read checkpoints, the files that contain all pairs. ``docs/format/checkpoint.md`` describes every byte.
+"""Write and read checkpoints, the files that contain all pairs. ``docs/internals/format/checkpoint.md`` describes every
+byte.
 
 A checkpoint consists of blocks. Each block has some pairs of one namespace in key order: first all keys, then all
 values, and so on. This makes it possible to read a million pairs in less than a second.

@@ -1,4 +1,5 @@
-"""Write and read the history in a checkpoint: the recent changes of all namespaces (``docs/format/checkpoint.md``).
+"""Write and read the history in a checkpoint: the recent changes of all namespaces
+(``docs/internals/format/checkpoint.md``).
 
 A change is written with the old state of its pair, but without the new one. The new state is found when the file is
 read: it is the old state of the pair's next change, or the present state. The creation of a pair is usually not

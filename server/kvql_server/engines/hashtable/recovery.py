@@ -3,7 +3,7 @@
 A crash can damage only the end of the log that was not synced yet. No client has a confirmation of these commits, so
 recovery removes the damaged end. Any other damage may have destroyed confirmed commits. Then the store does not open,
 and reports the damage. To tell the two apart, each record contains the revision that was durable when the record was
-written (``docs/format/log.md``, "The end of the log").
+written (``docs/internals/format/log.md``, "The end of the log").
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
-"""The write-ahead log: apply each commit to the tables, and append its record to the log. ``docs/format/log.md`` has
-the bytes.
+"""The write-ahead log: apply each commit to the tables, and append its record to the log.
+``docs/internals/format/log.md`` has the bytes.
 
 Suppose that the store is at revision 7, and a commit puts ``a``:
 

@@ -1,4 +1,4 @@
-"""Keep a store in MongoDB, for any number of servers at the same time (ADR 39; ``docs/format/mongodb.md``).
+"""Keep a store in MongoDB, for any number of servers at the same time (ADR 39; ``docs/internals/format/mongodb.md``).
 
 One collection, the log, orders all commits: a commit is the insert of the next record. Safety rests only on the unique
 number of a record, its *slot*. The sharded collections ``pairs`` and ``history`` are derived from the log afterwards.

@@ -1,4 +1,5 @@
-"""Carry out the calls of ``database`` with PyMongo. ``docs/format/mongodb.md`` explains the fields of the documents."""
+"""Carry out the calls of ``database`` with PyMongo. ``docs/internals/format/mongodb.md`` explains the fields of the
+documents."""
 
 from __future__ import annotations
 

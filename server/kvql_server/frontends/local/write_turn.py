@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from kvql_server.request.context import Lane, Work
 
 HOLDER, HELD_UNTIL, NEXT, NEXT_UNTIL, LAST, POSTPONED, BUSY = range(16, 23)
-"""The words of the page that ``docs/format/folder.md`` describes. Times are those of ``monotonic_ns``."""
+"""The words of the page that ``docs/internals/format/folder.md`` describes. Times are those of ``monotonic_ns``."""
 IDLE_NS = 1_000_000_000
 WAIT_S = 20.0
 """The time after which a wait for a firm turn fails. A wait for another turn ends after half of it."""

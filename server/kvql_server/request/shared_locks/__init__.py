@@ -1,4 +1,4 @@
-"""Let explicit locks hold on all servers of a store (``docs/format/mongodb.md``, "Locks").
+"""Let explicit locks hold on all servers of a store (``docs/internals/format/mongodb.md``, "Locks").
 
 A statement first takes its locks in the ``LockTable`` of its own server. It then commits them as a *claim*, a pair of
 the system namespace. Every server follows these commits in one order, and enters the claims of the others into its own

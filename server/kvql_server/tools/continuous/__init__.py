@@ -1,4 +1,4 @@
-"""Keep a continuous backup of a folder at a URL, and restore it. ``docs/format/backup.md`` has the format.
+"""Keep a continuous backup of a folder at a URL, and restore it. ``docs/internals/format/backup.md`` has the format.
 
 The *far end* is a folder or a prefix in S3. It has *pieces*, which are parts of the store's files, and numbered
 *points*. Each point names the pieces of a whole store, and is written after them. Neither is ever changed.

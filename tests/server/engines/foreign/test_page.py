@@ -1,4 +1,4 @@
-"""The sessions of docs/your-redis.md, on a real Redis."""
+"""The sessions of docs/guides/your-redis.md, on a real Redis."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.golden.harness import in_process
 from tests.server.engines.foreign.redis_process import WRITABLE, Redis
 from tests.shell.terminal import Terminal
 
-PAGE = (ROOT / "docs" / "your-redis.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/guides/your-redis.md").read_text(encoding="utf-8")
 DATABASE = WRITABLE[0]
 
 

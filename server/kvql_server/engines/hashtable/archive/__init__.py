@@ -1,4 +1,4 @@
-"""Keep the history of a folder in files of its own, the *archive*. ``docs/format/history.md`` has the format.
+"""Keep the history of a folder in files of its own, the *archive*. ``docs/internals/format/history.md`` has the format.
 
 A *volume* has some successive steps of one namespace, sorted by key, with a list of them by revision. It is small
 enough to be written from memory, so a large commit fills several. MANIFEST lists the volumes. A journal has the steps

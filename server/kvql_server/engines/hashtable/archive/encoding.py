@@ -1,4 +1,4 @@
-"""Make the bytes of a volume of the history. ``docs/format/history.md`` describes them."""
+"""Make the bytes of a volume of the history. ``docs/internals/format/history.md`` describes them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Read a volume of the history. ``docs/format/history.md`` describes every byte.
+"""Read a volume of the history. ``docs/internals/format/history.md`` describes every byte.
 
 No file stays open between two reads, so an idle program holds no removed file.
 """

@@ -1,7 +1,7 @@
 """Write one large commit as layers of its own, without the log and the tables.
 
 They are those that a save would write after the commit: pairs and entries of indexes. The commit happens when MANIFEST
-names them (``docs/format/layer.md``).
+names them (``docs/internals/format/layer.md``).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Read a layer. ``docs/format/layer.md`` describes every byte.
+"""Read a layer. ``docs/internals/format/layer.md`` describes every byte.
 
 Opening reads only the directory. Each piece has its own checksum, so damage is found when the piece is read.
 """

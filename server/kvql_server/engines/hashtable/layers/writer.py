@@ -1,4 +1,4 @@
-"""Write a layer. ``docs/format/layer.md`` describes every byte."""
+"""Write a layer. ``docs/internals/format/layer.md`` describes every byte."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Let several programs use one folder. ``docs/format/folder.md`` has the protocol.
+"""Let several programs use one folder. ``docs/internals/format/folder.md`` has the protocol.
 
 Each program has its own tables, and all append to one log in turn. They map one small file, SHARED, into memory. Its
 word END is the position up to which the log is durable. Suppose that program A puts ``x``, and program B reads it:

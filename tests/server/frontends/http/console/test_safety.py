@@ -183,4 +183,4 @@ def test_a_narrow_screen_needs_no_scrolling_sideways(open_console, admin):
 def test_the_manual_has_the_keys_of_the_page(console):
     console["#help"].click()
     keys = re.findall(r"Alt(\w)", " ".join(console["dialog td:first-child"].all_text_contents()))
-    assert set(keys) == set(re.findall(r"Alt\+(\w)", (ROOT / "docs" / "console.md").read_text()))
+    assert set(keys) == set(re.findall(r"Alt\+(\w)", (ROOT / "docs/guides/console.md").read_text()))

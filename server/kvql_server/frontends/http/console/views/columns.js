@@ -7,7 +7,7 @@ import { indented, isObject, literal, members, textOf } from "../base/values.js"
 import { quoted } from "../base/words.js";
 
 const LINES_MAX = 8;
-/** How a row stores JSON's null, which differs from NULL (docs/format/rows.md). */
+/** How a row stores JSON's null, which differs from NULL (docs/internals/format/rows.md). */
 const JSON_NULL = "\0null";
 
 /** For INSERT. An empty input stands for the default. */
