@@ -10,6 +10,8 @@ from functools import lru_cache, partial
 from numbers import Real
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
+from kvql.names import resembles_summary
+
 if TYPE_CHECKING:
     import typing_extensions
 
@@ -48,15 +50,21 @@ def _rounded(item: Any) -> Any:
     return float(item) if type(item) is Decimal else with_floats(item)
 
 
-def _decode_with_floats(decoder: Coder, value: Any) -> Any:
-    return decoder(with_floats(value))
+def _decoded(decoder: Coder, floats: bool, value: Any) -> Any:
+    try:
+        return decoder(with_floats(value) if floats else value)
+    except Exception:
+        # No encoder has made the summary of a collection. The decoder comes first, because a document can look alike.
+        if resembles_summary(value):
+            return value
+        raise
 
 
 def decoder_for(decoder: Coder | None, *, floats: bool) -> Coder:
     """Return the function for each value that is read. It can be pickled if ``decoder`` can."""
-    if not floats:
-        return decoder or unchanged
-    return with_floats if decoder is None else partial(_decode_with_floats, decoder)
+    if decoder is None:
+        return with_floats if floats else unchanged
+    return partial(_decoded, decoder, floats)
 
 
 def check_coders(encoder: object, decoder: object) -> None:

@@ -144,6 +144,8 @@ def field_of_key(m: Mistake) -> str | None:
 
 
 _KEYS_FIRST: Final = "write WHERE key IN (SELECT key FROM … ORDER BY … LIMIT …)"
+_MEMBERS_FIRST: Final = "write WHERE (key, member) IN (SELECT key, member FROM MEMBERS OF … ORDER BY … LIMIT …)"
+_WRITE_OF_MEMBERS: Final = r"(?i)\b(UPDATE|DELETE\s+FROM)\s+MEMBERS\s+OF\b"
 _OTHER_SYSTEMS: Final = {
     ("UPDATE", "ORDER"): _KEYS_FIRST,
     ("UPDATE", "LIMIT"): _KEYS_FIRST,
@@ -159,4 +161,7 @@ def other_systems(m: Mistake) -> str | None:
     number = m.last()[1]
     if number.isdigit() and re.fullmatch(r"(MILLISECOND|SECOND|MINUTE|HOUR|DAY|WEEK|MONTH|YEAR)S?", m.word):
         return f"write INTERVAL '{number} {m.piece}'"
-    return _OTHER_SYSTEMS.get((m.verb(), m.word))
+    hint = _OTHER_SYSTEMS.get((m.verb(), m.word))
+    if hint == _KEYS_FIRST and re.search(_WRITE_OF_MEMBERS, m.text[m.seen.tokens[0].start : m.start]):
+        return _MEMBERS_FIRST  # a key alone would choose all members of its collection
+    return hint

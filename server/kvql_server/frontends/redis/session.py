@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
-from contextlib import aclosing, closing
+from contextlib import aclosing, closing, nullcontext
 from itertools import islice, takewhile
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
@@ -406,7 +406,8 @@ class Session(LaneSession):
             async with aclosing(text.in_turns(asked, work)) as statements:
                 async for _, one, _ in statements:
                     asked = one.request
-                    result = await text.carry_out(self.executor, one, self.lane, self.principal, work)
+                    async with self.connection.blocked() if asked.pop.wait_ms else nullcontext():
+                        result = await text.carry_out(self.executor, one, self.lane, self.principal, work)
                     self.note(asked, result)
                     self.namespace = result.namespace or self.namespace
                     reply = await shown(result, work, maps=maps)

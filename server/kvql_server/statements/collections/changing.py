@@ -30,7 +30,7 @@ from kvql_server.model import rules
 from kvql_server.model.redis_texts import bytes_of, value_of
 from kvql_server.sql.expressions.fields import json_in
 from kvql_server.sql.operators.batches import Batch
-from kvql_server.statements.write.assignments import Assignments
+from kvql_server.statements.write.assignments import ONLY_DOCUMENTS, Assignments
 from kvql_server.statements.write.update_delete import Change
 
 T = TypeVar("T")
@@ -139,7 +139,13 @@ class MemberChange(Change):
                 raise no_score(key, old.kind)
             score = score_of(values[columns.index(SCORE)])
         sets_fields = "" in columns
-        value, _ = assignments.apply(key, replace(old, value=json_in(old.value)) if sets_fields else old, values)
+        try:
+            value, _ = assignments.apply(key, replace(old, value=json_in(old.value)) if sets_fields else old, values)
+        except errors.Error as e:
+            if e.hint == ONLY_DOCUMENTS:  # here, key.type is the type of the collection
+                e.hint = "narrow the statement to the members that have a field f: WHERE f IS NOT MISSING"
+            raise
+        _check_not_joined(old.value, value)
         if sets_fields and type(old.value) is str and type(value) is Json:
             value = value.text
         if old.kind == STREAM:
@@ -158,6 +164,17 @@ class MemberChange(Change):
             updated_by=transaction.user,
             comment=transaction.writes.comment,
         )
+
+
+def _check_not_joined(old: Any, new: Any) -> None:
+    """Refuse the result of ``value || {"a": 1}`` for a text that contains JSON. Such a member looks like a document,
+    but ``||`` joins it as a text, and no worker could read the job."""
+    if type(old) is not str or type(new) is not str or old not in new:
+        return
+    added = new.replace(old, "", 1)
+    if type(json_in(added)) is Json and type(json_in(old)) is Json and type(json_in(new)) is not Json:
+        message = "the member is a text that contains JSON, and || would join more JSON to it as a text"
+        raise errors.error(errors.BAD_CAST, message, hint='set a field, or write value::jsonb || {"a": 1}')
 
 
 async def _store(collection: Collection, old: MemberEntry, new: MemberEntry) -> None:

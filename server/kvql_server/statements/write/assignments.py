@@ -47,6 +47,7 @@ if TYPE_CHECKING:
     from kvql_server.sql.expressions.slips.assigned import AssignmentCheck
     from kvql_server.statements.write.edits import Editor
 
+ONLY_DOCUMENTS = "narrow the statement: WHERE key.type = 'JSON'"
 _MANY = 32
 _INDEX = re.compile(r"-?[0-9]{1,18}")
 
@@ -393,9 +394,7 @@ def _document(key: str, value: Any, path: Path) -> Any:
     if type(value) is Json:
         what = "a JSON object" if value.text.startswith("{") else "a JSON array"
     raise errors.error(
-        errors.TYPE_MISMATCH,
-        f"the value of key {key} is {what} and has no {members}",
-        hint="narrow the statement: WHERE key.type = 'JSON'",
+        errors.TYPE_MISMATCH, f"the value of key {key} is {what} and has no {members}", hint=ONLY_DOCUMENTS
     )
 
 

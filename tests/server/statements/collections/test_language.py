@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import io
+import pickle
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -199,3 +200,33 @@ def test_any_name_can_follow_members_of():
         )
     for text in ("DELETE FROM MEMBERS OF ", "WATCH members of "):
         assert "namespace" in parser.expected(text, len(text)).notions
+
+
+@pytest.mark.parametrize("write", ["DELETE FROM MEMBERS OF main", "update members of main set value = 0"])
+def test_the_hint_for_limit_chooses_members_and_not_whole_collections(con, write):
+    with pytest.raises(kvql.Error) as raised:
+        con.execute(f"{write} WHERE key = 'long' LIMIT 2")
+    condition = raised.value.hint.removeprefix("write ").replace("MEMBERS OF ", "")
+    condition = condition.replace("…", "{}").format("MEMBERS OF main WHERE key = 'long'", "member", 2)
+    assert con.execute(f"{write} {condition}").rowcount == 2
+
+
+def test_a_correction_does_not_break_a_job_that_is_a_text(con):
+    con.execute("""PUSH jobs '{"n":1}', plain""")
+    for joined in ('value || {"k": 2}', """value || '{"k": 2}'""", '{"k": 2} || value::text'):
+        with pytest.raises(kvql.DataError, match="value::jsonb"):
+            con.execute(f"UPDATE MEMBERS OF main SET value = {joined} WHERE key = 'jobs' AND n = 1")
+    with pytest.raises(kvql.Error, match="IS NOT MISSING"):
+        con.execute("UPDATE MEMBERS OF main SET n = 2 WHERE key = 'jobs'")
+    con.execute("""UPDATE MEMBERS OF main SET value = value::jsonb || {"k": 2} WHERE n IS NOT MISSING""")
+    assert con.execute("POP jobs").fetchall() == [("jobs", {"n": 1, "k": 2})]
+
+
+@pytest.mark.parametrize("floats", [False, True])
+def test_a_dict_with_a_decoder_can_be_listed_beside_its_queue(floats):
+    with kvql.open(":memory:", encoder=pickle.dumps, decoder=pickle.loads, floats=floats) as store:
+        store["a"] = {1}
+        store.push("q", {2}, {3})
+        assert store.pull("q") == {2}
+        assert dict(store.items()) == {"a": {1}, "q": {"collection": "list", "size": 1}}
+        assert [one.value["size"] for one in store.history("q")] == [2, 1]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
@@ -17,9 +18,8 @@ pytestmark = [pytest.mark.long, pytest.mark.xdist_group("collections on ports")]
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory):
-    made = Server(
-        tmp_path_factory.mktemp("server"), arguments=("--postgres", "localhost:0", "--http", "localhost:0")
-    ).start()
+    ports = ("--postgres", "localhost:0", "--http", "localhost:0", "--redis", "localhost:0")
+    made = Server(tmp_path_factory.mktemp("server"), arguments=ports).start()
     yield made
     made.stop()
 
@@ -106,6 +106,14 @@ def test_nothing_is_popped_for_a_client_that_has_left(admin, postgres):
     wait_until(lambda: waiting(admin) == 0)
     admin.execute("PUSH q 1")
     assert admin.execute("POP q").fetchall() == [("q", 1)]
+
+
+def test_a_waiting_pop_does_not_hold_back_earlier_replies_to_a_redis_client(server, admin):
+    with socket.create_connection(("localhost", server.redis_port), WAIT_S) as client, client.makefile("rb") as replies:
+        client.sendall(f'AUTH {ADMIN} "{PASSWORD}"\r\nSELECT shop\r\nKVQL "POP q WAIT 1h"\r\nQUIT\r\n'.encode())
+        assert replies.read(10) == b"+OK\r\n+OK\r\n"
+        admin.execute("PUSH q 7")
+        assert replies.read().split() == [b"*1", b"*2", b"$1", b"q", b":7", b"+OK"]
 
 
 def test_postgres_clients_read_and_write_members(admin, postgres):
