@@ -99,6 +99,16 @@ class Chooser:
         numbers = self._numbers[: self._index(number + 1)]
         return Chooser(self.points, numbers) if numbers else None
 
+    def since_return(self, store: str, number: int) -> Chooser | None:
+        """Return the points from the first one that a store has written after a number, if there is one."""
+        first = None
+        last: Point | None = self.newest
+        while last is not None and last.number > number:
+            if last.store == store:
+                first = last.first
+            last = self._before_store(last)
+        return None if first is None else Chooser(self.points, self._numbers[self._index(first) :])
+
     def of_store(self, store: str) -> Chooser | None:
         """Return the points up to the last one of a store."""
         if self.newest.store == store:

@@ -59,7 +59,12 @@ def select(main: Points, store: str | None, moment: Moment) -> Chooser:
         store = whole.newest.store
     chosen = whole.of_store(store)
     for entry in reversed(whole.newest.replaced):
-        if entry.store != store or (side := _side(main, entry)) is None:
+        if entry.store != store:
+            continue
+        side = _side(main, entry)
+        if side is None:
+            if chosen is not None and moment.time is not None and entry.until < moment.time <= entry.closed_at:
+                return chosen.since_return(store, entry.number) or chosen  # only its history has this time
             continue
         is_back = chosen is not None and chosen.last_number > entry.number
         if is_back and moment.is_after(side.newest.revision, entry.closed_at):

@@ -136,6 +136,20 @@ def test_a_store_that_returns_has_a_line_of_its_own(second, data, backup, tmp_pa
     assert not list(backup.folder.glob("line-*/*/*")) and restored_count(backup) == len(rows(winner))
 
 
+def test_a_store_that_takes_its_backup_back_has_its_own_past(second, data, backup):
+    before = time.time_ns() // 1000
+    age(backup)
+    taken = backup.send(second)
+    cut(data, 150)
+    moment = time.time_ns() // 1000
+    cut(data, 100)
+    succeeds("backup", data, backup.url, "--take-over")
+    for store in (None, backup.send(data).store):
+        assert restored_count(backup, store=store, time=moment) == 150
+    assert restored_count(backup, time=before) == 200
+    assert restored_count(backup, store=taken.store, time=moment) == 10
+
+
 def test_a_follower_takes_over_and_erases_without_a_stop(second, data, backup):
     with followed(backup, second, HOUR_S):
         wait_until(lambda: "waiting until the last writer" in run("status", second).output)
