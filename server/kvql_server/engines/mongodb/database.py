@@ -150,7 +150,7 @@ class Database(Protocol):
         ``Unusable`` if the database contains other data."""
 
     async def upgrade(self, format: int) -> None:
-        """Raise the format in the header, so that older releases refuse the store."""
+        """Raise the format in the header, so that older releases refuse the store, and stop their running servers."""
 
     async def save(self, slot: int, checkpoint: bytes) -> None:
         """Store a checkpoint, unless a later one is stored."""

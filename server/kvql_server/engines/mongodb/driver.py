@@ -13,6 +13,7 @@ from typing import Any, Final
 
 import pymongo
 from bson import MaxKey
+from msgspec.structs import replace
 from pymongo import errors
 
 from kvql_server.engines import base
@@ -20,7 +21,7 @@ from kvql_server.engines.mongodb.address import Address
 from kvql_server.engines.mongodb.conditions import TYPES, Document, needed, reaches_last_test, value_of, within
 from kvql_server.engines.mongodb.database import RESTORED, Choice, Header, Newest, Pair, Replaced, Silent, Totals
 from kvql_server.engines.mongodb.linearizable import Linearizable
-from kvql_server.engines.mongodb.records import Record, Span, as_record, encode
+from kvql_server.engines.mongodb.records import FORMAT, Record, Span, as_record, encode
 from kvql_server.engines.peers import Summary
 
 _LOG: Final = logging.getLogger("kvql.server")
@@ -31,6 +32,9 @@ _OPTIONAL_CALL_S: Final = 1
 """The time for a call that only saves work. It may have to pass any number of removals."""
 _END_SEEN_S: Final = 0.5
 """No log can be restored or deleted within this time."""
+_CONVERSION: Final = 1 << 62
+"""The record of a conversion has this plus the new format in place of its slot. To releases before format 6, that is a
+gap in the log, at which they stop."""
 _ANSWER_BYTES: Final = 2 << 20
 """A scan returns no further document after so many bytes."""
 _WRITES_MAX, _WRITE_BYTES = 1000, 8 << 20
@@ -79,7 +83,7 @@ class Driver:
         self._warn_at_s = 0.0
         self._linearizable = Linearizable(self._command, self._flush_journal)
         self._end_seen_at = 0.0
-        """When the last record was read. This is the system's time, which goes on while the machine sleeps."""
+        """When the log last ended as expected. This is the system's time, which goes on while the machine sleeps."""
 
     # ── commands ──────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -231,6 +235,8 @@ class Driver:
                 await self._client.admin.command({"moveRange": f"{self._database.name}.{name}", **rest})
 
     async def upgrade(self, format: int) -> None:
+        while not await self._append_conversion(format):
+            pass  # a server that still runs has taken the slot
         await self._change({"update": "store", "updates": [{"q": {"_id": "kvql"}, "u": {"$max": {"format": format}}}]})
 
     async def save(self, slot: int, checkpoint: bytes) -> None:
@@ -254,21 +260,36 @@ class Driver:
         document = {"_id": record.slot, "last": record.last, "t": record.time, "s": storages, "b": encode(record)}
         return not await self._change({"insert": "log", "documents": [document | ({"todo": True} if storages else {})]})
 
+    async def _append_conversion(self, format: int) -> bool:
+        """Append a record that older servers cannot pass. They read the header only at their start."""
+        [last] = await self._find("log", {}, "b", sort={"_id": -1}, limit=1)
+        record = replace(self._record_of(last), slot=_CONVERSION + format, groups=[])
+        document = {"_id": last["_id"] + 1, "last": record.last, "t": record.time, "s": [], "b": encode(record)}
+        return not await self._change({"insert": "log", "documents": [document]})
+
+    def _record_of(self, document: Document) -> Record:
+        record = as_record(document["b"])
+        if (format := record.slot - _CONVERSION) > FORMAT:
+            self.failed = f"the store has format {format}, and this release reads {FORMAT}; upgrade"
+            raise base.Unreachable(self.failed)
+        record.slot = int(document["_id"])
+        return record
+
     async def newest(self, slot: int, time: int) -> Newest:
         # slots have no gaps, so the log ends where the next one is free
         reply = await self._linearizable.find("log", slot + 1, projection={"t": 1})
         self._saw("log", reply)
-        [found] = reply["cursor"]["firstBatch"] or await self._last_if_due() or [{"_id": slot, "t": time}]
+        [found] = reply["cursor"]["firstBatch"] or await self._last_if_due(slot) or [{"_id": slot, "t": time}]
         now = reply["operationTime"].time * 1_000_000  # the read has written to the oplog
         return Newest(found["_id"], found["t"], now)
 
-    async def _last_if_due(self) -> list[Document]:
+    async def _last_if_due(self, slot: int) -> list[Document]:
         """Read the last record, unless this has just happened. A slot is also free after a restore or its deletion."""
         begun_at = time.time()
         if abs(begun_at - self._end_seen_at) < _END_SEEN_S:
             return []
         found = await self._find("log", {}, "t", sort={"t": -1, "_id": -1}, limit=1)  # times never fall
-        self._end_seen_at = begun_at
+        self._end_seen_at = begun_at if found and found[0]["_id"] == slot else 0.0
         return found or [{"_id": -1, "t": 0}]
 
     async def time_of(self, revision: int) -> int | None:
@@ -278,7 +299,7 @@ class Driver:
     async def _records(self, condition: Document, order: str, direction: int = 1) -> tuple[list[Record], bool]:
         command = {"find": "log", "filter": condition, "projection": {"b": 1}, "sort": {order: direction}}
         found, more = await self._read(command | {"limit": _RECORDS_MAX, "batchSize": _RECORDS_MAX}, "log", "b")
-        return [as_record(document["b"]) for document in found], more
+        return list(map(self._record_of, found)), more
 
     async def records(self, after: int, time: int = -1) -> tuple[list[Record], bool]:
         return await self._records({"_id": {"$gte": after}, "$nor": [{"_id": after, "t": time}]}, "_id")

@@ -15,7 +15,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from kvql_server.engines import base
 from kvql_server.engines import mongodb as package
 from kvql_server.engines.base import Put
-from kvql_server.engines.mongodb import driver, log, window
+from kvql_server.engines.mongodb import driver, engine, log, records, window
 from kvql_server.engines.mongodb.database import Silent
 from kvql_server.engines.mongodb.engine import MongoEngine
 from kvql_server.system import exits
@@ -183,6 +183,35 @@ async def test_records_that_vanish_or_change_are_noticed(opened, mongodb, monkey
             await commit(third, Put("a", "k", value))
         with pytest.raises(base.Unreachable, match="was restored"):
             await other.current()
+
+
+@real
+async def test_a_deleted_slot_is_never_taken_for_the_end(opened, mongodb, monkeypatch):
+    with new_database(mongodb) as (url, database):
+        slept = await opened(url)
+        other = await opened(url)
+        for value in range(2):
+            await commit(other, Put("a", "k", value))
+        database.log.delete_many({"_id": {"$lt": 2}})
+        for seen_s in (0, 3600):  # a second check can begin before the first one has stopped the server
+            monkeypatch.setattr(driver, "_END_SEEN_S", seen_s)
+            assert (await slept.log.database.newest(0, 0)).slot == 2
+
+
+@real
+async def test_a_conversion_stops_the_servers_of_older_releases(opened, mongodb, monkeypatch):
+    with new_database(mongodb) as (url, _):
+        older = await opened(url)
+        await commit(older, Put("a", "k", 1))
+        with monkeypatch.context() as patch:
+            for module in (driver, engine):
+                patch.setattr(module, "FORMAT", records.FORMAT + 1)
+            newer = await opened(url)
+            assert await commit(newer, Put("a", "k", 2)) == 2
+            assert await values(await opened(url)) == {"k": 2}
+        with pytest.raises(base.Unreachable, match=r"has format .*; upgrade"):
+            await older.current()
+        assert older.failed and older.window.head.last == 1
 
 
 @real
