@@ -23,6 +23,11 @@ class Abilities(NamedTuple):
     copy: bool = False
     """Whether they can compute new rows from those of the same table."""
 
+    @property
+    def replace(self) -> bool:
+        """Whether they can delete one row and insert another. Otherwise all arrivals, or all departures, are moves."""
+        return self.insert and self.delete
+
 
 def abilities_of(past: Past, commit: Summary) -> Abilities:
     writes = statements_of(commit.meta.statements)

@@ -17,11 +17,12 @@ from kvql.errors import Error
 from kvql.names import short
 from kvql.values import Json
 from kvql_server.catalog.layouts import Layouts
-from kvql_server.catalog.records import CHECK, FOREIGN_KEY, PRIMARY_KEY, Field, Namespace
+from kvql_server.catalog.records import CHECK, Field, Namespace
 from kvql_server.engines.base import Entry
 from kvql_server.engines.row_layouts import UNCOMMITTED
 from kvql_server.model.facts import Facts, Kind
 from kvql_server.model.sameness import is_same_value
+from kvql_server.sql.history.likeness import Likeness
 from kvql_server.statements.admin.tables.schema import Schema
 from kvql_server.statements.constraints import declared
 from kvql_server.statements.constraints.rules import completer
@@ -211,6 +212,7 @@ class Rows(Documents):
         self._name = name
         self._target = target
         self._past = past
+        self._likeness = Likeness(target)
         self._before = Shape(past, span.before, records.before.fields, target.fields)
         self._after = Shape(past, span.last, records.after.fields, target.fields)
         self._now = Shape(past, UNCOMMITTED, records.now.fields, target.fields)
@@ -332,10 +334,8 @@ class Rows(Documents):
 
     def fingerprint(self, entry: Entry, *, is_before: bool) -> int:
         row = (self._before if is_before else self._after).cells(entry)
-        keys = {
-            name for one in self._target.constraints if one.kind in (PRIMARY_KEY, FOREIGN_KEY) for name in one.columns
-        }
-        return hash(msgspec.json.encode([row.get(name) for name in self._merged if name not in keys]))
+        texts = {name: bytes(cell) for name in self._merged if (cell := row.get(name)) is not None}
+        return self._likeness.fingerprint(texts)
 
     def _is_as_written(self, name: str, written: Cells, current: Cells) -> bool:
         if name not in self._retyped:

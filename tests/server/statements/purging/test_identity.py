@@ -199,3 +199,11 @@ def test_a_row_that_stays_loses_its_erased_earlier_key(folder, key, is_saved):
     assert folder.holders("marker") == []
     assert versions(folder) == [("bob", "Bob"), (key, "Ann")]
     verify(folder.folder)
+
+
+@pytest.mark.parametrize("replacing", ["INSERT OR REPLACE", "DELETE FROM t; INSERT"])
+def test_a_row_that_has_passed_on_its_unique_value_is_reported(store, replacing):
+    store("CREATE TABLE t (id int PRIMARY KEY, mail text UNIQUE, name text); INSERT INTO t VALUES (1, 'a@b', 'Ann')")
+    store(f"BEGIN; {replacing} INTO t VALUES (5, 'a@b', 'Anne'); COMMIT; PURGE FROM t WHERE id = 5")
+    assert len(warnings(store)) == 1
+    assert versions(store) == [(1, "Ann")]
