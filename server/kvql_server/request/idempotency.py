@@ -45,7 +45,7 @@ from kvql.errors import Error
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines import management
-from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Put
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Pause, Put
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.peers import PROVISIONAL
 from kvql_server.engines.sizes import pair_bytes
@@ -353,15 +353,17 @@ async def erase(transaction: Transaction, name: str) -> None:
         transaction.put(SYSTEM_NAMESPACE, name, msgspec.msgpack.encode((*counts, bytes(len(reply)))), entry.expires_at)
 
 
-async def erase_of_tables(transaction: Transaction, is_gone: Callable[[str, Entry], bool]) -> None:
+async def erase_of_tables(transaction: Transaction, is_gone: Callable[[str, Entry], bool], pause: Pause) -> None:
     """Erase the replies of the requests that have changed a table, if ``is_gone`` holds for its name and the result."""
     found = []
     async for page in transaction.look(SYSTEM_NAMESPACE, OUTCOME, prefix_end(OUTCOME)):
         for name, entry in page:
+            await pause()
             shown = shown_data(entry)
             if shown is not None and any(is_gone(table, entry) for table in shown[1]):
                 found.append(name)
     for name in found:
+        await pause()
         await erase(transaction, name)
 
 

@@ -39,16 +39,15 @@ from kvql_server.catalog.records import (
     Sequence,
     decode_entry,
     encode,
-    first_name,
 )
 from kvql_server.engines import base, management
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.model import rules, statement_lines
 from kvql_server.model.key_ranges import prefix_end
-from kvql_server.request import idempotency
 from kvql_server.request.context import Call
 from kvql_server.sql.history import retention
+from kvql_server.statements.admin import purged_results
 from kvql_server.transaction import Transaction
 
 _LOG: Final = logging.getLogger("kvql.server")
@@ -240,7 +239,7 @@ async def listed(transaction: Transaction, call: Call) -> list[Notice]:
 async def finish_purge(call: Call) -> None:
     """Remove the namespaces that a commit has purged. Raise 53100 if their values must stay in the files for now."""
     catalog = call.access.catalog
-    while await remove_due(call.engine, catalog) and catalog.ends and catalog.ends[0][0] == 0:
+    while await remove_due(call.engine, catalog, call.work.turn) and catalog.ends and catalog.ends[0][0] == 0:
         await call.work.pause()
     try:
         if (files := management.rewriting(call.engine)) is not None:
@@ -250,7 +249,7 @@ async def finish_purge(call: Call) -> None:
         raise errors.error(errors.DISK_FULL, message, hint="free some space; the server then removes them") from e
 
 
-async def remove_due(engine: ManagedEngine, catalog: Catalog) -> bool:
+async def remove_due(engine: ManagedEngine, catalog: Catalog, pause: base.Pause = base.at_once) -> bool:
     """Permanently remove some dropped namespaces that can no longer be restored: those whose time for RESTORE ended
     first. Return whether there may be more to remove now."""
     if not catalog.ends:
@@ -267,8 +266,8 @@ async def remove_due(engine: ManagedEngine, catalog: Catalog) -> bool:
         # once
         if engine.expire_due():
             return True
-        done = await _remove(transaction, engine, catalog, [key for _, key in due])
-        return done
+        done = await _remove(transaction, engine, catalog, [key for _, key in due], pause)
+        return True  # after a conflict, the same ones are due again
     except base.StoreFull as e:
         _LOG.warning("a dropped namespace cannot be removed yet: %s", e)
         return False
@@ -278,22 +277,9 @@ async def remove_due(engine: ManagedEngine, catalog: Catalog) -> bool:
             heappush(catalog.ends, end)
 
 
-async def _erase_outcomes(transaction: Transaction, purged: dict[str, base.Entry]) -> None:
-    """Erase the stored results that may have rows of purged tables, as that of ``INSERT … RETURNING`` does.
-    ``purged`` has the entry of each dropped table, under its first name and its last."""
-    pages = transaction.look(SYSTEM_NAMESPACE, NAMESPACE, prefix_end(NAMESPACE))
-    present = {key.removeprefix(NAMESPACE) async for page in pages for key in page.keys}
-    newest = max(purged.values(), key=lambda entry: entry.created_at)
-
-    def is_gone(table: str, outcome: base.Entry) -> bool:
-        # a name that no table has any more may have been a further one of a purged table
-        dropped = purged.get(table, None if table in present else newest)
-        return dropped is not None and outcome.updated_at <= dropped.created_at and outcome.revision != dropped.revision
-
-    await idempotency.erase_of_tables(transaction, is_gone)
-
-
-async def _remove(transaction: Transaction, engine: ManagedEngine, catalog: Catalog, keys: list[str]) -> bool:
+async def _remove(
+    transaction: Transaction, engine: ManagedEngine, catalog: Catalog, keys: list[str], pause: base.Pause
+) -> bool:
     """Remove dropped namespaces and their pairs permanently. Return False if this commit conflicts with another one."""
     storages: dict[str, Namespace] = {}
     purged: dict[str, base.Entry] = {}
@@ -305,7 +291,7 @@ async def _remove(transaction: Transaction, engine: ManagedEngine, catalog: Cata
         storage = record.namespace.storage
         storages[storage] = record.namespace
         if not record.until and not is_temporary(storage):
-            purged |= dict.fromkeys([key.split("/")[1], first_name(storage)], entry)
+            purged[key] = entry
         for one in record.namespace.storages(storage):
             engine.forget(one)
             transaction.clear(one)
@@ -318,7 +304,7 @@ async def _remove(transaction: Transaction, engine: ManagedEngine, catalog: Cata
         for layout in record.namespace.layouts:
             transaction.delete(SYSTEM_NAMESPACE, layout.marker)
     if purged:
-        await _erase_outcomes(transaction, purged)
+        await purged_results.erase(transaction, purged, pause)
     # After a restart, the server may read the removed pairs from the log again. These records tell it to ignore them.
     # They come last, because the first one takes all these namespaces out of the history (``engines.definitions``).
     for storage, namespace in storages.items():

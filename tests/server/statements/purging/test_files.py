@@ -313,3 +313,37 @@ def test_a_small_history_outlasts_a_full_disk(folder, is_saved, monkeypatch):
         assert refused.value.sqlstate == "53100"
     folder.reopen()
     assert folder(f"DROP TABLE flood; RESTORE REVISION {mistake}; SELECT sum(n) FROM t") == [(5050,)]
+
+
+@pytest.mark.long
+def test_a_large_piece_of_history_stays_as_the_floor(folder, monkeypatch):
+    SmallDisk(folder.folder, 64 << 20, monkeypatch.setattr)
+    folder("CREATE TABLE t AS SELECT repeat('x', 15000) AS data FROM generate_series(1, 100)")
+    mistake = folder.revision_of("CREATE TABLE flood (data text); UPDATE t SET data = ''")
+    folder.save()
+    with pytest.raises(kvql.Error, match="53100"):
+        for _ in range(1000):
+            folder.con.execute("INSERT INTO flood VALUES (?)", ["x" * 500_000])
+    assert folder(f"DROP TABLE flood; RESTORE REVISION {mistake}; SELECT sum(length(data)) FROM t") == [(1_500_000,)]
+
+
+@pytest.mark.long
+def test_stored_results_are_erased_by_table_and_not_by_name(folder):
+    def insert(table):
+        statement = f"INSERT INTO {table} VALUES ('marker-{table}') RETURNING *"
+        return folder.con.execute(statement, idempotency_key=table).fetchall()
+
+    for table in ("first", "dropped", "renamed", "plain"):
+        folder(f"CREATE TABLE {table} (name text)")
+    folder("ALTER TABLE first RENAME TO reused")
+    for table in ("reused", "dropped", "renamed"):
+        insert(table)
+    folder("ALTER TABLE renamed RENAME TO next; DROP TABLE plain PURGE")
+    assert insert("renamed") == [("marker-renamed",)]
+    folder("ALTER TABLE reused RENAME TO old; ALTER TABLE next RENAME TO reused; DROP TABLE dropped")
+    folder("DROP TABLE old PURGE")
+    assert folder.holders("marker-reused") == []
+    assert insert("dropped") == [("marker-dropped",)]
+    with pytest.raises(kvql.Error, match="carried out before"):
+        insert("reused")
+    assert folder("SELECT * FROM reused") == [("marker-renamed",)]

@@ -19,6 +19,6 @@ and returns its old value. When the history has ended, the volume is removed, an
 from typing import Final
 
 FLOOR_BYTES: Final = 1 << 20
-"""The most that a full disk leaves of one history."""
+"""The size of the newest part of each history that a full disk leaves."""
 MAGIC: Final = b"KVQLhis\n"
 """The beginning of each file. A file that has nothing else was given up."""

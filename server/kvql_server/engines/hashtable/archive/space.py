@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvql_server.engines import base
 from kvql_server.engines.disk import manifest
-from kvql_server.engines.disk.files import Reader
+from kvql_server.engines.disk.files import MeasuredFiles, Reader
 from kvql_server.engines.hashtable.archive import FLOOR_BYTES, MAGIC
 from kvql_server.engines.hashtable.archive.reading import Archive
 from kvql_server.system.logs import logger
@@ -66,7 +66,7 @@ class Space:
         not fit even without all history above the floors."""
         with self.lock:
             volumes = self._volumes()
-            kept = _floors(volumes) if keeps_floors else set()
+            kept = _floors(volumes, self._spare_bytes() // 2) if keeps_floors else set()
             above = sum(one.length for some in volumes.values() for one in some if one.file not in kept)
             if self.allowed() + above < size:
                 return False
@@ -76,6 +76,12 @@ class Space:
                 self.report(namespace)
                 freed += self._give_up(file)
             return freed > 0
+
+    def _spare_bytes(self) -> int:
+        """Return the space that the disk keeps free. It grows with the size of the disk."""
+        files = self._archive.files
+        space = files.space(self._archive.folder) if isinstance(files, MeasuredFiles) else None
+        return 0 if space is None else space.spare
 
     def report(self, namespace: str) -> None:
         if namespace not in self._reported:
@@ -111,17 +117,26 @@ def give_way_to_opening(files: Reader, folder: str) -> bool:
     return space.give_way(_OPENING_BYTES) or space.give_way(_OPENING_BYTES, keeps_floors=False)
 
 
-def _floors(volumes: dict[str, Sequence[manifest.Volume]]) -> set[str]:
-    """Return the files with the newest volumes of each namespace. Small histories leave their share to the others."""
+def _floors(volumes: dict[str, Sequence[manifest.Volume]], extra_bytes: int) -> set[str]:
+    """Return the files with the newest volumes of each namespace. Small histories leave their share to the others.
+
+    A volume cannot be cut without space. So those in which the shares end stay whole, up to ``extra_bytes`` in all."""
     files = set()
     left = FLOORS_BYTES
+    too_large = []
     for done, some in enumerate(sorted(volumes.values(), key=lambda some: sum(one.length for one in some))):
         share = min(FLOOR_BYTES, left // (len(volumes) - done))
         for one in reversed(some):
             if one.length > share:
+                too_large.append(one)
                 break
             files.add(one.file)
             share -= one.length
+            left -= one.length
+    left = min(left, extra_bytes)
+    for one in too_large:
+        if one.length <= left:
+            files.add(one.file)
             left -= one.length
     return files
 
