@@ -121,3 +121,25 @@ def test_the_history_has_no_earlier_names_of_hidden_objects(store: Store, ann: S
     assert ann("SHOW HISTORY LIMIT 1")[0][-1] == "ALTER TABLE tickets ADD COLUMN n int"
     for name in ("unpaid", "lines"):
         assert ann.refusal(f"SHOW HISTORY OF {name}").sqlstate == "3F000"
+
+
+def test_a_key_that_a_row_had_in_between_is_not_named(store: Store, ann: Session) -> None:
+    store("CREATE TABLE t (id text PRIMARY KEY, n int); INSERT INTO t VALUES ('own1', 1)")
+    store("GRANT WRITE ON NAMESPACE t WHERE KEY LIKE 'own%' TO ann")
+    redo = store.happen(store.happen("UPDATE t SET id = 'secret', n = 2; UPDATE t SET id = 'own2'"))
+    store("UPDATE t SET n = 3")
+    assert "secret" not in str(ann(f"DRY RUN {redo} ON CONFLICT DO NOTHING"))
+    notices = " ".join([one.message for one in ann.result(f"{redo} ON CONFLICT DO NOTHING").notices])
+    assert "own2" in notices
+    assert "secret" not in notices
+    assert ann("SELECT * FROM t") == [("own1", 3)]
+
+
+@pytest.mark.parametrize("later", ["RENAME KEY own TO secret", "DELETE own; PUT secret 5; RENAME KEY secret TO own"])
+def test_a_later_move_shows_no_hidden_key(store: Store, ann: Session, later: str) -> None:
+    store("PUT own 1; GRANT WRITE ON NAMESPACE main WHERE KEY LIKE 'own%' TO ann")
+    undo = store.happen("UPDATE own 2")
+    store(later)
+    for shown in (ann.refusal(undo), ann(f"DRY RUN {undo} ON CONFLICT MERGE"), ann("SELECT * FROM HISTORY OF main")):
+        assert "own" in str(shown)
+        assert "secret" not in str(shown)

@@ -49,11 +49,16 @@ class Facts(NamedTuple):
         """Return the kind of a part, or that of the nearest one around it. Return None if it was not written."""
         for length in range(len(path), -1, -1):
             kind = self.parts.get(path[:length])
-            if kind in (Kind.ADDED, Kind.APPENDED) and length < len(path):
+            if kind is None:
+                continue
+            if length < len(path) and kind in (Kind.ADDED, Kind.APPENDED):
                 return Kind.SET_IF_CHANGED  # on an object, - removes fields, and || sets some
-            if kind is not None:
-                return kind
+            return kind
         return None
+
+    def reaches(self, path: Path) -> bool:
+        """Return whether the write has named a part, one around it, or one inside it."""
+        return any(part[: len(path)] == path[: len(part)] for part in self.parts)
 
     def assigns(self, path: Path) -> bool:
         """Return whether the write has set this very part, even if to the value that it had."""
@@ -113,7 +118,8 @@ def earlier_key(text: str) -> str:
 def parsed(text: str) -> Facts:
     """Read the text of a put. A put without one has set the whole value."""
     parts, _, key = text.partition(_KEY)
-    return Facts(_parts(parts or SET), key)
+    found = _of_parts(parts or SET)
+    return Facts(found.parts, key) if key else found
 
 
 def combined(first: str, second: str) -> str:
@@ -129,9 +135,9 @@ def _combined(first: str, second: str) -> str:
 
 
 @lru_cache(maxsize=256)
-def _parts(text: str) -> dict[Path, Kind]:
+def _of_parts(text: str) -> Facts:
     fields = [part.split(_NAME) for part in text.split(_PART) if part != KEPT]
-    return {tuple(map(_unescaped, names)): Kind(sign) for sign, *names in fields}
+    return Facts({tuple(map(_unescaped, names)): Kind(sign) for sign, *names in fields})
 
 
 def _text(parts: dict[Path, Kind]) -> str:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import random
 import re
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -31,6 +32,7 @@ from tests.hash_tables import abandon, commit, killed_store
 from tests.openers import case
 from tests.server.engines.etcd.test_etcd import files, forget_leader, opened
 from tests.server.engines.fake_etcd import FakeEtcd
+from tests.server.statements.purging.stores import Store
 from tests.servers import wait_until
 
 URL = "etcd://127.0.0.1/store"
@@ -219,3 +221,17 @@ def test_a_copy_says_if_the_period_of_history_falls(etcd: FakeEtcd, tmp_path: Pa
     engine.close_now()
     done = run("copy", "--from", tmp_path / "store", "--to", URL)
     assert done.exit_code == 0 and ("from 7 days to 1 hour" in done.output) == (key == "other")
+
+
+@pytest.mark.long
+def test_a_copy_keeps_the_facts_of_its_history(etcd: FakeEtcd, tmp_path: Path) -> None:
+    with closing(Store(tmp_path / "data")) as store:
+        mistake = store.revision_of("PUT n 100; UPDATE n 0")
+        store("UPDATE n (value + 1)")
+        store.save()
+        store("UPDATE n (value + 2)")
+    for source, target in ((tmp_path / "data", URL), (URL, tmp_path / "back")):
+        done = run("copy", "--from", source, "--to", target)
+        assert done.exit_code == 0, done.output
+    with closing(Store(tmp_path / "back")) as store:
+        assert store(f"RESTORE REVISION {mistake} ON CONFLICT MERGE; SELECT value FROM main") == [(103,)]

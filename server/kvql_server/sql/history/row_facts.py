@@ -14,7 +14,6 @@ from kvql.values import Json
 from kvql_server.engines.base import Entry, RowFacts, Snapshot
 from kvql_server.model import facts
 from kvql_server.model.facts import Facts, Kind, Path
-from kvql_server.model.key_ranges import Reach
 from kvql_server.request.context import Work
 from kvql_server.sql.history.recorded import Recorded, writes_to
 
@@ -55,22 +54,13 @@ async def has_facts(snapshot: Snapshot, storage: str, revision: int, work: Work)
 class FactReader:
     """Reads the facts of one table after a revision. Ask for ascending keys where possible."""
 
-    def __init__(
-        self,
-        snapshot: Snapshot,
-        storage: str,
-        since: int,
-        work: Work,
-        names: Collection[str],
-        reach: Reach | None = None,
-    ) -> None:
-        """``names`` are those that the table has had. Keys outside the user's ``reach`` are left out."""
+    def __init__(self, snapshot: Snapshot, storage: str, since: int, work: Work, names: Collection[str]) -> None:
+        """``names`` are those that the table has had. Check the user's rights before you show a key from the facts."""
         self._snapshot = snapshot
         self._storage = storage
         self._since = since
         self._work = work
         self._names = names
-        self._reach = reach
         self._key = ""
         self._texts: dict[int, str] = {}
         """The facts of that key, by revision."""
@@ -90,8 +80,7 @@ class FactReader:
         if key != self._key:
             await self._read(key)
         if text := self._texts.get(revision):
-            found = facts.parsed(text)
-            return Facts(found.parts) if found.earlier_key and self._hides(found.earlier_key) else found
+            return facts.parsed(text)
         writes = self._dependent_writes(await self.statements(revision))
         if not writes:
             return _SET
@@ -99,13 +88,18 @@ class FactReader:
             self._is_recorded[revision] = await has_facts(self._snapshot, self._storage, revision, self._work)
         return _SET if self._is_recorded[revision] else _judged(writes, before, after)
 
+    async def recorded(self, key: str, after: int) -> list[tuple[int, Facts]]:
+        """Return the later changes of a key that have facts, each with its revision. This reads no values."""
+        if key != self._key:
+            await self._read(key)
+        return [(revision, facts.parsed(text)) for revision, text in self._texts.items() if revision > after]
+
     async def moves(self, after: int, until: int) -> list[Move]:
         """Return the recorded changes of keys between two revisions, the oldest first."""
         found = []
         async for move in moves(self._snapshot, self._storage, after, until, self._work):
-            if not self._hides(move.old_key) and not self._hides(move.new_key):
-                self._work.take(_ITEM_BYTES + len(move.old_key) + len(move.new_key))
-                found.append(move)
+            self._work.take(_ITEM_BYTES + len(move.old_key) + len(move.new_key))
+            found.append(move)
         return sorted(found)
 
     async def statements(self, revision: int) -> str:
@@ -119,9 +113,6 @@ class FactReader:
             self._work.take(_ITEM_BYTES * len(window))
             self._windows[after] = window
         return self._windows[after].get(revision, "")
-
-    def _hides(self, key: str) -> bool:
-        return self._reach is not None and self._reach.hides(key)
 
     def _dependent_writes(self, lines: str) -> list[Recorded]:
         """Return the writes of a commit, or none if they all set whole values."""

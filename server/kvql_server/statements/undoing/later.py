@@ -201,7 +201,7 @@ class Later:
         """Return whether a part that has the episode's value simply gets its old one."""
         if self._is_counter(path):
             return await self.counts(path)
-        if self._is_too_long() or (self._count == 1 and await self._passes_over(path)):
+        if self._is_too_long() or await self._passes_over(path):
             return True
         until = self.episode.until
         effect = await self._effect(path)
@@ -215,12 +215,17 @@ class Later:
         return True
 
     async def _passes_over(self, path: Path) -> bool:
-        """Return whether the facts alone show that nothing has written a part. This spares comparing the values."""
-        for step in await self._steps():
-            facts = await self._facts(step)
-            if facts.named(path) is not None or any(part[: len(path)] == path for part in facts.parts):
+        """Return whether the facts alone show that nothing has written a part. This spares reading the trail."""
+        if self._count is None or self._count > _REVIEWED_MAX:
+            return False
+        rules = self.rules
+        changes = await rules.trails.facts.recorded(self._key, self.episode.until)
+        if len(changes) != self._count:
+            return False
+        for revision, facts in changes:
+            if rules.values.renamed(facts, revision).reaches(path):
                 return False
-            self._reads |= (await self.rules.trails.statements(step.revision)).reads
+            self._reads |= (await rules.trails.statements(revision)).reads
         return True
 
     def _was_changed_in_place(self, path: Path) -> bool:

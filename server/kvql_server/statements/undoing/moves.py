@@ -42,9 +42,13 @@ async def skip_together(commits: Commits, report: Report, undo: PairUndo) -> Non
     destinations: dict[Hashable, list[str]] = {}
     contents: dict[str, list[Hashable]] = {}
     titles: dict[str, str] = {}
+    moves = await _changes_of_keys(commits, undo.id)
+    # a key that a row had only in between links two others, but the user may have no right to see it
+    unchanged = {key for move in moves for key in (move.old_key, move.new_key)}
     # the arrivals come first, because a large deletion has none
     for is_before, found in ((False, destinations), (True, sources)):
         async for key, episode in _episodes(commits, undo.id):
+            unchanged.discard(key)
             entry = episode.before if is_before else episode.after
             if entry is None or episode.is_update:
                 continue
@@ -56,7 +60,7 @@ async def skip_together(commits: Commits, report: Report, undo: PairUndo) -> Non
                 found.setdefault(content, []).append(key)
                 contents.setdefault(key, []).append(content)
                 titles[key] = undo.values.title(None, entry)
-    for move in await _changes_of_keys(commits, undo.id):
+    for move in moves:
         work.take(_ROW_BYTES)
         sources[move] = [move.old_key]
         destinations[move] = [move.new_key]
@@ -67,7 +71,9 @@ async def skip_together(commits: Commits, report: Report, undo: PairUndo) -> Non
         await work.turn()
         for shared in contents.pop(waiting.pop(), ()):
             for key in sources.pop(shared) + destinations[shared] if shared in sources else ():
-                if key not in undo.skipped:
+                if key in unchanged:
+                    waiting.append(key)
+                elif key not in undo.skipped:
                     undo.skipped.add(key)
                     waiting.append(key)
                     reason = "its row has moved to or from a skipped key"

@@ -295,7 +295,7 @@ class PairUndo:
 
         def count(tally: Tally, reason: str, columns: Sequence[str] = ()) -> None:
             conflict = Conflict(self.name, reason, key) if tally.is_full else self._conflict(key, reason, now, episodes)
-            tally.add(conflict._replace(columns=columns))
+            tally.add(conflict._replace(columns=columns) if columns else conflict)
 
         is_assigned = False
         for name, kinds in later.counted.items():

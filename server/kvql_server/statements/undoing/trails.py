@@ -53,6 +53,7 @@ class Statements(NamedTuple):
 
     changes_rows: bool
     updates: bool
+    """Whether one of them needs its row to exist, as ``UPDATE k v`` does too."""
     reads: frozenset[str]
     undone: Undone | None
 
@@ -115,7 +116,6 @@ class Trails:
         tables = [table for catalog in commits.catalogs for table in catalog.live.values()]
         self._names = {table.name for table in tables if table.storage == storage}
         later = self._since if commits.is_mixed else commits.last  # a large accident need not be read again
-        # the user may write all keys of the undone commits, and no other earlier key is ever shown
         self.facts = FactReader(commits.transaction.snapshot, storage, later, self._work, self._names)
 
     def is_known(self, key: str) -> bool:
@@ -283,7 +283,7 @@ class Trails:
             writes = writes_to(lines, self._names)
             self._statements[lines] = Statements(
                 changes_rows=any(one.on_old is not None for one in writes),
-                updates=any(one.updates for one in writes),
+                updates=any(one.on_old is not None and not one.inserts for one in writes),
                 reads=frozenset([name for one in writes for name in one.reads]),
                 undone=_undone_by(statements_of(lines)),
             )
