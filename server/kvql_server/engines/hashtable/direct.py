@@ -97,7 +97,8 @@ class Direct:
             keys = (table.order.page_reverse if order == "reverse" else table.order.page)(start, end, limit)
             page = table.pairs(keys, self.revision, self.time)
             following = None if len(keys) < limit else keys[-1] if order == "reverse" else keys[-1] + "\0"
-            return page.keys, page.entries, following
+            if page.keys or following is None:  # otherwise it may be in a gap
+                return page.keys, page.entries, following
         with self._shield if table.in_layers is None else self._reading(), store.mutex:
             store.want(table)
             page, following = table.page(start, end, order, limit, self.revision, self.time)

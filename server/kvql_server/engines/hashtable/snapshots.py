@@ -119,6 +119,9 @@ class Snapshot(base.Snapshot):
             limit = min(limit, 1 + _FIRST_PAGE_BYTES * table.live // max(1, table.bytes))
         lower, upper = start, end
         while True:
+            if table.gaps.bounds:
+                with self._store.mutex:
+                    lower, upper = table.gaps.narrow(lower, upper)
             run = await table.fetch_page(self._store.threads, lower, upper, order, limit)
             with self._store.mutex:
                 page, following = table.page(lower, upper, order, limit, self.revision, self.time, run)

@@ -164,6 +164,8 @@ class Store:
         # convert the new pairs to a dict first, because ``update`` is faster with a dict
         table.entries.update(dict(zip(keys, entries, strict=True)))
         table.order.add_many(keys)
+        if table.gaps.bounds:
+            table.gaps.exclude(keys)
         table.note(values)
         self.grow(table, run_bytes(keys, values))
         if table.unsaved is not None:
@@ -391,6 +393,8 @@ class Store:
             del entries[key]
             table.outdated = revision
         entries[key] = new
+        if live is None and table.gaps.bounds:
+            table.gaps.exclude((key,))
         if table.unsaved is not None:
             table.unsaved[key] = max(revision, self.revision)
         if type(value) not in table.kinds or (type(value) is Json and len(value.text) > table.longest):

@@ -8,12 +8,13 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from functools import partial
-from itertools import chain, repeat
+from itertools import chain, islice, repeat, takewhile
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvql.values import Json
 from kvql_server.engines.base import Order, Page, Write
 from kvql_server.engines.entries import Entry, Meta, Tombstone, part, visible
+from kvql_server.engines.hashtable.gaps import Gaps
 from kvql_server.engines.hashtable.layers.file import Damaged, Run
 from kvql_server.engines.hashtable.layers.levels import Levels
 from kvql_server.engines.hashtable.layers.stack import LayerPairs, Source, merged, sources_of, stored_pages
@@ -71,6 +72,7 @@ class Table:
         "expiring",
         "forgotten",
         "frame",
+        "gaps",
         "holders",
         "in_layers",
         "indexes",
@@ -107,6 +109,7 @@ class Table:
         """The number of users, such as snapshots or the history, that still need this table after it was replaced."""
         self.entries: dict[str, Entry] = {}
         self.order = KeyOrder(self.entries)
+        self.gaps = Gaps()
         self.in_layers: LayerPairs | None = None
         """The pairs in layers, or None if ``entries`` has all pairs."""
         self.unsaved: dict[str, int] | None = None
@@ -263,27 +266,58 @@ class Table:
         Pass this key as ``start``. If the order is reverse, pass it as ``end``. ``run`` is the result of
         :meth:`fetch_page`.
         """
+        if self.gaps.bounds and run is None:
+            start, end = self.gaps.narrow(start, end)
         if self.in_layers is not None:
             sources = self.sources() if run is None else [self.sources()[0], lambda *_: run]
             keys, entries, following = merged(sources, start, end, limit, reverse=order == "reverse")
             self.in_layers.read += len(keys)
             is_plain = self.is_plain(revision) and Tombstone not in set(map(type, entries))
-            return Page(keys, entries) if is_plain else seen(Page(keys, entries), revision, time), following
+            page = Page(keys, entries) if is_plain else seen(Page(keys, entries), revision, time)
+            if len(page) < len(keys):
+                self._record_gaps(start, end, order, keys, entries)
+            return page, following
         if order == "reverse":
             keys = self.order.page_reverse(start, end, limit)
             following = keys[-1] if keys else None
         else:
             keys = self.order.page(start, end, limit)
             following = keys[-1] + "\0" if keys else None
-        return self.pairs(keys, revision, time), following
+        page = self.pairs(keys, revision, time)
+        if len(page) < len(keys):
+            self._record_gaps(start, end, order, keys, list(map(self.entries.get, keys)))
+        return page, following
 
     def short_page(
         self, start: str, end: str | None, order: Order, limit: int, revision: int, time: int
     ) -> tuple[Page, str | None]:
         """Do the same as :meth:`page` for a table in layers, but merge only ``limit`` keys of each block."""
-        sources: list[Source] = [partial(_cut_run, source) for source in self.sources()]
-        keys, entries, following = merged(sources, start, end, limit, reverse=order == "reverse")
-        return seen(Page(keys, entries), revision, time), following
+        self.check_whole()
+        reverse = order == "reverse"
+        start, end = self.gaps.narrow(start, end)
+        if start == end:
+            return Page([], []), None
+        single = () if end is None else self.gaps.single_keys(start, end, reverse=reverse)
+        following: str | None
+        if keys := list(takewhile(self.entries.__contains__, islice(single, limit))):  # these need no file
+            entries = [self.entries[key] for key in keys]
+            following = keys[-1] if reverse else keys[-1] + "\0"
+        else:
+            sources: list[Source] = [partial(_cut_run, source) for source in self.sources()]
+            keys, entries, following = merged(sources, start, end, limit, reverse=reverse)
+        page = seen(Page(keys, entries), revision, time)
+        if len(page) < len(keys):
+            self._record_gaps(start, end, order, keys, entries)
+        return page, following
+
+    def _record_gaps(
+        self, start: str, end: str | None, order: Order, keys: list[str], entries: Sequence[Entry | None]
+    ) -> None:
+        """Record the gaps among the first keys that a scan of [start, end) has met."""
+        if order == "reverse":
+            self.gaps.record(keys[-1], end or keys[0] + "\0", keys[::-1], entries[::-1])
+        else:
+            self.gaps.record(start, keys[-1] + "\0", keys, entries)
 
     async def stored(self, threads: Threads, read: Callable[[Levels], T], *, is_short: bool = False) -> T | None:
         """Read the layers of this table while other requests run. The result fits the present ``entries``. It is None
