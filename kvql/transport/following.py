@@ -68,7 +68,7 @@ class Following(OwnStream):
 
 
 def _events(rows: pb.Rows) -> list[PairEvent]:
-    columns = [decode_values(rows.columns[number], intervals=True) for number in _COLUMNS]
+    columns = [decode_values(rows.columns[number], intervals=True, trusted=True) for number in _COLUMNS]
     count = len(columns[2])
     # a column with a single value stands for as many equal values
     return list(map(PairEvent, *[column * count if len(column) < count else column for column in columns]))

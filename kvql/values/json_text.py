@@ -111,6 +111,23 @@ EXACT_MARK: Final = "\0"
 STORED_NULL: Final = EXACT_MARK + "null"
 """The string that a row has for JSON's null, because its own ``null`` means NULL
 (``docs/internals/format/rows.md``)."""
+HEAD_MARK: Final = '{ "collection": '
+"""The start of the head of a collection. No other JSON value that KVQL stores has a space after its brace."""
+_STATE_END: Final = '], "collection": "'
+
+
+def is_head(value: Any) -> bool:
+    """Return whether a stored value is the head of a collection (``docs/internals/format/collections.md``)."""
+    # a document in a foreign Redis keeps its spaces, so the start alone is not enough
+    return type(value) is Json and value.text.startswith(HEAD_MARK) and _STATE_END in value.text
+
+
+def shown_text(value: Json) -> str:
+    """Return the text of a JSON value; for a head, that of its summary."""
+    text = value.text
+    if text[1:2] == " " and is_head(value):
+        return '{"collection": "' + text.rpartition(_STATE_END)[2]
+    return text
 
 
 def is_json_null(value: Any) -> bool:
@@ -224,7 +241,7 @@ def _dumps(value: Any, depth: int = 0) -> str:
     if isinstance(value, str):
         return _json_text(value)
     if kind is Json:
-        return str(value.text)
+        return shown_text(value)
     if value is None:
         return "null"
     if isinstance(value, int) and not -_WHOLE_END < value < _WHOLE_END:

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from kvql.errors import Error
 from kvql.values.intervals import SplitInterval, interval_text, stored_text
-from kvql.values.json_text import Json
+from kvql.values.json_text import Json, shown_text
 from kvql.values.limits import DECIMAL_DIGITS_MAX, INTEGER_MAX, INTEGER_MIN
 from kvql.values.texts import quote
 from kvql.values.times import timestamp_or_infinity, timestamp_text, utc
@@ -38,7 +38,7 @@ def display(value: Value | timedelta) -> str:
         return f"x'{value.hex()}'"
     if isinstance(value, timedelta):
         return interval_text(value)
-    return value.text
+    return shown_text(value)
 
 
 def literal(value: Value | timedelta) -> str:
@@ -73,7 +73,7 @@ def as_json(value: Any) -> str:
     if value is None:
         return "null"
     if kind is Json:
-        return str(value.text)
+        return shown_text(value)
     if kind is bytes:
         return f'"{value.hex()}"'
     text = stored_text(value) if kind is SplitInterval else display(value)

@@ -9,8 +9,19 @@ from kvql.values import VALUE_BYTES_MAX
 from kvql_server.catalog.records import Namespace
 from kvql_server.collections.base import Collection, may_have_collections
 from kvql_server.collections.heads import HASH
-from kvql_server.collections.layout import FIELD, Member, digest, pack, unpack
+from kvql_server.collections.layout import (
+    FIELD,
+    FIRST_KEY,
+    SEPARATOR,
+    Member,
+    collection_of,
+    digest,
+    key_range,
+    pack,
+    unpack,
+)
 from kvql_server.collections.member_pairs import Placed
+from kvql_server.engines.base import Pause, Snapshot, members_storage
 from kvql_server.model.redis_texts import bytes_of
 
 MAX_HASH_BYTES: Final = "max_hash_bytes"
@@ -23,6 +34,23 @@ def document_bytes_max(record: Namespace | None) -> int | None:
     if record.indexes or not may_have_collections(record):
         return None
     return min(VALUE_BYTES_MAX, int(record.options.get(MAX_HASH_BYTES, VALUE_BYTES_MAX)))
+
+
+async def may_exist(snapshot: Snapshot, storage: str, looks: int, pause: Pause) -> bool:
+    """Return False if a namespace certainly has no large hash. Read the start of each collection, in at most so many
+    pages."""
+    start = FIRST_KEY
+    while True:
+        async for page in snapshot.scan(members_storage(storage), start):
+            looks -= 1
+            if looks < 0 or any(SEPARATOR + FIELD in key for key in page.keys):
+                return True
+            await pause()
+            if len(page):
+                _, start = key_range(collection_of(page.keys[-1]))
+                break
+        else:
+            return False
 
 
 def _places(fields: Iterable[bytes]) -> list[str]:

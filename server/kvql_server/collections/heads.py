@@ -11,7 +11,7 @@ from typing import Any, Final
 import msgspec
 
 from kvql.values import Json
-from kvql_server.model.rules import HEAD_MARK, is_head
+from kvql.values.json_text import HEAD_MARK, is_head, shown_text
 
 LIST: Final = "list"
 SET: Final = "set"
@@ -67,7 +67,12 @@ def members_bytes(value: Any) -> int:
 
 def summary(value: Any) -> Any:
     """Return the value that users see for a head. Other values stay as they are."""
-    return Json("{" + value.text[value.text.rindex(_SUMMARY) :]) if is_head(value) else value
+    return Json(shown_text(value)) if is_head(value) else value
+
+
+def marked_summary(value: Any) -> Any:
+    """Do the same as ``summary``, but keep ``HEAD_MARK``, by which a gateway tells it from an equal document."""
+    return Json("{ " + shown_text(value)[1:]) if is_head(value) else value
 
 
 def is_summary(value: Any, kind: str) -> bool:

@@ -80,8 +80,8 @@ HANDLERS: Final[dict[str | None, Handler]] = {
     "delete": Handler("keys", "delete", reports_tables=True, has_plain_shape=True),
     "rename": Handler("keys", "rename"),
     "expire": Handler("keys", "expire"),
-    "push": Handler("collections.queues", "push", has_plain_shape=True),
-    "pop": Handler("collections.queues", "pop", commits="attempts", has_plain_shape=True),
+    "push": Handler("write.collections.queues", "push", has_plain_shape=True),
+    "pop": Handler("write.collections.queues", "pop", commits="attempts", has_plain_shape=True),
     "list": Handler("lists", "show"),
     "select": Handler("read.select", "select", is_prepared=True),
     "insert": Handler(

@@ -44,10 +44,10 @@ if TYPE_CHECKING:
     from kvql_server.sql.history import texts as texts
     from kvql_server.sql.history.texts import shapes as shapes
     from kvql_server.statements import constraints as constraints
+    from kvql_server.statements import summaries as summaries
     from kvql_server.statements.admin import dropped as dropped
     from kvql_server.statements.admin import table_locks as table_locks
     from kvql_server.statements.admin.tables import large_changes as large_changes
-    from kvql_server.statements.collections import summaries as summaries
     from kvql_server.statements.constraints import checking as checking
     from kvql_server.statements.prepared import kept as kept
     from kvql_server.statements.prepared import plans as plans
@@ -90,7 +90,7 @@ PACKAGES: Final = {
     "as_of": "kvql_server.sql.history",
     "texts": "kvql_server.sql.history",
     "shapes": "kvql_server.sql.history.texts",
-    "summaries": "kvql_server.statements.collections",
+    "summaries": "kvql_server.statements",
     "constraints": "kvql_server.statements",
     "dropped": "kvql_server.statements.admin",
     "table_locks": "kvql_server.statements.admin",

@@ -28,7 +28,8 @@ from kvql.values import (
     Type,
     encoded_size,
 )
-from kvql.values.json_text import JSON_NULL
+from kvql.values.json_text import HEAD_MARK, JSON_NULL
+from kvql.values.json_text import is_head as is_head
 from kvql.values.limits import LARGE_VALUE_BYTES_MAX
 from kvql.values.texts import shorten
 from kvql.values.times import is_infinite
@@ -39,8 +40,6 @@ TTL_MS_MAX: Final = 36_525 * 86_400_000
 """The longest time to live of a pair, in milliseconds: a hundred years."""
 PATTERN_BYTES_MAX: Final = 50_000
 IDEMPOTENCY_KEY_BYTES_MAX: Final = 64
-HEAD_MARK: Final = '{ "collection": '
-"""The start of the head of a collection. No other JSON value has a space after its brace."""
 
 # characters that no key may contain: white space, control characters, bidirectional controls, and the dot
 _FORBIDDEN: Final = re.compile(r"[\s\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069.]")
@@ -247,11 +246,6 @@ def check_savepoint(name: str) -> None:
 # ── values ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def is_head(value: Any) -> bool:
-    """Return whether the value of a pair stands for a list, a set or another collection."""
-    return type(value) is Json and value.text.startswith(HEAD_MARK)
-
-
 def head_error(namespace: str = "", item: int = 0) -> Error:
     """Return the error 42809 for a write that treats the summary of a collection as its content."""
     message = "the value of a collection is only a summary, and cannot be written: use MEMBERS OF"
@@ -286,7 +280,7 @@ def values_are_valid(values: Sequence[Any], words_only: bool, limit: ValueLimit 
             return True
         if kinds == {Json}:
             texts = [value.text for value in values]
-            if any(map(str.startswith, texts, repeat(HEAD_MARK))):
+            if any(map(str.startswith, texts, repeat(HEAD_MARK))) and any(map(is_head, values)):
                 return False
             if max(map(len, texts)) * 4 <= VALUE_BYTES_MAX and JSON_NULL.text not in texts:
                 return True
@@ -329,7 +323,7 @@ def value_error(
         return None
     if kind is Json and value.text == JSON_NULL.text:
         return errors.error(errors.INVALID, "the value of a pair cannot be JSON's null", hint="store NULL")
-    if kind is Json and value.text.startswith(HEAD_MARK):
+    if kind is Json and is_head(value):
         return head_error(item=item)
     if words_only and kind is str and _SPACE.search(value) is not None:
         return _invalid(

@@ -47,6 +47,13 @@ async def test_the_undo_of_a_pop_says_that_jobs_may_run_again(rig: Rig) -> None:
     assert await rig.contents() == {"q": ["a"]}
 
 
+async def test_a_job_that_sql_has_taken_counts_as_popped(rig: Rig) -> None:
+    await rig.push("q", "a", "b")
+    await rig.run("DELETE FROM MEMBERS OF t WHERE value = 'a' RETURNING value")
+    [notice] = (await rig.run(f"RESTORE REVISION {rig.revision}")).notices
+    assert "may run again" in notice.message
+
+
 async def test_an_undo_takes_only_the_chosen_commits_of_a_queue(rig: Rig) -> None:
     first = await rig.push("q", "a", "b")
     chosen = [await pop(rig, "q")]

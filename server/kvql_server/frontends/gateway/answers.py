@@ -65,6 +65,9 @@ class Answers:
         pair = copy.pairs.get(key)
         if pair is None or pair.expires_at <= now:
             return _absent(min(1, _age_s(copy.public)))
+        if pair.is_collection:  # caches store a 404, which replaces the value that the key may have had
+            message = b"this key is a collection, and a gateway serves no members"
+            return _refusal(404, message, *_kept_for(min(1, _age_s(copy.public))))
         return self._found(copy.public, key, pair, pair.expires_at - now, matches)
 
     def _is_fresh(self, time_us: float, now: float) -> bool:

@@ -14,6 +14,7 @@ from kvql.replica.copies import Full as Full
 from kvql.replica.copies import Memory as Memory
 from kvql.replica.copies import ServerClock as ServerClock
 from kvql.transport.following import PairEvent
+from kvql.values.json_text import HEAD_MARK, Json
 from kvql_server.model.content_types import encoded
 
 
@@ -25,10 +26,12 @@ class Pair(msgspec.Struct, frozen=True, gc=False):
     revision: int
     expires_at: float
     """Microseconds since 1970 by the server's clock, or infinity."""
+    is_collection: bool = False
 
     @classmethod
     def of(cls, value: Any, revision: int, expires_at: float) -> Pair:
-        return cls(*encoded(value), revision, expires_at)
+        is_collection = type(value) is Json and value.text.startswith(HEAD_MARK)
+        return cls(*encoded(value), revision, expires_at, is_collection)
 
     @property
     def size(self) -> int:

@@ -38,6 +38,7 @@ from kvql_server.transaction import Transaction
 
 _LOG: Final = logging.getLogger("kvql.server")
 _BEARER: Final = "Bearer "
+_TICK_S: Final = 0.1
 _TABLES_PER_TICK: Final = 250
 _QUIET_TICKS_MAX: Final = 10
 _COLLECT_TICKS: Final = 6_000
@@ -175,8 +176,10 @@ class Service(Backend, kvql_pb2_grpc.KvqlServicer):
         """Run the store's maintenance ten times a second, such as the removal of expired pairs. Once a second, check
         all open calls."""
         turn, settled = 0, (0, 0)
+        has_more = False
         while True:
-            await asyncio.sleep(0.1)
+            await asyncio.sleep(0 if has_more else _TICK_S)
+            has_more = False
             turn += 1
             try:
                 if turn % 10 == 0:
@@ -195,8 +198,7 @@ class Service(Backend, kvql_pb2_grpc.KvqlServicer):
                 await self.scheduler.pause()
                 for _ in self.engine.upkeep() if is_due else ():
                     await self.scheduler.pause()
-                while await self.executor.tick() or self.engine.expire_due():
-                    await self.scheduler.pause()
+                has_more = await self._remove_due()
             except base.EngineError as e:
                 self.engine_failed(e)
             except Exception:  # noqa: BLE001 - the exception is logged, and the maintenance soon runs again
@@ -204,6 +206,16 @@ class Service(Backend, kvql_pb2_grpc.KvqlServicer):
             # check here whether the storage engine has failed: otherwise, only a commit would notice it
             if self.engine.failed is not None:
                 self.fail(self.engine.failed)
+
+    async def _remove_due(self) -> bool:
+        """Remove old data for the time of one tick, and return whether there is more. Upkeep must run in between,
+        because only its saves free the memory that the removals take."""
+        end_s = time.monotonic() + _TICK_S
+        while await self.executor.tick() or self.engine.expire_due():
+            await self.scheduler.pause()
+            if time.monotonic() >= end_s:
+                return True
+        return False
 
     async def _look_after_calls(self) -> None:
         """Roll back transactions that were idle for too long. End the calls of users who have logged out, were dropped

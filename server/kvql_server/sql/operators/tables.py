@@ -46,6 +46,8 @@ class Table:
         self.is_history = isinstance(reader, as_of.History)
         self.repeats_keys = self.is_history
         """Whether several rows can have one key."""
+        self.has_large_hashes = record.has_large_hashes
+        """Whether the statement may meet a large hash."""
         self.shown = namespace + as_of.suffix(reader)
         self.scan_size = ""
         self.alias = ""
@@ -93,7 +95,7 @@ class Table:
     @property
     def can_push(self) -> bool:
         """Whether the engine can filter and group the pairs."""
-        if self.record.has_large_hashes:  # only the code for single rows notices them
+        if self.has_large_hashes:  # only the code for single rows notices them
             return False
         return self.is_current and self._transaction.reading.can_push(self.namespace)
 
@@ -172,7 +174,7 @@ class Table:
 
     def frame(self, path: Path, *, always: bool = False) -> Frame | None:
         """Return the rows for a scan on columns, or None if it must read the pairs."""
-        if self.repeats_keys or self.record.has_large_hashes or path.keys is not None:
+        if self.repeats_keys or self.has_large_hashes or path.keys is not None:
             return None
         frame = self._transaction.reading.frame(self.namespace, path.start, path.end, always=always)
         self._transaction.reading.used_columns |= frame is not None

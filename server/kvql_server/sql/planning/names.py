@@ -171,7 +171,7 @@ class Pairs(Member):
         self.keys, self.entries = context.slot(exactly(Type.TEXT), name="key"), context.slot()
         super().__init__(context, name, [self.keys, self.entries], [one.name for one in fields] or ["key", "value"])
         self.scope = Scope("", fields, history=table.is_history, nullable=nullable, members=table.of_members)
-        self.scope.has_large_hashes = table.record.has_large_hashes
+        self.scope.has_large_hashes = table.has_large_hashes
         if table.of_members:
             self.columns = names.OF_MEMBERS
         if sight is None:  # the names in a view keep the meaning that they had

@@ -312,12 +312,28 @@ async def _table(
         table.freeze(call.written.before[namespace])
     if source.kind == pb.Source.MEMBERS:
         return _members(transaction, call, table, is_known=is_known)
+    if table.has_large_hashes and is_known and size >= _COLUMNS_MIN and call.request.HasField("select"):
+        table.has_large_hashes = await _may_meet_hashes(transaction, call, table)
     if is_known and (len(query.sources) > 1 or query.has_others):
         table.take_figures()
     if is_known and len(query.sources) > 1:
         table.sampled = await samples.distinct(transaction, namespace, size, may_wait=not call.makes_function)
     table.scan_size = transaction.reading.scan_size(namespace) if call.request.mode else ""
     return table
+
+
+async def _may_meet_hashes(transaction: Transaction, call: Call, table: Table) -> bool:
+    """Return whether a namespace that has had a large hash may still have one. If not, a query can use columns."""
+    from kvql_server.collections import hashes
+
+    storage = transaction.storage(table.namespace)
+    if call.makes_function or not table.is_current or transaction.writes.of(members_storage(storage)):
+        return True
+    if await hashes.may_exist(transaction.snapshot, storage, _HASH_LOOKS, call.work.turn):
+        return True
+    if call.constants is not None:  # the next execution may meet one
+        call.constants.is_reusable = False
+    return False
 
 
 def _members(transaction: Transaction, call: Call, heads: Table, *, is_known: bool) -> Table:
@@ -353,4 +369,7 @@ def _check_row_security(call: Call, namespace: str) -> None:
         )
 
 
+_COLUMNS_MIN: Final = 2_500
+"""A scan of fewer pairs gains little from columns."""
+_HASH_LOOKS: Final = 32
 _USUAL_SIZE: Final = 1_000

@@ -39,7 +39,7 @@ _POPS: Final = frozenset({
     "POP", "LPOP", "RPOP", "BLPOP", "BRPOP", "LMPOP", "BLMPOP", "LMOVE", "BLMOVE", "RPOPLPUSH", "BRPOPLPUSH", "LREM",
     "SPOP", "ZPOPMIN", "ZPOPMAX", "BZPOPMIN", "BZPOPMAX", "ZMPOP", "BZMPOP", "ZREM",
 })  # fmt: skip
-"""The commands with which workers take or finish their jobs."""
+"""The commands with which workers take or finish their jobs. Only the name tells the last pop from a deletion."""
 _Changed = tuple[str, list[Episode]]
 
 
@@ -80,6 +80,8 @@ class CollectionUndo:
         self._facts = FactReader(self._transaction.snapshot, self._storage, commits.before, commits.call.work, ())
         self._waiting = deque[_Changed]()
         self._returned = 0
+        self._has_taken = False
+        """Whether a member comes back that has left without its collection."""
         self._has_missed = False
         """Whether a member that the commits have added is gone. After a RENAME, it comes back under its old key."""
         self.removes = False
@@ -172,6 +174,9 @@ class CollectionUndo:
                 target = self._target(collection, place, changes, now, episodes)
                 if not _is_same(target, now):
                     await self._write(collection, place, now, target)
+                    if now is None and collection.kind not in (heads.HASH, heads.STREAM):
+                        self._returned += 1
+                        self._has_taken |= _has_stayed(_head_during(changes[-1], episodes))
                     is_changed = True
         if collection.kind == heads.STREAM:
             is_changed |= await _merge_ids(collection, episodes)
@@ -221,7 +226,7 @@ class CollectionUndo:
 
     def _before(self, collection: Collection, change: Episode, of_head: Sequence[Episode]) -> Entry | None:
         """Return a member before a change. A pair without its head is only left of a collection that had expired."""
-        head = of_head[max(0, bisect_right(of_head, change.since, key=attrgetter("since")) - 1)]
+        head = _head_during(change, of_head)
         return change.before if _kind_of(head.before) == collection.kind and not self._has_expired(head) else None
 
     async def _keep_additions(
@@ -265,7 +270,6 @@ class CollectionUndo:
         old = None if now is None else await self._placed(collection, place, now, is_present=True)
         new = None if target is None else await self._placed(collection, place, target, is_present=False)
         await collection.exchange(old, new)
-        self._returned += now is None and collection.kind not in (heads.HASH, heads.STREAM)
         self.removes |= target is None
 
     async def _placed(self, collection: Collection, place: str, entry: Entry, *, is_present: bool) -> Placed:
@@ -286,9 +290,11 @@ class CollectionUndo:
     # ── the notice ────────────────────────────────────────────────────────────────────────────────────────────
 
     async def finish(self) -> None:
-        if self._returned and (self._has_missed or await self._has_pops()):
+        if self._returned and (self._has_taken or self._has_missed or await self._has_pops()):
             count = counted(self._returned, "member")
-            message = f"the undo brings back popped members, so those jobs may run again ({count} back in all)"
+            message = (
+                f"the undo brings back popped or removed members, so those jobs may run again ({count} back in all)"
+            )
             self._report.notices.append(Notice(message, f"to see them, run: SELECT * FROM MEMBERS OF {self._name}"))
 
     async def _has_pops(self) -> bool:
@@ -299,6 +305,14 @@ class CollectionUndo:
                 if any(line.text.partition(" ")[0].upper() in _POPS for line in statement_lines.parsed(lines)):
                     return True
         return False
+
+
+def _head_during(change: Episode, of_head: Sequence[Episode]) -> Episode:
+    return of_head[max(0, bisect_right(of_head, change.since, key=attrgetter("since")) - 1)]
+
+
+def _has_stayed(head: Episode) -> bool:
+    return head.is_update and _kind_of(head.after) == _kind_of(head.before)
 
 
 def _member_in(key: str, place: str, value: Any) -> Any:

@@ -19,7 +19,7 @@ from kvql.result import ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.records import Namespace
-from kvql_server.collections.heads import summary
+from kvql_server.collections.heads import marked_summary, summary
 from kvql_server.engines.base import Change, Commit, Page, WholeEntry
 from kvql_server.engines.sizes import run_bytes
 from kvql_server.model.key_ranges import Keys, Reach
@@ -116,6 +116,7 @@ class Condition:
         self.path = members.pairs_of(path) if request.watch.members else path
         self.whole = request.watch.whole
         self.expiring = request.tell_expiry and not self.whole and not request.watch.members
+        self.summary = marked_summary if self.whole else summary
         self.is_replica = request.watch.replica
         self.columns: replicas.NamedColumns | None = None
         """Makes the events of a replica, if the table has a column ``key`` or ``value``."""
@@ -267,7 +268,7 @@ async def rows(changes: Sequence[CommitChange], where: Condition, work: Work) ->
                 commit.revision,
                 change.key,
                 None if old is None or where.is_replica else summary(old.value),
-                None if new is None else summary(new.value),
+                None if new is None else where.summary(new.value),
                 commit.user or None,
             )
         )

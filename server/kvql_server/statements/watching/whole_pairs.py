@@ -11,7 +11,7 @@ from typing import Any
 
 from kvql.codec import NULL, TIMESTAMP, encode_values
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.collections.heads import summary
+from kvql_server.collections.heads import marked_summary
 from kvql_server.engines.row_layouts import shown_revision
 from kvql_server.statements.watching.events import INITIAL, InitialPairs
 
@@ -20,7 +20,8 @@ def encode_whole(rows: Sequence[tuple[Any, ...]]) -> pb.Rows:
     """Encode events with the columns ``events.WHOLE``. The last item of each row is the entry of the pair."""
     if isinstance(rows, InitialPairs):
         entries = rows.entries
-        values, by = [summary(entry.value) for entry in entries], [entry.updated_by or None for entry in entries]
+        values = [marked_summary(entry.value) for entry in entries]
+        by = [entry.updated_by or None for entry in entries]
         usual: Any = (INITIAL,), (rows.revision,), rows.keys, (None,), values, by
     else:
         *usual, entries = zip(*rows, strict=True)

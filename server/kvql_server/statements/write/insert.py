@@ -35,7 +35,7 @@ async def insert(transaction: Transaction, call: Call, source: SourceOf = source
     """Carry out ``INSERT INTO ns …``: insert all rows in one commit. Create the namespace if it does not exist.
     COPY passes a ``source`` for rows that are not in the request."""
     if call.request.insert.members:
-        from kvql_server.statements.collections import inserting
+        from kvql_server.statements.write.collections import inserting
 
         return await inserting.insert(transaction, call)
     if call.work.yields or len(call.request.insert.values.types) < _MANY_VALUES:

@@ -158,7 +158,7 @@ def _class_for(command: batches.Command) -> type[Change]:
     if command.HasField("batch_size"):
         hint = "leave out BATCHES, or narrow the statement with WHERE"
         raise errors.error(errors.NOT_SUPPORTED, "BATCHES is not supported with MEMBERS OF", hint=hint)
-    from kvql_server.statements.collections.changing import MemberChange
+    from kvql_server.statements.write.collections.changing import MemberChange
 
     return MemberChange
 

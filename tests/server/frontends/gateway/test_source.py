@@ -51,6 +51,29 @@ async def test_a_new_namespace_of_the_same_name_is_not_loaded(server_of: Callabl
             await transport.close()
 
 
+@pytest.mark.long
+async def test_a_collection_is_refused(server_of: Callable[[str], Server]) -> None:
+    server = server_of("hashtable")
+    server.drop_namespaces()
+    target = parse_target(f"kvql://{ADMIN}@localhost:{server.port}")
+    access = access_of(target, user=None, password=PASSWORD, ca=server.ca, insecure=False, timeout=WAIT_S)
+    with server.connect("shop") as admin:
+        admin.execute('PUT same {"collection": "list", "size": 1}')
+        admin.execute("PUSH early 1")
+        transport = await WireTransport.open(access)
+        answers, task = following(transport)
+        try:
+            async with asyncio.timeout(WAIT_S):
+                for path in (b"/shop/early", b"/shop/late"):
+                    while b"is a collection" not in answers.to("GET", path, b"", b"").body:
+                        await asyncio.sleep(0.01)
+                    admin.execute("PUSH late 1")
+            assert not answers.copies[b"shop"].pairs["same"].is_collection
+        finally:
+            task.cancel()
+            await transport.close()
+
+
 async def test_a_refused_password_is_not_tried_again() -> None:
     class Refusing:
         logins = 0

@@ -18,6 +18,7 @@ import msgspec
 
 from kvql import errors
 from kvql.values import Json, Value, bare_value, type_of
+from kvql.values.json_text import is_head
 from kvql_server.model import redis_texts
 
 _ESCAPED: Final = re.compile("[\x00-\x1f\x7f\udc80-\udcff]")
@@ -61,7 +62,8 @@ def value_of(data: bytes) -> Value:
             _json(data)
         except (msgspec.MsgspecError, RecursionError):
             return text
-        return Json(text)
+        document = Json(text)
+        return text if is_head(document) else document
     return bare_value(text) if text else text
 
 

@@ -30,7 +30,7 @@ from kvql.values import (
     type_of,
 )
 from kvql.values.intervals import SplitInterval, months_and_micros, parse_interval, scaled_interval, spelt_interval
-from kvql.values.json_text import is_json_null, is_object
+from kvql.values.json_text import is_json_null, is_object, shown_text
 from kvql.values.times import difference, is_infinite, shifted
 from kvql_server.sql.expressions.library import arrays, casts
 from kvql_server.sql.expressions.library.lengths import TEXT_BYTES_MAX, check_length, text_length
@@ -475,7 +475,7 @@ def _joined_json(a: Json, b: Json) -> Json:
     if a.text[0] == b.text[0] == "{":
         return Json.dump(a.load() | b.load())
     # the text of a foreign store may have spaces, also after the last bracket
-    items = [json.text.rstrip()[1:-1].strip() if json.text[0] == "[" else json.text for json in (a, b)]
+    items = [json.text.rstrip()[1:-1].strip() if json.text[0] == "[" else shown_text(json) for json in (a, b)]
     return Json.parse(f"[{', '.join(filter(None, items))}]")
 
 

@@ -31,11 +31,11 @@ from kvql_server.request.memory import Memory
 from kvql_server.sql.expressions.execution import placed
 from kvql_server.sql.planning.targets import EXPIRES_AT
 from kvql_server.sql.reading.explain import Stage, explained, with_totals
-from kvql_server.statements.collections.changing import no_score, score_of, string_of
-from kvql_server.statements.collections.queues import computed
 from kvql_server.statements.read import select
 from kvql_server.statements.write.admission import stored
 from kvql_server.statements.write.assignments import end_of, time_of
+from kvql_server.statements.write.collections.changing import no_score, score_of, string_of
+from kvql_server.statements.write.collections.queues import computed
 from kvql_server.transaction import Transaction
 
 _COLUMNS: Final = (KEY, "key.type", MEMBER, SCORE, VALUE, EXPIRES_AT)
