@@ -18,6 +18,9 @@ Placed = tuple[str, Any]
 """The place of a member, and the value of its pair."""
 PAGE: Final = 256
 _FIRST_PAGE: Final = 4
+_LAST_PAGE: Final = 64
+_SPARSE_PAGES: Final = 8
+"""Among many removed members, a scan stays with short pages for so long, because they skip each gap."""
 _SHORT_PAGES: Final = 3
 _NO_SHIELD: Final = nullcontext()
 
@@ -85,11 +88,18 @@ class MemberPairs:
         snapshot = self._transaction.snapshot
         direct = snapshot.direct(_NO_SHIELD)
         limit = _FIRST_PAGE
+        was_refused = False
+        count = 0
         while direct is not None and limit < PAGE:
             try:
                 keys, entries, following = direct.short_page(self.storage, start, end, order, limit)
             except Unusual:
-                break
+                if was_refused:
+                    break
+                was_refused = True  # a server refuses some reads only so that other requests can run
+                await self._work.turn()
+                continue
+            was_refused = False
             yield Page(keys, entries)
             if following is None:
                 return
@@ -97,7 +107,9 @@ class MemberPairs:
                 end = following
             else:
                 start = following
-            limit *= 4
+            count += 1
+            if len(keys) == limit or limit < _LAST_PAGE or count > _SPARSE_PAGES:
+                limit *= 4
         async for page in snapshot.scan(self.storage, start, end, order):
             yield page
 

@@ -18,8 +18,7 @@ revision 7. Revision 8 puts ``a = 2``. The ``table`` then has an entry of revisi
 ``a``, the commit has the guard "``a`` is still of revision 5", and ``guards`` refuses it. The old entry is freed after
 the last such snapshot.
 
-Beside the tables, ``order`` sorts their keys, ``gaps`` lets scans skip removed ones,
-``expiry`` has the pairs that will expire, and ``backlog`` the part of a
+Beside the tables, ``order`` sorts their keys, ``expiry`` has the pairs that will expire, and ``backlog`` the part of a
 ``large`` commit that is not applied yet. ``resident`` decides which pairs stay in memory; the others are in ``layers``.
 ``snapshots`` reads the newest state, ``past`` an earlier one, and ``history`` all that the ``archive`` keeps.
 ``checkpoint_file``, ``checkpoint_history`` and ``checkpoint_columns`` define the bytes of a checkpoint.

@@ -5,14 +5,17 @@ sorted in separate lists of up to 8,192. Before a scan reads a chunk, it moves t
 chunk. ``tidy`` does the same in the background. So a write sorts few keys, and a scan sorts only what it reads.
 
 A removed key stays in its chunk until new keys are moved there. Scans ignore it, because they look up each key in the
-table anyway.
+table anyway. ``Gaps`` lets them pass over many such keys only once.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Container, Sequence
+from collections.abc import Container, Iterator, Sequence
+from itertools import pairwise
 from typing import Final
+
+from kvql_server.engines.entries import Entry, Tombstone
 
 CHUNK_KEYS: Final = 1024
 """The number of keys in a new chunk (a sorted list). A chunk is split when it has more than twice as many."""
@@ -22,6 +25,10 @@ INSERT_KEYS: Final = 256
 """If at most this many new keys wait, each is inserted into its chunk (a sorted list) directly, in 2 microseconds."""
 SETTLE_KEYS: Final = 4096
 """The maximum number of new keys that are moved into a chunk at once. This takes about 1 millisecond."""
+REMOVED_MIN = 16
+"""So many removed keys in a row make a new gap. Fewer ones only extend a gap."""
+GAPS_MAX = 4096
+_FEW_KEYS: Final = 256
 
 
 class KeyOrder:
@@ -237,3 +244,79 @@ class KeyOrder:
 
 def _length(part: tuple[list[str], int, int]) -> int:
     return part[2] - part[1]
+
+
+class Gaps:
+    """The ranges of a table in which scans have met only removed keys. The methods need the mutex of the store.
+
+    A removed key stays in its chunk and in the layers until upkeep drops it. A queue would read all of them again for
+    each item, so pages begin behind a gap.
+
+    **No snapshot can see a pair in a gap.** Scans record only keys that no open snapshot needs, and a new pair divides
+    its gap. A gap does not depend on where the pairs are stored, and it is always safe to forget one.
+    """
+
+    __slots__ = ("bounds",)
+
+    def __init__(self) -> None:
+        self.bounds: list[str] = []
+        """The start and the end of each gap, in ascending order. An end is not part of its gap."""
+
+    def narrow(self, start: str, end: str | None) -> tuple[str, str | None]:
+        """Return [start, end) without the gaps at its two ends. If nothing is left, both results are equal."""
+        bounds = self.bounds
+        if (at := bisect_right(bounds, start)) % 2:
+            start = bounds[at]
+        if end is None:
+            return start, None
+        if (at := bisect_left(bounds, end)) % 2:
+            end = bounds[at - 1]
+        return start, max(start, end)
+
+    def single_keys(self, start: str, end: str, *, reverse: bool) -> Iterator[str]:
+        """Yield the first or last possible keys of a narrowed range, as long as each stands alone between gaps."""
+        bounds = self.bounds
+        at = bisect_left(bounds, end) if reverse else bisect_right(bounds, start)
+        while 0 < at < len(bounds) and start <= (key := bounds[at - 1]) < end and bounds[at] == key + "\0":
+            yield key
+            at += -2 if reverse else 2
+
+    def record(self, start: str, end: str, keys: Sequence[str], entries: Sequence[Entry | None]) -> None:
+        """Find the gaps in [start, end), given all its keys in ascending order, and their newest entries."""
+        needed = [at for at, entry in enumerate(entries) if _is_needed(entry)]
+        # among so many removed keys, even short gaps count: the other keys then stand alone
+        is_sparse = len(keys) >= max(REMOVED_MIN, 4 * len(needed))
+        for before, after in pairwise([-1, *needed, len(keys)]):
+            removed = after - before - 1
+            if not (removed or is_sparse):
+                continue
+            low = start if before < 0 else keys[before] + "\0"
+            high = keys[after] if after < len(keys) else end
+            if low < high and (is_sparse or removed >= REMOVED_MIN or self._touches(low, high)):
+                self._mark(low, high, is_gap=True)
+
+    def exclude(self, keys: Sequence[str]) -> None:
+        """Take the keys of new pairs out of the gaps."""
+        if len(keys) > _FEW_KEYS:
+            self._mark(min(keys), max(keys) + "\0", is_gap=False)
+            return
+        for key in keys:
+            if bisect_right(self.bounds, key) % 2:
+                self._mark(key, key + "\0", is_gap=False)
+
+    def _touches(self, start: str, end: str) -> bool:
+        return bisect_left(self.bounds, start) < bisect_right(self.bounds, end)
+
+    def _mark(self, start: str, end: str, *, is_gap: bool) -> None:
+        bounds = self.bounds
+        first = bisect_left(bounds, start)
+        last = bisect_right(bounds, end)
+        # an odd index lies in a gap; a bound is needed only where the neighbouring range is of the other kind
+        bounds[first:last] = [bound for bound, at in ((start, first), (end, last)) if bool(at % 2) != is_gap]
+        if len(bounds) > 2 * GAPS_MAX:  # forget those around this change: where gaps multiply, they are small
+            forgotten = max(0, first // 2 - GAPS_MAX // 8)
+            del bounds[2 * forgotten : 2 * (forgotten + GAPS_MAX // 4)]
+
+
+def _is_needed(entry: Entry | None) -> bool:
+    return entry is not None and (type(entry) is not Tombstone or entry.previous is not None)

@@ -8,17 +8,16 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from functools import partial
-from itertools import chain, islice, repeat, takewhile
+from itertools import chain, islice, repeat
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvql.values import Json
 from kvql_server.engines.base import Order, Page, Write
 from kvql_server.engines.entries import Entry, Meta, Tombstone, part, visible
-from kvql_server.engines.hashtable.gaps import Gaps
-from kvql_server.engines.hashtable.layers.file import Damaged, Run
+from kvql_server.engines.hashtable.layers.file import GONE, Damaged, Run
 from kvql_server.engines.hashtable.layers.levels import Levels
 from kvql_server.engines.hashtable.layers.stack import LayerPairs, Source, merged, sources_of, stored_pages
-from kvql_server.engines.hashtable.order import KeyOrder
+from kvql_server.engines.hashtable.order import Gaps, KeyOrder
 from kvql_server.engines.index_entries import Index
 from kvql_server.engines.journal import Journal
 from kvql_server.engines.threads import Threads
@@ -275,7 +274,7 @@ class Table:
             is_plain = self.is_plain(revision) and Tombstone not in set(map(type, entries))
             page = Page(keys, entries) if is_plain else seen(Page(keys, entries), revision, time)
             if len(page) < len(keys):
-                self._record_gaps(start, end, order, keys, entries)
+                self._record_gaps(start, end, order, keys, entries, following)
             return page, following
         if order == "reverse":
             keys = self.order.page_reverse(start, end, limit)
@@ -285,7 +284,7 @@ class Table:
             following = keys[-1] + "\0" if keys else None
         page = self.pairs(keys, revision, time)
         if len(page) < len(keys):
-            self._record_gaps(start, end, order, keys, list(map(self.entries.get, keys)))
+            self._record_gaps(start, end, order, keys, list(map(self.entries.get, keys)), following)
         return page, following
 
     def short_page(
@@ -299,25 +298,33 @@ class Table:
             return Page([], []), None
         single = () if end is None else self.gaps.single_keys(start, end, reverse=reverse)
         following: str | None
-        if keys := list(takewhile(self.entries.__contains__, islice(single, limit))):  # these need no file
-            entries = [self.entries[key] for key in keys]
+        if keys := list(islice(single, limit)):  # look-ups have a cache, and decode no whole block
+            entries = [self.get(key) or GONE for key in keys]
             following = keys[-1] if reverse else keys[-1] + "\0"
         else:
             sources: list[Source] = [partial(_cut_run, source) for source in self.sources()]
             keys, entries, following = merged(sources, start, end, limit, reverse=reverse)
         page = seen(Page(keys, entries), revision, time)
         if len(page) < len(keys):
-            self._record_gaps(start, end, order, keys, entries)
+            self._record_gaps(start, end, order, keys, entries, following)
         return page, following
 
     def _record_gaps(
-        self, start: str, end: str | None, order: Order, keys: list[str], entries: Sequence[Entry | None]
+        self,
+        start: str,
+        end: str | None,
+        order: Order,
+        keys: list[str],
+        entries: Sequence[Entry | None],
+        following: str | None,
     ) -> None:
         """Record the gaps among the first keys that a scan of [start, end) has met."""
         if order == "reverse":
-            self.gaps.record(keys[-1], end or keys[0] + "\0", keys[::-1], entries[::-1])
+            self.gaps.record(
+                start if following is None else following, end or keys[0] + "\0", keys[::-1], entries[::-1]
+            )
         else:
-            self.gaps.record(start, keys[-1] + "\0", keys, entries)
+            self.gaps.record(start, following or end or keys[-1] + "\0", keys, entries)
 
     async def stored(self, threads: Threads, read: Callable[[Levels], T], *, is_short: bool = False) -> T | None:
         """Read the layers of this table while other requests run. The result fits the present ``entries``. It is None

@@ -9,7 +9,8 @@ from typing import Any
 
 import pytest
 from kvql_server.engines.base import Delete, Put
-from kvql_server.engines.hashtable import gaps, table
+from kvql_server.engines.hashtable import order as key_order
+from kvql_server.engines.hashtable import table
 
 from tests.folders import add_layer, as_server
 from tests.hash_tables import commit, step
@@ -72,8 +73,8 @@ def test_removed_keys_are_read_once(
 
 @pytest.mark.parametrize("seed", range(enough(1, soak=50)))
 def test_each_snapshot_finds_its_pairs(engine: Any, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(gaps, "REMOVED_MIN", 2)
-    monkeypatch.setattr(gaps, "GAPS_MAX", 16)
+    monkeypatch.setattr(key_order, "REMOVED_MIN", 2)
+    monkeypatch.setattr(key_order, "GAPS_MAX", 16)
     rng = random.Random(seed)
     present = set(KEYS)
     opened = []
