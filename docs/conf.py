@@ -31,6 +31,7 @@ INDEXES = {
     "operations": r"operations/[\w-]+",
     "upgrading": r"upgrading/[\d.]+",
     "reference/index": r"[\w-]+",
+    "internals/index": r"[\w/-]+",
     "internals/adr/README": r"\d[\w-]+",
 }
 """The pages whose links make the menu, each with a pattern for the pages below it."""

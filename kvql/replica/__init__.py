@@ -6,4 +6,9 @@
 threads survive a fork. ``one_state`` helps ``dict(store)``.
 
 Only ``listeners``, ``one_state``, ``options`` and ``threads`` can be imported without gRPC.
+
+The replica recognises a restored store by its id, by a lower revision, or by comparing the pairs of its own revision. A
+store with the same id, such as a backup that is restored for the second time, may have passed that revision. If it also
+lacks the history of that revision, or has other rights or another namespace of that name, the replica loads its pairs
+and reports only ``reloaded``.
 """

@@ -19,7 +19,7 @@ def test_each_failure_has_its_test() -> None:
     tests = "".join(path.read_text(encoding="utf-8") for path in (ROOT / "tests" / "kvql" / "replica").glob("test_*"))
     guide = (ROOT / "docs" / "guides" / "replicas.md").read_text(encoding="utf-8")
     failures = re.findall(r"^\| (.*?) \|", guide.partition("| failure |")[2], re.MULTILINE)
-    cases = (ROOT / "docs" / "rare-cases.md").read_text(encoding="utf-8")
+    cases = (ROOT / "tests/kvql/replica/README.md").read_text(encoding="utf-8")
     rows = re.findall(r"^\| .* \| (`test_.*) \|$", cases, re.MULTILINE)
     assert len(rows) == len(failures) > 10
     assert not [name for row in rows for name in row.split(", ") if f"def {name.strip('`')}(" not in tests]

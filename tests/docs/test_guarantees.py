@@ -31,7 +31,7 @@ def names(path: Path) -> set[str]:
 
 @pytest.mark.long
 def test_every_named_test_exists() -> None:
-    named = TEST.findall(PAGE + (ROOT / "CONTRIBUTING.md").read_text(encoding="utf-8"))
+    named = TEST.findall(PAGE + (ROOT / "docs/internals/testing.md").read_text(encoding="utf-8"))
     assert len(named) > 20
     missing = [f"{path}::{name}" for path, name in named if name not in names(ROOT / path)]
     assert not missing

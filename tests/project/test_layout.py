@@ -21,6 +21,6 @@ def test_each_folder_of_tests_is_one_of_the_source(name):
 
 
 def test_the_other_folders_are_explained():
-    page = (ROOT / "CONTRIBUTING.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/internals/testing.md").read_text(encoding="utf-8")
     tops = {folder.parts[0] for folder in folders_with_tests(ROOT / "tests")}
     assert [top for top in tops if f"`tests/{top}`" not in page] == []

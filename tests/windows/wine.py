@@ -17,7 +17,7 @@ _HANG_S = 280
 def started(folder: Path, *arguments: str) -> Iterator[subprocess.Popen[str]]:
     """Yield a process, whose output includes its errors. Under Wine, all three streams must be pipes."""
     python = os.environ.get("KVQL_WINDOWS_PYTHON") or needs.missing(
-        "there is no Python for Windows; see 'Windows' in CONTRIBUTING.md"
+        "there is no Python for Windows; see 'Windows' in docs/internals/testing.md"
     )
     with subprocess.Popen(
         [python, *arguments],

@@ -1,6 +1,10 @@
 """Keep the work with files off a server's event loop: one thread writes them, and a few others read them.
 
 Code that uses this module also runs in a program, which has no such threads. All calls are then made at once.
+
+Threads read the files, so other clients do not wait for the disk. On Linux, a look-up of a few keys needs no thread if
+the system's cache has their blocks. The exceptions concern only a namespace that is not loaded: the removal of expired
+pairs, a ``TRUNCATE`` and its events, the check of a unique index inside ``BEGIN``, and a statement after 16 conflicts.
 """
 
 from __future__ import annotations

@@ -2,6 +2,33 @@
 
 A statement first runs without locks. If its guards no longer hold when it has its locks, it is undone, and runs again
 on a newer snapshot. The two levels of isolation differ in when the snapshot may move, and in the guards that they keep.
+
+If two transactions write one row, the second one takes these steps:
+
+1. ``executor.lifecycle`` runs the statement, in the scope of ``executor.blocks``. ``executor.locking`` then asks
+   ``request.locks`` for what it has written, and waits for the first transaction (ADR 47).
+2. The statement's guards no longer hold, so it is undone. ``transaction.snapshots`` takes a newer snapshot, and it runs
+   again.
+3. In a folder, ``frontends.local.write_turn`` lets the second transaction wait before its first write instead.
+4. With MongoDB, ``request.shared_locks`` commits explicit locks as *claims*, and shows those of other servers in the
+   same table.
+
+A serializable transaction moves to a newer snapshot after a lock, or if a write finds its rows outdated. It can do so
+only while all its earlier reads still hold, and no cursor is open. So ``SET n = n + 1`` succeeds after a wait, but a
+plain SELECT of that row before it leads to 40001.
+
+Without a wait or an explicit lock, as with two connections in one thread, a transaction moves only if its COMMIT would
+otherwise fail with 40001. Any other transaction keeps its first snapshot, so a parent that was committed later is
+missing (23503). After such a move:
+
+- The statements see the newer rows, as a repeat of the transaction would. This also holds if it then rolls back or
+  fails.
+- A write that only the older rows would have refused succeeds.
+- If only the newer rows give a write a wrong value or break a constraint, the write succeeds, and COMMIT fails with
+  40001.
+- A query can fail because of the newer rows, and a write because of values that the transaction has computed from them.
+  A repeat would get the same error. For example, with ``CHECK (n < 3)``, if another commit has raised ``n`` from 0 to
+  1, the second ``SET n = n + 1`` fails with 23514.
 """
 
 from __future__ import annotations

@@ -3,6 +3,30 @@
 A long request computes for a millisecond, called a *turn*, and then lets others run. The event loop then runs a few
 rounds for short requests before the next long request gets a turn. So a short request waits for at most one turn,
 however many long ones there are.
+
+A long request awaits ``Work.turn`` before each piece of its work, and so does a run of more than 16 writes. Turns are
+given in the order of waiting, but every other one goes to a request that had none yet. After each turn, the event loop
+also offers its core to the threads of gRPC.
+
+The engine's upkeep also takes turns. Ten times a second ``Engine.upkeep`` removes expired pairs, frees memory and sorts
+new keys, in steps of half a millisecond (``FREE_STEP``, ``FORGET_STEP`` and ``EXPIRE_STEP`` in ``hashtable/store.py``).
+While a query runs, it frees fewer old changes. With thousands of tables, a server without commits does this once a
+second, and only expiry keeps its pace.
+
+A request that needs a pair from a layer waits for a thread (``engines.threads``). A commit never waits, so its pairs
+are read before it. Another thread saves and merges the layers.
+
+A large message is parsed in pieces, too (``frontends/grpc/large_messages.py``). If a request names many keys, a thread
+decodes and checks them.
+
+Python's garbage collector visits all items of new containers at once. ``engines/garbage.py`` lets large transactions
+avoid this. While the store changes, a server also collects young objects ten times a second, so that there are never
+many of them.
+
+Some other work cannot be cut, such as parsing a long text or computing one costly row. It runs in a thread. Each user
+has one thread (``request.threads``), so nobody waits for another user's work. Such a thread releases Python's lock
+every half millisecond (``SWITCH_S`` in ``kvql_server.main``). In process there is no event loop, and requests are not
+cut.
 """
 
 from __future__ import annotations

@@ -12,4 +12,7 @@ The module ``commands`` has their options and output. The other modules do the w
 - ``stored_pairs`` loads all pairs of a store, and ``content_hash`` computes their hash.
 
 All of them read the files with the engine's own modules. Only ``reset_time`` opens the store.
+
+For a folder, most tools read the files with the modules of ``engines.hashtable`` and ``engines.disk`` that decode them,
+without an engine. ``continuous`` keeps a backup at a URL, in a process of its own (ADR 62).
 """

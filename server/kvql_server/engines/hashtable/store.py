@@ -1,6 +1,6 @@
 """All data of a store in memory: the pairs, their recent changes, the open snapshots, and the pairs that will expire.
 
-This module does not write files. Recovery fills the tables from the disk, and ``engine`` writes each commit to the log.
+This module does not write files. Recovery fills the tables from the disk, and ``wal`` writes each commit to the log.
 """
 
 from __future__ import annotations

@@ -6,6 +6,13 @@ from ``served``; in ``kvql ui`` it comes from ``connected``. ``request_parts`` r
 results.
 
 This package needs the extra ``http``. This module imports nothing, so that a program can report a missing library.
+
+The body is read only after the credentials are checked, and each piece of an answer is sent when its commits are on the
+disk.
+
+The console is a client of these routes, in JavaScript modules that browsers load as they are. ``base`` has the
+requests, the values and ``el``, which builds every element from text. ``results`` draws tables, charts and plans,
+``views`` has the parts of the page, and ``app.js`` joins them.
 """
 
 from typing import Final

@@ -14,4 +14,24 @@
 
 A write takes the same way: ``writes`` binds its clauses, ``targets`` reads the left sides of SET, and ``write_plans``
 lists the phases.
+
+A query that needs only its first rows stops early, in one of three ways:
+
+- For ORDER BY and LIMIT on the first table: the scan follows an index until the sort has enough rows. If the next key
+  has the other direction, it reads the last ties from their other end (``reading.indexed``).
+- For the same on a joined table, on groups, on a UNION, or for a window that never looks ahead, such as ``rank``: the
+  whole plan runs on the first entries of an index, and again on more until its first rows are certain.
+  ``planning.tracing`` finds the scans, and their partners follow them (``operators.leading``).
+- For EXISTS, LIMIT, ``min`` or ``max`` in a subquery: each outer row gets a few partners, and more only while it lacks
+  rows (``operators.stopping``).
+
+Each way gives up after a limited number of rows, and the query then reads as it would without it. For a page with
+``IN (SELECT …)``, the scan has both indexes. It counts the entries for the values of the subquery, and then takes the
+shorter way.
+
+A join on a range, such as ``at >= day AND at < day + interval '1 day'``, reads only these ranges of an index while they
+are short (``planning.spans``).
+
+GROUP BY and DISTINCT do not compare the columns that follow the primary key of their table (``planning.dependent``), so
+these can be read after LIMIT.
 """

@@ -1,6 +1,19 @@
 """Carry out INSERT, UPDATE and DELETE on a simple view, as the same statement on its table.
 
 The user needs the right to write on each view on the way and on the table, as a reader needs the right to read them.
+
+These are the steps of ``UPDATE large_pots SET size = 9``, on a view:
+
+1. The statement fails at its first step, because its target has no pairs. The executor then calls
+   ``statements.write.through_views``.
+2. ``sql.definitions.updatable`` prints the view's query for the rules of the statement. ``write.view_columns`` replaces
+   each column of the view with the expression behind it, and adds the view's WHERE. This is repeated for a view on a
+   view.
+3. The rewritten request runs like any other write. For CHECK OPTION, a query then reads the written rows.
+
+A view keeps its query when a table or column is renamed; ``catalog.view_names`` translates the names in it. A
+materialized view is a table with such a query. ``admin.tables.materialized`` fills it with the rights of its owner, and
+``catalog.auth`` refuses all other writes.
 """
 
 from __future__ import annotations

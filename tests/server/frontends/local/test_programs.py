@@ -349,7 +349,8 @@ def test_programs_that_are_killed_and_suspended() -> None:
 
 @pytest.mark.long
 def test_the_example_of_the_readme_in_four_processes(tmp_path: Path) -> None:
-    (example,) = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)[:1]
+    examples = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)
+    (example,) = [text for text in examples if "./stock" in text]
     shell = Terminal(["./stock"], {**os.environ, "HOME": str(tmp_path), "TERM": "xterm"}, tmp_path)
     shell.wait_for("main >")
     shell.keys("PUT plums 3;\r")

@@ -14,6 +14,12 @@ Suppose that 3,000 small commits are only in the log, and the writes have paused
 3. When the history of a replaced value has ended, the state has ``is_overdue``. The job is then ``ERASE``.
 
 A bulk commit writes layers, too. ``bulk`` has its steps, and each runner has a *host* that makes room for them.
+
+A save runs in a thread, with about a quarter of a core; only bulk writes wait for it, if the log has grown to four
+times the length at which it is saved.
+
+If another ``VACUUM`` follows on a server within a second, and no commit came between them, it rewrites only the files
+with values whose history has ended.
 """
 
 from __future__ import annotations

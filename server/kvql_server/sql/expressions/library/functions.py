@@ -2,7 +2,7 @@
 
 The modules of ``sql.functions`` define the records. The planner, indexes and ``pg_proc`` read them, and
 ``make reference`` writes the reference, the help and the client's table from them. Other code must not keep a list of
-functions by their names: add a field here instead. CONTRIBUTING has the recipe for a new function.
+functions by their names: add a field here instead. ``docs/internals/recipes.md`` shows how to add a function.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Define each type of SQL in one record: how it is parsed, cast, printed, sorted, and sent to PostgreSQL's clients.
 
 ``base`` has the class of the records, and each other module a family of types. ``of`` returns a record.
-``CONTRIBUTING.md`` explains how to add a type.
+``docs/internals/recipes.md`` explains how to add a type.
 """
 
 from kvql_server.sql.expressions.library.types import (
