@@ -44,6 +44,8 @@ INDEX: Final = "\2"
 """In the name of a section with the entries of an index: the character between the namespace and the index's form."""
 _GUESS_BYTES: Final = 12 << 10
 """The number of bytes that are read for a piece of unknown length. Most blocks are shorter."""
+_LONE_BYTES: Final = 13 << 10
+"""The writer makes a longer block only for a single large pair."""
 
 Expiry: TypeAlias = tuple[int, str, str]
 """The time at which a pair expires, its namespace and its key. Pairs are removed in this order."""
@@ -356,6 +358,8 @@ class Layer(Pieces):
         self.parts = {part.offset: part for section in self.directory.sections for part in section.parts}
         self.outlines: dict[int, Outline] = {}
         """By the offsets of their parts, as far as they were read."""
+        self._lone: dict[int, bool] = {}
+        """The results of ``_has_lone_pairs``, by the offsets of the parts."""
         self.is_old = not self.directory.number
         """Whether it is of an older format, and so may have any size and all namespaces."""
 
@@ -389,11 +393,36 @@ class Layer(Pieces):
 
     def all_keys(self, part: Part) -> Iterator[tuple[int, list[str], list[int]]]:
         """Yield the same for each block of a part, after its length."""
+        if self._has_lone_pairs(part):
+            yield from self._listed_keys(part)
+            return
         offset = part.offset
         while offset < part.buckets_at:
             length, found = self.decoded(offset, lambda payload: (PIECE.size + len(payload), _keys_in(payload)))
             yield length, *found
             offset += length
+
+    def is_lone(self, part: Part, first: str, length: int) -> bool:
+        """Return whether a block certainly has just the pair ``first``, so that its large value need not be read."""
+        return _is_long(first, length) and self._has_lone_pairs(part)
+
+    def _has_lone_pairs(self, part: Part) -> bool:
+        """Return whether a part has large values, and the number of its keys proves that none shares its block."""
+        if part.buckets_at - part.offset <= part.keys * _LONE_BYTES // 4:
+            return False
+        if part.offset not in self._lone:
+            self._lone[part.offset] = sum(len(keys) for _, keys, _ in self._listed_keys(part)) == part.keys
+        return self._lone[part.offset]
+
+    def _listed_keys(self, part: Part) -> Iterator[tuple[int, list[str], list[int]]]:
+        """Do what ``all_keys`` does, but take the key of each long block from the list of the blocks."""
+        firsts, offsets = self.listed(part)
+        for first, (offset, end) in zip(firsts, pairwise(offsets), strict=True):
+            length = end - offset
+            if _is_long(first, length):
+                yield length, [first], []
+            else:
+                yield length, *self.keys(offset, length)
 
     def blocks(self, part: Part) -> Iterator[tuple[int, list[str], list[Entry]]]:
         """Yield the offset, keys and entries of each block of a part. This needs neither hash table nor list."""
@@ -411,6 +440,11 @@ class Layer(Pieces):
     def steps(self, block: HistoryBlock) -> list[Step]:
         """Return steps of the history. Their new states are missing; ``checkpoint_history.linked`` adds them."""
         return self.decoded(block.offset, read_steps)[1]
+
+
+def _is_long(first: str, length: int) -> bool:
+    """Return whether a block is long, and not because of its first key."""
+    return length - 4 * len(first) > _LONE_BYTES
 
 
 def span(keys: list[str], start: str, end: str | None) -> tuple[int, int]:

@@ -177,7 +177,9 @@ class Level:
                 at = max(0, bisect_right(firsts, keys[low]) - 1)
                 high = bisect_left(keys, firsts[at + 1], low + 1, end) if at + 1 < len(firsts) else end
                 length = offsets[at + 1] - offsets[at]
-                stored, _ = one.layer.keys(offsets[at], length)
+                stored = [firsts[at]]
+                if not one.layer.is_lone(one.part, firsts[at], length):
+                    stored, _ = one.layer.keys(offsets[at], length)
                 if found := set(keys[low:high]).intersection(stored):
                     yield number, found, one.share(length * len(found) // len(stored))
                 low = high

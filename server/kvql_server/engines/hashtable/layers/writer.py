@@ -12,6 +12,7 @@ from zlib import crc32
 
 import msgspec
 
+from kvql.values.json_text import length_of
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.disk.files import File, Files, write_all
 from kvql_server.engines.entries import Entry, Tombstone
@@ -44,6 +45,7 @@ COLUMN_PAIRS = 4096
 """A part gets columns if it has so many keys, so that a program which writes little does not import numpy. If the
 section is large, a thirty-second of them is enough."""
 UNLIMITED: Final = 2**62
+_FEW_PAIRS: Final = 16
 _SORT_SLOTS: Final = 2048
 _BUFFER_BYTES: Final = 1 << 20
 
@@ -68,7 +70,9 @@ class Writer:
         self._crc = 0
         """The checksum of the bytes from ``_checked`` to ``_written``."""
         self._part = _OpenPart()
-        self._block_pairs = min(16, BLOCK_PAIRS)
+        self._block_pairs = min(_FEW_PAIRS, BLOCK_PAIRS)
+        self._measures_values = True
+        """Whether large values are likely: after a block that was long, or had few pairs."""
 
     @classmethod
     def create(cls, files: Files, folder: str, epoch: int, store: str, revision: int) -> Self:
@@ -125,10 +129,14 @@ class Writer:
         at = 0
         while at < len(keys) and (self.offset < ends_at or not at):
             count = self._block_pairs
+            if self._measures_values:
+                count = _fitting(entries[at : at + count])
             some = keys[at : at + count]
             payload, states, gone, kinds = encode_block(some, entries[at : at + count])
             self._block_pairs = max(1, min(BLOCK_PAIRS, len(some) * BLOCK_BYTES // len(payload)))
-            if len(payload) > 2 * BLOCK_BYTES and len(some) > 1:
+            is_long = len(payload) > 2 * BLOCK_BYTES
+            self._measures_values = is_long or len(some) < _FEW_PAIRS
+            if is_long and len(some) > 1:
                 continue  # these values are larger than those before
             part = self._part
             part.add(self.add_piece(payload), some, states, gone, may_expire=not kinds <= {Entry, Tombstone})
@@ -164,6 +172,16 @@ class Writer:
         except ImportError:  # queries need numpy too
             return 0
         return columns.write(self.add_piece, part.keys, part.values, bytes(part.counts), part.gone)
+
+
+def _fitting(entries: Sequence[Entry]) -> int:
+    """Return how many of the first entries may fit into a block, but at least 1."""
+    size = 0
+    for count, entry in enumerate(entries):
+        size += length_of(entry.value)
+        if size > 2 * BLOCK_BYTES:
+            return max(1, count)
+    return len(entries)
 
 
 _REMOVED: Final = Entry(None, 0, GONE.meta)

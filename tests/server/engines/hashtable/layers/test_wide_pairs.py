@@ -4,7 +4,9 @@ import random
 
 import pytest
 from kvql_server.engines.columns import packed
-from kvql_server.engines.hashtable.layers import file
+from kvql_server.engines.disk.os_files import OsFiles
+from kvql_server.engines.hashtable.layers import file, writer
+from kvql_server.engines.hashtable.layers.levels import Level, Slice
 
 import kvql
 from kvql.values import Json
@@ -30,3 +32,37 @@ def test_wide_columns_share_a_limit():
     values = [Json.dump(fields | {"n": n, "same": "x" * 100}) for n, fields in enumerate(wide)]
     kept = {steps[0] for steps, column in packed.columns_of(values, []) if steps and column is not None}
     assert {"n", "same"} < kept and len(kept) == 4
+
+
+@pytest.mark.long
+def test_a_save_encodes_large_values_once_and_finds_their_keys_in_the_list(tmp_path, monkeypatch):
+    pairs = {f"k{n:03}": bytes(30_000 if n % 2 else 1) for n in range(100)}
+    encoded = []
+    encode_block = writer.encode_block
+    monkeypatch.setattr(writer, "encode_block", lambda keys, rest: encoded.extend(keys) or encode_block(keys, rest))
+    with kvql.open(tmp_path) as store:
+        store.update(pairs)
+    assert encoded.count("k099") == 1
+
+    sizes = []
+    read_at = file.read_at
+    monkeypatch.setattr(file, "read_at", lambda source, size, at: sizes.append(size) or read_at(source, size, at))
+    layer = file.Layer.open(OsFiles(), str(max(tmp_path.glob("layer-*"), key=lambda path: path.stat().st_size)))
+    (part,) = layer.parts.values()
+    keys = [key for _, some, _ in layer.all_keys(part) for key in some]
+    assert keys[:40] == list(pairs)[:40] and len(keys) == part.keys
+    found = Level([Slice.of(layer, part)], is_index=False).holders(["k000", "k001", "k002x", "k003"])
+    assert [(some, size > 30_000) for _, some, size in found] == [({"k000"}, False), ({"k001"}, True), ({"k003"}, True)]
+    assert max(sizes) < 30_000
+
+
+@pytest.mark.long
+def test_a_long_block_may_have_several_keys(tmp_path, monkeypatch):
+    monkeypatch.setattr(writer, "BLOCK_BYTES", 100_000)
+    pairs = {f"k{n}": bytes(10_000) for n in range(10)}
+    with kvql.open(tmp_path) as store:
+        store.update(pairs)
+    layer = file.Layer.open(OsFiles(), str(max(tmp_path.glob("layer-*"), key=lambda path: path.stat().st_size)))
+    (part,) = layer.parts.values()
+    assert [keys for _, keys, _ in layer.all_keys(part)] == [list(pairs)]
+    assert [some for _, some, _ in Level([Slice.of(layer, part)], is_index=False).holders(["k5"])] == [{"k5"}]
