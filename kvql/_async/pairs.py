@@ -34,10 +34,12 @@ from kvql.client.texts import GET, GET_TEXT
 from kvql.compiler import Given
 from kvql.names import STILL_WRONG, resembles_summary
 from kvql.values import Json
+from kvql.values.json_text import length_of
 from kvql.values.texts import shorten
 
 T = TypeVar("T")
 PAGE_ROWS: Final = 500
+_PAGE_BYTES: Final = 16 << 20
 _RETRIES: Final = 100
 """How often an operation that reads and then writes a pair is repeated after a conflict."""
 _MAY_NOT_CREATE: Final = (errors.PERMISSION_DENIED, errors.READ_ONLY, errors.NOT_SUPPORTED)
@@ -60,6 +62,7 @@ class AsyncPairs(ABC, Generic[V]):
     _decode: Callable[[Any], V]
     _is_plain = True
     """False if the namespace may be a view or a table, in which ``key`` and ``value`` can be declared columns."""
+    _first_page_rows = PAGE_ROWS
 
     @abstractmethod
     def transaction(self, *, read_only: bool = False, retries: int = 0) -> AsyncAttempts[AsyncConnection]: ...
@@ -283,13 +286,16 @@ class AsyncPairs(ABC, Generic[V]):
         """Read a page at a time, so that a slow loop holds no connection and meets no statement timeout."""
         after = ""  # the first page has no parameter of ours, which could take the place of a forgotten one
         given = parameters
+        limit = min(self._first_page_rows, PAGE_ROWS)
         while True:
-            statement = f"SELECT {columns} WHERE {condition}{after} ORDER BY key LIMIT {PAGE_ROWS}"
+            statement = f"SELECT {columns} WHERE {condition}{after} ORDER BY key LIMIT {limit}"
             rows = await self._rows(statement, given, writes=False)
             for row in rows:  # noqa: RUF100, UP028 - the version for tasks cannot use ``yield from``
                 yield row
-            if len(rows) < PAGE_ROWS:
+            if len(rows) < limit:
                 return
+            size = sum([length_of(row[-1]) for row in rows])
+            limit = min(1 + limit * _PAGE_BYTES // (size + 1), 4 * limit, PAGE_ROWS)
             if isinstance(parameters, Mapping):
                 given = {**parameters, "kvql_last_key": rows[-1][0]}
                 after = " AND key > :kvql_last_key"

@@ -31,6 +31,8 @@ class Cache(Store[V]):
     The other arguments are those of ``kvql.open``, but a cache has no replica.
     """
 
+    _first_page_rows = 8  # each value may have 16 MiB
+
     def __init__(
         self,
         target: str | os.PathLike[str],

@@ -225,3 +225,15 @@ def test_the_state_of_a_dataclass_beside_its_fields_is_part_of_the_key(cache):
     used = Rate(7)
     with used.lock:
         assert tax.cache_key(used) == tax.cache_key(Rate(7))
+
+
+def test_a_loop_holds_few_large_values_at_a_time(monkeypatch):
+    monkeypatch.setattr("kvql._sync.pairs._PAGE_BYTES", 5000)
+    pairs = {f"{number:02}": 1000 * "x" for number in range(30)}
+    pages = []
+    with kvql.Cache(":memory:") as cache:
+        cache.update(pairs)
+        read = cache._rows
+        monkeypatch.setattr(cache, "_rows", lambda *given, **more: pages.append(read(*given, **more)) or pages[-1])
+        assert list(cache.items()) == list(pairs.items())
+    assert max(map(len, pages)) <= 8

@@ -30,6 +30,12 @@ for number in itertools.count():
     orders[f"{sys.argv[1]}:{number}"] = number
     sys.stdout.write(f"{sys.argv[1]}:{number}\\n")
 """
+DIES_BEFORE_EVICTION = """
+import os, kvql
+from kvql_server.engines.hashtable.wal import WriteAheadLog
+WriteAheadLog.evict = lambda *_: os._exit(9)
+kvql.Cache("store")["new"] = 1000 * "x"
+"""
 MEMOIZED = """
 import datetime, sys, kvql, kvql.cache.claims
 if sys.argv[1] == "hangs":
@@ -120,6 +126,13 @@ def test_four_programs_churn_a_cache_while_they_are_killed(tmp_path, start):
         assert all(value == key * 2000 for key, value in cache.items())
     with kvql.open(tmp_path / "store", namespace="orders") as orders:
         assert set(confirmed) <= set(orders)
+
+
+def test_a_write_does_not_reach_the_log_before_its_eviction(tmp_path, start):
+    with kvql.Cache(tmp_path / "store", max_bytes=2000) as cache:
+        cache["old"] = 1000 * "x"
+        assert start(DIES_BEFORE_EVICTION, "").wait(WAIT_S) == 9
+        assert list(cache) == ["old"]
 
 
 def test_one_program_takes_over_from_a_killed_one(start):
