@@ -273,3 +273,21 @@ async def test_a_change_that_is_too_large_names_a_way(sessions, monkeypatch):
         sqlstate, _, found = await asked(change)
         assert sqlstate == "53400" and hint in found
         assert await asked(f"{way}; SELECT a FROM t WHERE id = 7") == ("[('7',)]", [])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("connect", ["fake"], indirect=True)
+async def test_an_undo_of_drop_column_that_is_too_large_names_a_way(sessions, monkeypatch):
+    _, asked, _ = sessions
+    await asked(TABLE)
+    await asked("ALTER TABLE t DROP a")
+    rows, _ = await asked("SELECT max(key.revision) FROM t")
+    drop = int(rows.strip("[(,)]"))
+    monkeypatch.setattr(drafts, "RECORD_BYTES", 30_000)
+    sqlstate, _, hint = await asked(f"RESTORE REVISION {drop}")
+    assert sqlstate == "53400" and "UPDATE … FROM (SELECT … AS OF …)" in hint
+    await asked("ALTER TABLE t ADD a int")
+    for first in range(1, 300, 50):
+        old = f"SELECT id, a FROM t AS OF REVISION {drop - 1} WHERE id BETWEEN {first} AND {first + 49}"
+        await asked(f"UPDATE t SET a = old.a FROM ({old}) AS old WHERE t.id = old.id")
+    assert await asked("SELECT count(*) FROM t WHERE a = id % 50") == ("[(300,)]", [])

@@ -15,6 +15,10 @@ _OPTIONS: Final = (
     " index on its whole value; change that first"
 )
 _NEW_TABLE: Final = "create a new table, fill it with INSERT … SELECT for one range of rows at a time, and RENAME it"
+_UNDO: Final = (
+    "narrow the undo with WHERE, or run RESTORE FROM … AS OF … BATCHES for each table. If a column was dropped or"
+    " converted, ADD it again, and fill one range of rows at a time with UPDATE … FROM (SELECT … AS OF …)"
+)
 
 
 def hint_for(request: pb.Request) -> str | None:
@@ -24,6 +28,8 @@ def hint_for(request: pb.Request) -> str | None:
             "nothing was written; run the large statement outside BEGIN: UPDATE … SET, DELETE FROM and RESTORE FROM"
             " accept BATCHES there, and ALTER TABLE names a way"
         )
+    if request.HasField("restore_revision"):
+        return f"nothing was written; {_UNDO}"
     ways = set(map(_way, request.alter.actions))
     ways.update(map(_way_to_add, request.alter_namespace.added))
     for way in (_NEW_TYPE, _NEW_VALUES, _NEW_TABLE, _OPTIONS):
