@@ -20,7 +20,8 @@ def admit(
     is_same_folder = newest.lock_id == own.lock_id
     has_returned = any(one.store == store for one in newest.replaced)
     if not is_same_folder and not (forces and has_returned) and marks.is_held(newest.lock, newest.lock_id):
-        raise Refused(f"another process already writes to {url}; stop it, or choose another URL")
+        advice = "choose another URL, and stop that process only if this store is to replace its store"
+        raise Refused(f"another process already writes to {url}; {advice}")
     if origin is not None and origin.backup != newest.backup:
         origin = None
     has_written = has_returned or (own.report is not None and own.report.backup == newest.backup)

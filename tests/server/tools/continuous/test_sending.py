@@ -222,7 +222,7 @@ def test_a_second_writer_and_another_store_are_refused(con, data, backup, tmp_pa
         backup.restore(tmp_path / "restored")
         shutil.copytree(data, tmp_path / "copied")
         for url, store in (("link", "data"), ("far", "restored"), ("far", "copied")):
-            with pytest.raises(Refused, match="another process already writes"):
+            with pytest.raises(Refused, match=r"another process already writes.*stop that process only if"):
                 Backup(tmp_path / url).send(tmp_path / store)
     for flags in ([], ["--take-over"]):
         done = run("backup", tmp_path / "other", backup.url, *flags)
