@@ -14,6 +14,8 @@ from kvql_server.engines.hashtable.layers.stack import Stack
 
 FAN: Final = 4
 """The number of levels of similar size that are merged."""
+_WIDE_BYTES: Final = 4 << 10
+"""With more bytes for each key, twice as many are merged: to copy such pairs costs more than to search the levels."""
 SMALL_LAYERS: Final = 8
 """The number of small layers of similar size that become one."""
 DEAD_SHARE: Final = 1 / 3
@@ -130,10 +132,17 @@ class Choice:
         return self.rewrite(old) if self._stack.old_bytes <= self._room else None
 
 
+def _fan(levels: Sequence[Level]) -> int:
+    """Return how many similar levels must gather before a merge. A deep section waits for no more than usual."""
+    keys = sum(one.keys for one in slices_of(levels))
+    is_wide = sum(level.bytes for level in levels) > keys * _WIDE_BYTES
+    return 2 * FAN if is_wide and len(levels) < 3 * FAN else FAN
+
+
 def _levels_to_merge(levels: Sequence[Level]) -> range:
     """Return the highest levels of similar size, or else those whose merge has begun."""
     begun = next((at for at, level in enumerate(levels) if level.drains), len(levels))
-    if begun >= FAN and (chosen := similar([level.bytes for level in levels[:begun]], FAN)):
+    if begun >= FAN and (chosen := similar([level.bytes for level in levels[:begun]], _fan(levels))):
         return chosen
     target = next((at for at in range(begun, len(levels)) if not levels[at].drains), None)
     return range(0) if target is None else range(begun, target + 1)

@@ -1,11 +1,12 @@
 """Large pairs are not read or stored more often than needed."""
 
 import random
+from types import SimpleNamespace
 
 import pytest
 from kvql_server.engines.columns import packed
 from kvql_server.engines.disk.os_files import OsFiles
-from kvql_server.engines.hashtable.layers import file, writer
+from kvql_server.engines.hashtable.layers import choosing, file, writer
 from kvql_server.engines.hashtable.layers.levels import Level, Slice
 
 import kvql
@@ -66,3 +67,9 @@ def test_a_long_block_may_have_several_keys(tmp_path, monkeypatch):
     (part,) = layer.parts.values()
     assert [keys for _, keys, _ in layer.all_keys(part)] == [list(pairs)]
     assert [some for _, some, _ in Level([Slice.of(layer, part)], is_index=False).holders(["k5"])] == [{"k5"}]
+
+
+@pytest.mark.parametrize(("keys", "depth", "merged"), [(1000, 4, 4), (50, 7, 0), (50, 8, 8)])
+def test_levels_of_large_values_are_merged_later(keys, depth, merged):
+    level = SimpleNamespace(bytes=1 << 20, drains=False, slices=[SimpleNamespace(keys=keys)])
+    assert len(choosing._levels_to_merge([level] * depth)) == merged
