@@ -114,9 +114,10 @@ class Road:
 
     @property
     def general(self) -> Road:
-        """The road with which this one is compared. Only in a folder does a change of columns keep ``key.version``."""
+        """The road with which this one is compared. In a folder and on MongoDB, a change of columns writes no rows."""
         door = doors.Port if self.is_postgres else doors.Local
-        return Road("general", (), door, in_folder=self.in_folder, reconnects=self.restarts and self.is_postgres)
+        in_folder = self.in_folder or self.door is doors.OnMongo
+        return Road("general", (), door, in_folder=in_folder, reconnects=self.restarts and self.is_postgres)
 
 
 SENDING = (
