@@ -267,7 +267,9 @@ def _queried(statement: SyntaxNode, table: str) -> frozenset[str]:
 
     def is_read_in(tree: SyntaxNode) -> bool:
         present = [one for one in tree.find_all(ast.Source) if one.as_of is None and not one.history]
-        return any(read.namespace.text == table for one in present for read in (one, *one.joins))
+        names = [one.namespace.text for one in present]
+        names += [join.namespace.text for one in present for join in one.joins]
+        return table in names
 
     if not is_read_in(statement):
         return frozenset()
