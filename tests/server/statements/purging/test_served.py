@@ -24,7 +24,7 @@ def con(server):
     with server.connect() as connection:
         connection.executescript("""
             CREATE TABLE people (id text PRIMARY KEY, name text UNIQUE);
-            INSERT INTO people VALUES ('secret-key', 'secret-name'), ('bob', 'Bob');
+            INSERT INTO people VALUES ('doomed-secret-key', 'doomed-secret-name'), ('bob', 'Bob');
         """)
         yield connection
     server.drop_namespaces()
@@ -34,12 +34,12 @@ def test_the_rows_have_left_the_files_when_the_statement_returns(server, con, tm
     con.execute("VACUUM")
     with server.connect() as other:
         other.execute("UPDATE people SET name = name || '2' RETURNING *")  # the result is kept for a repetition
-        assert con.execute("PURGE FROM people WHERE name = ?", ["secret-name2"]).rowcount == 1
-        assert not holders(server.data, "secret")
+        assert con.execute("PURGE FROM people WHERE name = ?", ["doomed-secret-name2"]).rowcount == 1
+        assert not holders(server.data, "doomed-secret")
     outcome = CliRunner().invoke(commands.backup, [str(server.data), str(tmp_path / "copy")])
     assert outcome.exit_code == 0, outcome.output
     verify(tmp_path / "copy")
-    assert not holders(tmp_path / "copy", "secret")
+    assert not holders(tmp_path / "copy", "doomed-secret")
     with kvql.connect(tmp_path / "copy") as copy:
         assert copy.execute("SELECT name FROM HISTORY OF people").fetchall() == [("Bob",), ("Bob2",)]
 
@@ -50,8 +50,8 @@ def test_a_repeated_request_is_not_carried_out_again(server, con):
     con.execute(hers, idempotency_key="hers")
     con.execute(his, idempotency_key="his")
     for _ in range(2):
-        assert con.execute("PURGE FROM people WHERE id = 'secret-key'", idempotency_key="purge").rowcount == 1
-    assert not holders(server.data, "secret")
+        assert con.execute("PURGE FROM people WHERE id = 'doomed-secret-key'", idempotency_key="purge").rowcount == 1
+    assert not holders(server.data, "doomed-secret")
     assert con.execute(his, idempotency_key="his").fetchall() == [("Bob2",)]
     with pytest.raises(kvql.Error, match="carried out before, but PURGE has erased its stored result"):
         con.execute(hers, idempotency_key="hers")
@@ -60,7 +60,7 @@ def test_a_repeated_request_is_not_carried_out_again(server, con):
 def test_it_needs_admin_on_each_table_that_it_reaches(server, con):
     con.executescript("""
         CREATE TABLE orders (id int PRIMARY KEY, buyer text REFERENCES people ON DELETE CASCADE);
-        INSERT INTO orders VALUES (1, 'secret-key'); DELETE FROM orders;
+        INSERT INTO orders VALUES (1, 'doomed-secret-key'); DELETE FROM orders;
         CREATE USER clerk PASSWORD 'four words, not a name';
     """)
     with server.connect(user="clerk", password="four words, not a name") as clerk:
@@ -72,26 +72,26 @@ def test_it_needs_admin_on_each_table_that_it_reaches(server, con):
             con.execute(f"GRANT {grant.replace('ON', 'ON NAMESPACE')} TO clerk")
             for prefix in ("", "DRY RUN "):
                 with pytest.raises(kvql.Error, match=message) as caught:
-                    clerk.execute(f"{prefix}PURGE FROM people WHERE id = 'secret-key'")
+                    clerk.execute(f"{prefix}PURGE FROM people WHERE id = 'doomed-secret-key'")
                 assert caught.value.sqlstate == "42501" and ("orders" in str(caught.value)) == (message == "orders")
         assert clerk.execute("PURGE FROM people WHERE id = 'bob'").rowcount == 1
         con.execute("GRANT ADMIN ON NAMESPACE orders TO clerk")
-        assert clerk.execute("PURGE FROM people WHERE id = 'secret-key'").rowcount == 1
+        assert clerk.execute("PURGE FROM people WHERE id = 'doomed-secret-key'").rowcount == 1
 
 
 @pytest.mark.parametrize("where", ["", "WHERE name > 'c'"])
 def test_a_running_watch_gets_the_deletion_without_the_value(server, con, where):
     with server.connect() as other, other.watch(f"WATCH people {where}", timeout=30) as watch:
-        con.execute("PURGE FROM people WHERE id = 'secret-key'")
+        con.execute("PURGE FROM people WHERE id = 'doomed-secret-key'")
         con.execute("INSERT INTO people VALUES ('new', 'd')")
         events = [(one.event, one.key, one.old_value) for one in itertools.islice(watch, 2)]
-    assert events == [("DELETE", "secret-key", None), ("PUT", "new", None)]
+    assert events == [("DELETE", "doomed-secret-key", None), ("PUT", "new", None)]
 
 
 def test_a_later_watch_never_sees_the_row_and_fails_if_it_has_missed_its_deletion(server, con):
     inserted = con.last_revision
     con.execute("UPDATE people SET name = name || '2'")
-    con.execute("PURGE FROM people WHERE id = 'secret-key'")
+    con.execute("PURGE FROM people WHERE id = 'doomed-secret-key'")
     con.execute("DELETE FROM people")
     with con.watch(f"WATCH people FROM REVISION {inserted - 1}", timeout=30) as watch:
         events = [(one.event, one.key) for one in itertools.islice(watch, 3)]
