@@ -114,7 +114,9 @@ async def test_a_server_that_slept_brings_nothing_back(store):
     assert not await store.database.append(type(head)(1, 1, head.time, "", 0, 0, [])), "a deleted slot was taken again"
 
 
-async def test_a_server_that_has_missed_deleted_records_stops(store):
+async def test_a_server_that_has_missed_deleted_records_stops(store, monkeypatch):
+    # the driver uses the system's clock, on which the two hours do not pass
+    monkeypatch.setattr("kvql_server.engines.mongodb.driver._END_SEEN_S", 0)
     one, sleeper = store.one, store.other
     for value in range(3):
         await commit(one, Put("a", "k", value))
