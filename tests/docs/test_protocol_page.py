@@ -152,7 +152,7 @@ def test_the_calls_with_grpcurl(server: Server) -> None:
     for written, real in places.items():
         assert written in script
         script = script.replace(written, str(real))
-    output = subprocess.check_output(["bash", "-ec", script], cwd=PAGE.parents[1], text=True, timeout=WAIT_S)
+    output = subprocess.check_output(["bash", "-ec", script], cwd=PAGE.parents[2], text=True, timeout=WAIT_S)
     assert f"# {output.splitlines()[-1]}\n" in script
     with server.connect("demo") as con:
         assert con.execute("SELECT key, value, key.ttl BETWEEN 30m AND 1h").fetchall() == [("plums", 5, True)]

@@ -27,14 +27,15 @@ def lark() -> Lark:
 
 
 def tokens(interactive: InteractiveParser) -> Iterator[Token]:
-    """Yield the tokens that Lark takes. The condition of SELECT counts only where the word can also be a name (see
-    ``kvql.parser.tables``). A pattern cannot express that, so Lark gets this token from here."""
+    """Yield the tokens that Lark takes. The conditions of SELECT and REMOVE count only where the word can also be a
+    name (see ``kvql.parser.tables``). A pattern cannot express that, so Lark gets these tokens from here."""
     try:
         yield from interactive.iter_parse()
     except UnexpectedToken as e:
-        if e.token.upper() != "SELECT" or "_SELECT" not in e.expected or {"NAME", "WORD", "BAREWORD"} & e.expected:
+        terminal = f"_{e.token.upper()}"
+        if terminal not in {"_SELECT", "_REMOVE"} & e.expected or {"NAME", "WORD", "BAREWORD"} & e.expected:
             raise
-        yield (keyword := e.token.update(type="_SELECT"))
+        yield (keyword := e.token.update(type=terminal))
         interactive.feed_token(keyword)
         yield from tokens(interactive)
 
