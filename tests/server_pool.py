@@ -22,7 +22,8 @@ def state_of(server):
         users = con.execute("SHOW USERS").fetchall()
         grants = [con.execute(f'SHOW GRANTS FOR "{name}"').fetchall() for name in PASSWORDS]
         sessions = len(con.execute("SHOW SESSIONS").fetchall())
-    return users, grants, sessions, [_LASTING.findall(log.read_text()) for log in server.logs]
+        commits = con.execute("SHOW HISTORY LIMIT 1").fetchall()  # those of dropped views and types stay
+    return users, grants, sessions, commits, [_LASTING.findall(log.read_text()) for log in server.logs]
 
 
 class ServerPool:
