@@ -503,7 +503,9 @@ class Reader:
         """Yield one error for a statement that is too long, and skip its text up to the next ``;``. If that is too far
         away, raise 54001."""
         hint = "look for an open quote or comment, or a missing ;"
-        began, head, error = start + self.offset, self.text[start : start + _HEAD], too_long(0, self._most)
+        began = start + self.offset
+        head = self.text[start : start + _HEAD]
+        error = too_long(0, self._most)
         if 0 <= split.open_at < len(self.text) - STATEMENT_MAX // 2:
             what = "comment" if self.text[split.open_at] == "/" else "quote"
             error.message += f", and a {what} in this one is not closed within that length"

@@ -36,7 +36,7 @@ def test_the_guide_works_as_printed(open_terminal, tmp_path):  # noqa: F811 - th
 
 
 @pytest.mark.long
-def test_the_guide_for_celery_works_as_printed(open_terminal, tmp_path):  # noqa: F811 - as above
+def test_the_guide_for_celery_works_as_printed(open_terminal, tmp_path):  # noqa: F811 - an imported fixture
     follow("celery.md", open_terminal, tmp_path)
 
 

@@ -75,7 +75,7 @@ def float_of(data: bytes, message: str = NOT_FLOAT, *, may_overflow: bool = Fals
 
 
 def timeout_of(data: bytes) -> float | None:
-    """Read a timeout in seconds. None means that there is none."""
+    """Read a timeout in seconds. Return None for an unlimited wait."""
     return checked_timeout(float_of(data, "ERR timeout is not a float or out of range"))
 
 

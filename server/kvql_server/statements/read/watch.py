@@ -69,9 +69,11 @@ async def watch(transaction: Transaction, call: Call) -> Result:
     start = Start(call.clock.now(), transaction.revision, *size)
     watcher = Watcher(call, namespace, record, since, condition, position, snapshot, start, reach)
     call.watches.enter(watcher)
-    columns: tuple[ResultColumn, ...] = (
-        events.WHOLE if command.whole else events.EXPIRING if condition.expiring else events.COLUMNS
-    )
+    columns: tuple[ResultColumn, ...] = events.COLUMNS
+    if command.whole:
+        columns = events.WHOLE
+    elif condition.expiring:
+        columns = events.EXPIRING
     if command.members:
         columns = events.OF_MEMBERS
     return Result(columns, Watching(watcher), -1)
