@@ -13,11 +13,16 @@ def folders_with_tests(top):
     return {path.parent.relative_to(top) for path in top.rglob("test_*.py") if "node_modules" not in path.parts}
 
 
+def has_source(folder):
+    """A package that has moved leaves its folder behind, with only ``__pycache__`` in it."""
+    return any(path.is_file() for path in folder.glob("*"))
+
+
 @pytest.mark.parametrize("name", SOURCES)
 def test_each_folder_of_tests_is_one_of_the_source(name):
     folders = folders_with_tests(ROOT / "tests" / name)
     assert len(folders) > 5
-    assert [folder for folder in folders if not (ROOT / SOURCES[name] / folder).is_dir()] == []
+    assert [folder for folder in folders if not has_source(ROOT / SOURCES[name] / folder)] == []
 
 
 def test_the_other_folders_are_explained():
