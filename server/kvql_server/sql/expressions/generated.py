@@ -113,10 +113,11 @@ def absent(path: FieldPath, scope: Scope) -> Notice:
         return Notice(ABSENT_FIELD + field, f"a value is TEXT that contains JSON; to read its field, write {cast}")
     dotted = ".".join(map(str, path.steps))
     near = shown((dotted,)) if len(path.steps) > 1 and dotted in path.names.get(0, ()) else None
+    has_first_step = any(depth > 0 for depth in path.names)  # then it is no misspelling of metadata
     for depth, step in enumerate(path.steps):
         known = [*path.names.get(depth, ())]
         if near is None and isinstance(step, str) and step not in known and step not in RESERVED:
-            near = nearest(step, known) if depth else nearest_column(step, known, scope.columns)
+            near = nearest(step, known) if depth or has_first_step else nearest_column(step, known, scope.columns)
             if near is not None and near in known:
                 near = shown((*path.steps[:depth], near, *path.steps[depth + 1 :]))
     hints = [f"did you mean {near}?"] if near else []

@@ -178,3 +178,12 @@ def test_a_notice_names_its_field_once(statement, notice):
     with kvql.connect(":memory:") as con:
         con.execute("""INSERT INTO main VALUES ('a', {"n": "x"}), ('b', {"n": 5})""")
         assert [one.message for one in con.execute(statement).notices] == [notice]
+
+
+@pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
+def test_a_deep_typo_is_found_below_a_field_that_resembles_metadata():
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.execute('PUT a {"site": {"geo": {"height": 5}}}')
+        assert [one.hint for one in con.execute("SELECT site.geo.hieght").notices] == ["did you mean site.geo.height?"]
+        with pytest.raises(kvql.Error, match=r"did you mean site\.geo\.height"):
+            con.execute("DELETE FROM main WHERE site.geo.hieght IS NULL")
