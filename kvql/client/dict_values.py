@@ -122,7 +122,12 @@ def _is_small_number(value: Any) -> bool:
 
 
 def duration(ttl: float | timedelta | None) -> timedelta | None:
-    return ttl if ttl is None or isinstance(ttl, timedelta) else timedelta(seconds=ttl)
+    if ttl is None or isinstance(ttl, timedelta):
+        return ttl
+    try:
+        return timedelta(seconds=ttl)
+    except TypeError:
+        raise TypeError(f"ttl must be a number of seconds, a timedelta or None, not {type(ttl).__name__}") from None
 
 
 def waiting_time(timeout: float | timedelta | None) -> timedelta:

@@ -21,6 +21,29 @@ def moment(m: Mistake) -> str | None:
     return f"write AS OF TIMESTAMP '{known[0] if known else '1 hour ago'}'"
 
 
+def alias_after_moment(m: Mistake) -> str | None:
+    """Explain where the alias belongs in ``FROM t AS OF REVISION 2 AS old``."""
+    if m.last(3)[0] != "_OF" or m.last(2)[1].upper() not in ("REVISION", "TIMESTAMP") or m.first() == "RESTORE":
+        return None
+    alias = re.match(r"(?i)(?:AS\s+)?(\w+)\s*(?:[,;)]|$|\b(?:WHERE|JOIN|ON|USING)\b)", m.text[m.start :])
+    return alias and f"an alias comes before AS OF: write {alias[1]} AS OF …"
+
+
+def parameter_after_in(m: Mistake) -> str | None:
+    """Explain how to search a list that is a parameter, as in ``a IN :names``."""
+    if m.last()[0] != "_IN" or "ARRAY" not in m.can.keywords or not re.fullmatch(r":\w+|\?\d*", m.piece):
+        return None
+    comparison = "<> ALL" if m.last(2)[1].upper() == "NOT" else "= ANY"
+    return f"for a list in a parameter, write {comparison} ({m.piece})"
+
+
+def nested_loop(m: Mistake) -> str | None:
+    """Explain that an assignment has only one FOR."""
+    if m.word != "FOR" or "END" not in m.can.keywords or "FOR" not in m.own_keywords():
+        return None
+    return "an assignment has one FOR; for nested arrays, write FOR p IN items[*].parts[*]"
+
+
 def order_of_clauses(m: Mistake) -> str | None:
     if m.word == "WHERE" and m.first() in ("SHOW", "EXPORT") and {"LIMIT", "FORMAT"} & set(m.can.keywords):
         return "WHERE comes before TO" if m.first() == "EXPORT" else "to filter, write SELECT * FROM … WHERE …"

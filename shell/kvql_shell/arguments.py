@@ -164,7 +164,7 @@ def parse(words: Sequence[str]) -> Arguments:
     """Parse the command line. Raise ``Misuse`` if it is invalid, and ``SystemExit`` after --help and --version."""
     first = words[0] if words else ""
     if first not in SUBCOMMANDS or _means_folder(first, words):
-        options = _shell().parse_args(list(words), Arguments())
+        options = _shell().read(words, Arguments())
         name = options.target
         # after an option, the name of a store is no misplaced subcommand: kvql --read-only copy
         if name in SUBCOMMANDS and not (_means_folder(name, words) or os.path.isfile(os.path.join(name, "MANIFEST"))):
@@ -172,7 +172,7 @@ def parse(words: Sequence[str]) -> Arguments:
                 f"'{options.target}' is a subcommand and must come first; write ./{options.target} for a folder"
             )
         return options
-    return _PARSERS[first]().parse_args(list(words[1:]), Arguments(first))
+    return _PARSERS[first]().read(words[1:], Arguments(first))
 
 
 def _means_folder(name: str, words: Sequence[str]) -> bool:
@@ -209,6 +209,18 @@ class _Parser(argparse.ArgumentParser):
 
     def error(self, message: str) -> NoReturn:
         raise Misuse(f"{message}\n{self.format_usage().strip()}\ntry: {self.prog} --help")
+
+    def read(self, words: Sequence[str], options: Arguments) -> Arguments:
+        """Fill in the options. Raise ``Misuse`` for a surplus word, with advice if the mistake is a usual one."""
+        _, surplus = self.parse_known_args(list(words), options)
+        if not surplus:
+            return options
+        message = f"unrecognized arguments: {' '.join(surplus)}"
+        if "--set" in words and re.match(r"\w+=", surplus[0]):
+            raise Misuse(f"{message}; write --set before each parameter")
+        if self.prog == "kvql" and re.fullmatch(r"[^-].*\.(kvql|sql)", surplus[0]):
+            raise Misuse(f"{message}; for a script, write kvql TARGET -f FILE, kvql check FILE or kvql fmt FILE")
+        self.error(message)
 
 
 class _Completion(argparse.Action):

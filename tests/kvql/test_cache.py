@@ -237,3 +237,8 @@ def test_a_loop_holds_few_large_values_at_a_time(monkeypatch):
         monkeypatch.setattr(cache, "_rows", lambda *given, **more: pages.append(read(*given, **more)) or pages[-1])
         assert list(cache.items()) == list(pairs.items())
     assert max(map(len, pages)) <= 8
+
+
+def test_a_ttl_of_another_type_is_named(cache):
+    with pytest.raises(TypeError, match="ttl must be a number of seconds, a timedelta or None, not str"):
+        cache.memoize(ttl="5m")

@@ -394,3 +394,17 @@ def test_an_export_to_a_closed_pipe(kvql: Kvql, tmp_path: Path) -> None:
         cwd=tmp_path, capture_output=True, text=True,
     )  # fmt: skip
     assert (done.returncode, done.stderr) == (141, "")
+
+
+@pytest.mark.parametrize(
+    ("words", "advice"),
+    [
+        ("./shop a.kvql", "a.kvql; for a script, write kvql TARGET -f FILE"),
+        ("format a.kvql", "kvql fmt FILE"),
+        ("run a.kvql ./shop --set a=1 b=2", "b=2; write --set before each parameter"),
+        ("./shop other", "unrecognized arguments: other\nusage: "),
+    ],
+)
+def test_a_surplus_word_gets_advice(words: str, advice: str) -> None:
+    with pytest.raises(Misuse, match=advice):
+        parse(words.split())
