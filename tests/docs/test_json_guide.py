@@ -48,3 +48,18 @@ def test_the_statements_of_the_help_find_or_change_something(orders):
     for statement in statements:
         assert statement in manual.answer("json")
         assert answer(orders, statement) not in ([], documents), statement
+
+
+@pytest.mark.filterwarnings("ignore::kvql.ResultWarning")
+@pytest.mark.long
+def test_an_item_goes_back_beside_a_later_change_of_its_array(orders):
+    before = orders.last_revision
+    for item in (0, 1):
+        orders.execute(f"UPDATE orders SET items[{item}].qty = 7 WHERE key = 'o1'")
+        orders.commit()
+    [notice] = orders.execute(f"RESTORE REVISION {before + 1} ON CONFLICT MERGE").notices
+    assert "may still be wrong: orders key o1" in notice.message
+    orders.execute(
+        re.search(r"```kvql parse\n(.*?)```", PAGE, re.DOTALL)[1].replace("REVISION 2", f"REVISION {before}")
+    )
+    assert answer(orders, "SELECT items[*].qty FROM orders WHERE key = 'o1'") == [[2, 7]]
