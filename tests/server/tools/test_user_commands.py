@@ -186,3 +186,12 @@ def test_every_user_of_the_file_exists_after_the_first_start(tmp_path: Path) -> 
         wire.close()
     finally:
         server.stop()
+
+
+@pytest.mark.long
+def test_a_command_in_the_wrong_folder_reports_the_store_that_it_creates(tmp_path: Path) -> None:
+    server = Server(tmp_path)
+    add = [str(BIN / "kvql-server"), "users", "add", "ann"]
+    done = subprocess.run(add, cwd=tmp_path, input="ann-1\n", capture_output=True, text=True, timeout=WAIT_S)
+    assert done.stdout == "added user ann\n"
+    assert f"creating a new store in {server.data}; to use an existing one, name it with --data" in done.stderr
