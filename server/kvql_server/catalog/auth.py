@@ -512,7 +512,8 @@ class Access:
             who = "users with the role gateway cannot" if subject.is_gateway else "on this server only administrators"
             raise refused(name, f"{who} create namespaces")
         if record is not None:
-            raise refused(name, "the name is taken; choose another", "table" if is_table else "namespace")
+            hint = "the name is taken; ask its owner for a GRANT, or choose another name"
+            raise refused(name, hint, "table" if is_table else "namespace")
         options = {**self.new_options, "keys": "text"} if principal.text_keys else self.new_options
         record = await self.catalog.new(transaction, name, principal.name, options, subject.id)
         transaction.open(name, record.storage_of(name), None, record.conversion)
