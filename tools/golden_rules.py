@@ -4,8 +4,6 @@ A rule is a passage of docs/reference, with examples or sentences, that ends wit
 begins after the heading or the comment before it. A script names its rules at the top (``--! rule 4.12 4.13``).
 A rule that no script can show, such as one about times, names a test instead:
 ``<!-- rules 4.12 4.13=tests/kvql/test_dbapi.py::test_name -->``. The test must exist.
-
-A rule can also be one item of a list: ``- **[4.12]** …``, if need be with ``<!-- test: path::test_name -->``.
 """
 
 from __future__ import annotations
@@ -21,8 +19,6 @@ sys.path.insert(0, str(ROOT))
 
 from tests.golden import harness  # noqa: E402 - needs the path from above
 
-_ITEM: Final = re.compile(r"^- \*\*\[(\d+\.\d+)\]\*\*((?:.*\n)(?:  .*\n)*)", re.MULTILINE)
-_TEST: Final = re.compile(r"<!-- test: (\S+)::(\w+) -->")
 _END_OF_PASSAGE: Final = re.compile(r"^#+ .*|^<!-- rules\s([^>]*)-->", re.MULTILINE)
 
 
@@ -42,9 +38,6 @@ def reference() -> str:
 def read(page: str) -> list[Rule]:
     """Return the rules in the text of ``docs/reference``."""
     out = []
-    for found in _ITEM.finditer(page):
-        test = _TEST.search(found[2])
-        out.append(Rule(found[1], found[2].strip(), None if test is None else (test[1], test[2])))
     start = 0
     for found in _END_OF_PASSAGE.finditer(page):
         passage = page[start : found.start()].strip()

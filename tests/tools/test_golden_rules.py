@@ -11,12 +11,14 @@ from tools import golden_rules
 PAGE = """
 ## 4. Forms
 
-- **[4.1]** `SELECT *` is
-  `key, value`.
-- **[4.3]** In every door.
-  <!-- test: tests/test_x.py::test_y -->
+`SELECT *` is
+`key, value`.
+<!-- rules 4.1 -->
 
-No rule: **[4.9]**.
+On every port.
+<!-- rules 4.3=tests/test_x.py::test_y -->
+
+This sentence mentions rules 4.9, but has no marker.
 
 ## History
 
@@ -46,8 +48,8 @@ def test_every_rule_has_a_script() -> None:
 
 def test_reading() -> None:
     assert golden_rules.read(PAGE) == [
-        ("4.1", "`SELECT *` is\n  `key, value`.", None),
-        ("4.3", "In every door.\n  <!-- test: tests/test_x.py::test_y -->", ("tests/test_x.py", "test_y")),
+        ("4.1", "`SELECT *` is\n`key, value`.", None),
+        ("4.3", "On every port.", ("tests/test_x.py", "test_y")),
         ("4.2", "The past.", None),
         ("4.4", "The past.", ("tests/test_x.py", "test_y")),
         ("4.5", "The future.", None),
