@@ -223,17 +223,17 @@ def _column_of_using(case: Case, difference: Difference) -> bool:
 
 
 UNIQUE_AT_END: Final = Entry("11.3", "Uniqueness is checked after the statement", lambda case, difference: False)
-UNCHANGED_KEY: Final = Entry("12.7", "a foreign key with NOT VALID that it leaves", lambda case, difference: False)
-OTHER_KEY_ACTS: Final = Entry("12.7", "and another one would refuse", lambda case, difference: False)
+UNCHANGED_KEY: Final = Entry("12.7", "a NOT VALID foreign key only if it changes", lambda case, difference: False)
+OTHER_KEY_ACTS: Final = Entry("12.7", "two foreign keys to the same parent", lambda case, difference: False)
 INSIDE_ITEM: Final = Entry("12.7", "`a[1][0]` reads inside its first item", lambda case, difference: False)
 EXACT_SUM: Final = Entry("12.7", "A sum of floats is rounded only once", lambda case, difference: False)
 RENAMED_ROW: Final = Entry("12.7", "the row `x` has the new names as JSON", lambda case, difference: False)
 ROW_IN_VIEW: Final = Entry(
-    "12.7", "the row of a table lacks the columns that were added", lambda case, difference: False
+    "12.7", "omits the columns that were added after CREATE VIEW", lambda case, difference: False
 )
 EXISTING_ROW: Final = Entry("12.7", "In DO UPDATE, a column without its table", lambda case, difference: False)
-OTHER_OVERLOAD: Final = Entry("12.7", "can get another type that fits", lambda case, difference: False)
-UNNEEDED: Final = Entry("12.7", "A value that changes no result need not be computed", lambda case, difference: False)
+OTHER_OVERLOAD: Final = Entry("12.7", "tries other types for a quoted constant", lambda case, difference: False)
+UNNEEDED: Final = Entry("12.7", "skip an expression that cannot affect the result", lambda case, difference: False)
 WIDE_IN_WRITE: Final = Entry(
     "12.7", "The range is checked in casts, writes and results", lambda case, difference: False
 )
@@ -251,8 +251,8 @@ ENTRIES: Final = (
     OTHER_OVERLOAD,
     Entry("12.7", "`array_position` is NULL if its start is", _start_is_null),
     WIDE_IN_WRITE,
-    Entry("4.241", "A column of USING or NATURAL wins", _column_of_using),
-    Entry("12.7", "`json` without its spaces and repeated names", _json_text),
+    Entry("4.241", "a plain `id` means the join column", _column_of_using),
+    Entry("12.7", "A `json` column drops white space and duplicate keys", _json_text),
     Entry("12.7", "Integers are computed in 64 bits", _wide_integers),
     Entry("12.7", "The row of a table is a `jsonb` object", _row_as_object),
     Entry("12.7", "`pg_typeof` returns `text`", _name_of_type),
@@ -261,7 +261,7 @@ ENTRIES: Final = (
     Entry("12.7", "No time is before the year 1", _first_year),
     Entry("12.7", "stay right for huge numbers", _overflow_in_postgres),
     Entry("4.372", "`key.version` still means the pair's version", _metadata),
-    Entry("4.370", "it reads a field of a JSON column `team`", _member_of_column),
+    Entry("4.370", "the field of the JSON column", _member_of_column),
     Entry("4.73", "Names of declared fields can be written in any case", _any_case),
 )
 
@@ -275,14 +275,14 @@ class Omission(NamedTuple):
 
 
 OMISSIONS: Final = (
-    Omission("11.8", "continues above its highest number", "an id above the next number of its sequence"),
+    Omission("11.8", "continues above the column's highest value", "an id above the next number of its sequence"),
     Omission("11.8", "ROLLBACK leaves a gap", "the state of a sequence after an error"),
     Omission("12.7", "The row of a table is a `jsonb` object", "the row of a source as a text"),
     Omission("12.7", "No `numeric` is NaN or infinite", "such numbers"),
     Omission("12.7", "An interval is at most 292,000 years long", "longer intervals"),
     Omission("12.7", "No time is before the year 1", "constants with BC"),
     Omission("12.7", "Arrays begin at 1", "constants with bounds, and SET of an item before the first"),
-    Omission("12.7", "A column stores `bpchar` of no length", "such columns"),
+    Omission("12.7", "A `bpchar` column without a length", "such columns"),
     Omission("12.7", "Types with fields, such as `interval hour`", "such types"),
     Omission("12.16", "Back-references fail", "patterns with them"),
     Omission("12.5", "neither `.datetime()` nor `.keyvalue()`", "paths with them"),

@@ -85,8 +85,8 @@ def parts() -> dict[str, str]:
         sections.append("\n".join([f"## {part['name']}\n", *blocks]))
     files["parts.md"] = (
         HEAD
-        + "# Parts of statements\n\nThese are the boxes of the diagrams. Green words and signs are typed as they"
-        + " stand, keywords in any case.\n\n"
+        + "# Parts of statements\n\nThis page explains the boxes in the syntax diagrams. Type green words and symbols"
+        + " as shown. Keywords can be in upper or lower case.\n\n"
         + "\n".join(sections)
     )
     return files
@@ -101,8 +101,8 @@ def index(pages: list[Page]) -> str:
         + "# The language\n\n"
         + paragraph(
             "Where these pages say nothing, KVQL behaves like PostgreSQL. The examples show real output; a code such "
-            "as 22023 is [an error](errors.md). In a form, `[…]` may be left out, "
-            "`|` separates alternatives, and `…` repeats. "
+            "as 22023 is [an error](errors.md). In the syntax of a statement, `[…]` may be left out, "
+            "`|` separates alternatives, and `…` repeats. `ns` is a namespace, `k` a key, and `e` an expression. "
             "The formal grammar is [kvql.lark](../../grammar/kvql.lark). The shell's `help` has more examples."
         )
         + "\n"

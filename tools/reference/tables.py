@@ -88,17 +88,17 @@ def functions() -> str:
         + "# Functions and operators\n\n"
         + paragraph(
             "Names of functions may be written in any case. NULL as an argument gives NULL unless said otherwise. "
-            "Behind an arrow stands what the example gives, and its [type](types.md)."
+            "Each example shows its result after the arrow, with the result's [type](types.md)."
         )
         + "\n"
-        + section("operators", "Operators", "The loosest first: those further down bind more tightly.\n", operators)
+        + section("operators", "Operators", "Operators are listed from lowest to highest precedence.\n", operators)
         + "\n"
         + section("functions", "Functions", *scalars)
         + "\n"
         + section(
             "rows",
             "Functions that return rows",
-            paragraph("They are sources in FROM: `FROM orders, unnest(items) AS item`. NULL gives no rows."),
+            paragraph("Use these functions in FROM: `FROM orders, unnest(items) AS item`. NULL gives no rows."),
             rows,
         )
         + "\n"
@@ -106,8 +106,8 @@ def functions() -> str:
             "aggregates",
             "Aggregates",
             paragraph(
-                "They compute one value from all rows, or from those of each group (`GROUP BY`). NULLs are left out. "
-                "`DISTINCT` before the argument takes each value once; `FILTER (WHERE e)` behind the bracket takes "
+                "An aggregate computes one value from all rows, or from each group of `GROUP BY`. NULLs are left out. "
+                "`DISTINCT` before the argument takes each value once. `FILTER (WHERE e)` after the call takes "
                 f"only rows for which e is true. The examples read a namespace made by `PUT {entries['pairs']}`."
             ),
             aggregates,
@@ -117,7 +117,7 @@ def functions() -> str:
             "windows",
             "Window functions",
             paragraph(
-                "They compute a value for each row from the other rows of its partition, which `OVER (…)` describes. "
+                "A window function computes a value for each row from the related rows that `OVER (…)` selects. "
                 f"An aggregate with `OVER` does the same. The examples read `{entries['window_rows']}`."
             ),
             windows,
@@ -129,7 +129,7 @@ def description(entry: dict[str, Any]) -> str:
     """Return the text of a function, with its other names."""
     *first, last = [*map(_code, entry.get("also", ()))] or [""]
     others = f"{', '.join(first)} and {last}" if first else last
-    return f"{entry['text']} Also called {others}." if others else str(entry["text"])
+    return f"{entry['text']} This entry also covers {others}." if others else str(entry["text"])
 
 
 def _functions(connection: Any, entries: list[dict[str, Any]], source: str = "") -> str:
@@ -157,10 +157,10 @@ def types() -> str:
         + "\n"
         + section(
             "words",
-            "What a word becomes",
+            "Types of unquoted values",
             paragraph(
-                "In a short form a value without quotes becomes a number or a truth value only if printing it gives "
-                "back the very same characters. `GET` always shows what `PUT` was given."
+                "In a short form such as PUT, `5` is a number, but `007` is a text. An unquoted value becomes a number "
+                "or a boolean only if KVQL would print it exactly as you typed it."
             ),
             _table(["words", "type"], *([", ".join(found), kind] for kind, found in words.items())),
         )
@@ -169,14 +169,11 @@ def types() -> str:
             "columns",
             "Columns of a pair",
             paragraph(
-                "`SELECT *` shows `key` and `value`. Metadata stands behind `key`. Every other name is a field of a "
-                "JSON value: `city` means `value.city`, and `version` means `value.version`."
+                "`SELECT *` shows `key` and `value`. Metadata has the prefix `key.`. Every other name is a field of "
+                "a JSON value: `city` means `value.city`, and `version` means `value.version`."
             ),
             _table(["column", "what it holds"], *([_code(c["name"]), c["text"]] for c in entries["column"])),
-            paragraph(
-                "`FROM HISTORY OF ns` has one more, `key.event`: PUT, UPDATE, DELETE or EXPIRE, whichever made that "
-                "state."
-            ),
+            paragraph("`FROM HISTORY OF ns` also has the column `key.event`, which is PUT, UPDATE, DELETE or EXPIRE."),
         )
     )
 
@@ -222,10 +219,10 @@ def error_codes() -> str:
         HEAD
         + "# Errors\n\n"
         + paragraph(
-            "An error has a code of five characters (SQLSTATE), a message that quotes what was wrong, the place in the "
-            "text where there is one, and often a hint that says what to do. It is the same in the shell, in scripts, "
-            "in Python and on the wire. In Python, `kvql.Error` is the base of the classes below, with the code in "
-            "`sqlstate`. A statement that fails has changed nothing, unless its outcome is said to be unknown (40003)."
+            "An error has a five-character code (SQLSTATE) and a message. Many errors also have a position in the "
+            "statement and a hint. Errors are the same in the shell, in scripts and in Python. In Python, the classes "
+            "below derive from `kvql.Error`, whose attribute `sqlstate` has the code. A failed statement changes "
+            "nothing, unless it makes several commits, as BATCHES does. After error 40003, the outcome is unknown."
         )
         + "\n"
         + "\n".join(rows)

@@ -67,14 +67,17 @@ class Queue:
         self._heap: list[Candidate] = []
         self._keys: set[str] = set()
         self._looks = _FIRST_LOOKS
-        """The looks that the evictions so far have paid for."""
+        """The remaining budget for scanning keys, in looks. Each eviction adds to it."""
         self._is_new = True
         self.laps = 0
 
     async def take(self, newest: int) -> Candidate | None:
-        """Take the oldest unmarked pair up to the revision ``newest``. If there is none, the hand goes on a little."""
+        """Take the oldest unmarked pair whose revision is at most ``newest``.
+
+        If the queue has no such pair, scan a few more keys for the next call, and return None.
+        """
         wanted = min(QUEUE_PAIRS, (self._engine.size(self._storage)[0] - len(self._marks)) // 2)
-        last_lap = self.laps + 2  # the first lap may be a part
+        last_lap = self.laps + 2  # the first lap may start in the middle of the keys
         while self._looks > 0 and self.laps < last_lap and (self._is_new or len(self._heap) <= wanted):
             await self._advance(newest)
         self._is_new = False

@@ -192,7 +192,7 @@ define_aggregate(
 define_aggregate(
     "bool_or",
     _TRUTH,
-    _help("bool_or(x)", "True if one value is true.", ["bool_or(value = 25)"]),
+    _help("bool_or(x)", "True if at least one value is true.", ["bool_or(value = 25)"]),
     accumulator=accumulators.Truth,
     kernel="Greatest",
 )
@@ -214,7 +214,7 @@ define_aggregate(
     [Signature([either(TEXT, BYTES), either(TEXT, BYTES)], _joined)],
     _help(
         "string_agg(x, separator)",
-        "Joins the texts or bytes in the order of the keys, with the separator between them.",
+        "Joins the texts or bytes with the separator between them. `ORDER BY` after the separator sorts them.",
         ["string_agg(key, ', ')", "string_agg(DISTINCT value::text, ' ')"],
     ),
     accumulator=accumulators.Joined,
@@ -326,14 +326,14 @@ _define_covariance(
 )
 for _name, _text in {
     "regr_slope": "The slope of the line of least squares. NULL if all x are equal.",
-    "regr_intercept": "The y of the line of least squares where x is 0.",
+    "regr_intercept": "The y-intercept of the least-squares line.",
     "regr_r2": "The square of the correlation coefficient.",
-    "regr_count": "The number of rows in which neither value is NULL. All `regr_` functions use only these.",
+    "regr_count": "The number of rows in which neither value is NULL. All `regr_` functions use only these rows.",
     "regr_avgx": "The mean of x.",
     "regr_avgy": "The mean of y.",
     "regr_sxx": "The sum of the squared distances of x from its mean.",
     "regr_syy": "The sum of the squared distances of y from its mean.",
-    "regr_sxy": "The sum of the products of both distances from the means.",
+    "regr_sxy": "The sum of `(x - avg(x)) * (y - avg(y))`.",
 }.items():
     define_aggregate(
         _name,
@@ -385,7 +385,7 @@ _define_sorted(
     [Signature([FLOAT, VALUE], partial(_percentile, _any_of))],
     _help(
         "percentile_disc(fraction) WITHIN GROUP (ORDER BY x)",
-        "The first value at which this fraction of the values is reached. An array of fractions gives an array.",
+        "The percentile without interpolation: the result is one of the values. An array of fractions gives an array.",
         ["percentile_disc([0.25, 0.75]) WITHIN GROUP (ORDER BY value)"],
     ),
     accumulator=statistics.Discrete,

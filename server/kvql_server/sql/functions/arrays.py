@@ -525,7 +525,7 @@ define(
     [Signature([ARRAY, TEXT, or_null(TEXT)], Type.TEXT, array_to_string, optional=1)],
     _help(
         "array_to_string(array, separator [, null])",
-        "Joins the items to a text. It leaves out `null` items, unless a text for them is given.",
+        "Joins the items to a text. It leaves out `null` items, unless the third argument gives a text for them.",
         ["array_to_string([\"a\", null, 3], '-')"],
     ),
     growth=_growth_by_separating,
@@ -556,8 +556,8 @@ define(
     [Signature([TEXT, or_null(TEXT), or_null(TEXT)], regexps.TEXTS_RESULT, string_to_array, optional=1)],
     _help(
         "string_to_array(text, separator [, null])",
-        "The parts of a text as an array. A NULL separator splits it into characters. Parts that equal `null` "
-        "become NULL.",
+        "The parts of a text as an array. A NULL separator splits it into characters. "
+        "Parts that equal the third argument become NULL.",
         ["string_to_array('a,b', ',')"],
     ),
     growth=4,

@@ -122,7 +122,7 @@ _JSONB_BUILD_OBJECT: Final = define(
     [Signature([or_null(VALUE)], JSONB_RESULT, build_object, optional=1, repeats=True)],
     _help(
         "jsonb_build_object(name, x, …)",
-        "An object of names and values in turn. NULL becomes `null`.",
+        "Builds an object from alternating names and values. NULL becomes `null`.",
         ["jsonb_build_object('name', 'Ann', 'age', 30 + 1)"],
     ),
     growth=2,
@@ -164,7 +164,9 @@ define(
 define(
     "row_to_json",
     [Signature([JSON, BOOLEAN], Type.JSON, lambda row, is_pretty=False: row, optional=1)],
-    _help("row_to_json(row)", "A row, or the name of a source, as an object.", ["row_to_json(ROW(1, 'a'))"]),
+    _help(
+        "row_to_json(row)", "A row as a JSON object. The argument can be a table alias.", ["row_to_json(ROW(1, 'a'))"]
+    ),
     postgres_type="json",
     takes_source=True,
     postgres=_of_json,
@@ -200,7 +202,11 @@ def object_of_texts(names: Json, members: Json | None = None) -> Json:
 _JSONB_OBJECT: Final = define(
     "jsonb_object",
     [Signature([TEXTS, TEXTS], JSONB_RESULT, object_of_texts, optional=1)],
-    _help("jsonb_object(names [, texts])", "An object of texts.", ["jsonb_object('{a,1}')"]),
+    _help(
+        "jsonb_object(names [, texts])",
+        "Builds an object from arrays of names and text values.",
+        ["jsonb_object('{a,1}')"],
+    ),
     growth=2,
 )
 define_json(_JSONB_OBJECT)
@@ -299,8 +305,8 @@ _JSONB_SET: Final = define(
     [Signature([DOCUMENT, TEXTS, or_null(DOCUMENT), BOOLEAN], JSONB_RESULT, with_value, optional=1)],
     _help(
         "jsonb_set(x, path, new [, create])",
-        "Replaces the value at a path. If only the last step is absent, it adds the value, unless `create` is "
-        "FALSE. A text constant as `new` is read as JSON, and NULL becomes `null`.",
+        "Replaces the value at a path. If only the last field of the path is absent, it is added, unless `create` is "
+        "FALSE. If `new` is a text constant, it is parsed as JSON. NULL becomes `null`.",
         ['jsonb_set({"a": {"b": 1}}, \'{a,b}\', \'"new"\')', 'jsonb_set({"a": [1]}, ["a", 0], 2 + 3)'],
     ),
     growth=2,
@@ -328,8 +334,8 @@ define(
     [Signature([DOCUMENT, TEXTS, or_null(DOCUMENT), BOOLEAN, TEXT], JSONB_RESULT, with_value_lax, optional=2)],
     _help(
         "jsonb_set_lax(x, path, new [, create [, treatment]])",
-        "The same as `jsonb_set`, but `treatment` says what a NULL as `new` means: `'use_json_null'` (the default), "
-        "`'delete_key'`, `'return_target'` or `'raise_exception'`.",
+        "The same as `jsonb_set`, but `treatment` decides what happens if `new` is NULL: "
+        "`'use_json_null'` (the default), `'delete_key'`, `'return_target'` or `'raise_exception'`.",
         ["jsonb_set_lax({\"a\": 1, \"b\": 2}, '{a}', NULL, true, 'delete_key')"],
     ),
     growth=2,

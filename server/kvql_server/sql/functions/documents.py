@@ -310,7 +310,7 @@ define(
     [Signature([JSON, VALUE], Type.BOOLEAN, json_contains)],
     _help(
         "json_contains(x, y)",
-        "Whether an array has the item y, or an object a member of the name y.",
+        "Whether an array has the item y, or an object has a field named y.",
         ['json_contains(["new", "red"], \'new\')'],
     ),
     translate=_with_item,
@@ -341,7 +341,7 @@ define(
     [Signature([DOCUMENT, TEXTS], Type.BOOLEAN, lambda value, names: any(_are_in(value, names)))],
     _help(
         "jsonb_exists_any(x, names)",
-        "True if `jsonb_exists` is true for one name of an array.",
+        "True if `jsonb_exists` is true for at least one name in an array.",
         ['jsonb_exists_any(["new", "red"], ["new", "big"])'],
     ),
     aliases=["?|"],
@@ -428,7 +428,7 @@ define(
     ],
     _help(
         "jsonb_path_query_array(json, path [, vars, silent])",
-        "All that a JSON path finds.",
+        "All values that a JSON path finds.",
         ["jsonb_path_query_array([1, 5], '$[*] ? (@ > 2)')"],
     ),
     postgres=jsons.items_of_path,

@@ -190,7 +190,8 @@ define(
     [Signature([BYTEA, TEXT], Type.TEXT, encode)],
     _help(
         "encode(bytes, encoding)",
-        "The bytes as a text in `'hex'` or `'base64'`, without line breaks. The PostgreSQL port has one after every "
+        "The bytes as a text in `'hex'` or `'base64'`, without line breaks. "
+        "The PostgreSQL port adds a line break after every "
         "76 characters of Base64.",
         ["encode(x'1fff', 'base64')"],
     ),

@@ -69,6 +69,9 @@ _define(
 _define(
     "enum_range",
     [Signature([_ENUM, _ENUM], "text[]", _without_enum, optional=1)],
-    _help("enum_range(x [, y])", "All labels of the type of x in their order, or those from x to y. NULL is no bound."),
+    _help(
+        "enum_range(x [, y])",
+        "All labels of the type of x in their order, or those from x to y. A NULL leaves that end of the range open.",
+    ),
     translate=partial(_translate, _range),
 )

@@ -227,7 +227,8 @@ define(
     [Signature([_ANYTHING], "int4", repeats=True)],
     _help(
         "grouping(x, …)",
-        "With ROLLUP, CUBE or GROUPING SETS: a bit for each argument, which is 1 if the row is not grouped by it.",
+        "With ROLLUP, CUBE or GROUPING SETS: a bit mask of the arguments. "
+        "A bit is 1 if the row is not grouped by that argument.",
     ),
     translate=_outside_groups,
 )

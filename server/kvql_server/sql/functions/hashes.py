@@ -58,7 +58,7 @@ define(
 define(
     "hmac",
     [Signature([AS_BYTES, AS_BYTES, TEXT], Type.BYTES, keyed_digest)],
-    _help("hmac(x, key, algorithm)", "The same with a secret key.", ["length(hmac('a', 'secret', 'sha256'))"]),
+    _help("hmac(x, key, algorithm)", "The HMAC of x with a secret key.", ["length(hmac('a', 'secret', 'sha256'))"]),
 )
 define(
     "gen_random_bytes",
@@ -96,10 +96,10 @@ for _name, _make, _hash in (("uuid_generate_v3", uuid.uuid3, "MD5"), ("uuid_gene
     )
 for _name, _value, _text in (
     ("uuid_nil", uuid.UUID(int=0), "The UUID of zeros."),
-    ("uuid_ns_dns", uuid.NAMESPACE_DNS, "The UUID under which names of hosts are hashed."),
-    ("uuid_ns_url", uuid.NAMESPACE_URL, "The UUID under which URLs are hashed."),
-    ("uuid_ns_oid", uuid.NAMESPACE_OID, "The UUID under which ISO's object identifiers are hashed."),
-    ("uuid_ns_x500", uuid.NAMESPACE_X500, "The UUID under which names of X.500 are hashed."),
+    ("uuid_ns_dns", uuid.NAMESPACE_DNS, "The standard namespace UUID for host names."),
+    ("uuid_ns_url", uuid.NAMESPACE_URL, "The standard namespace UUID for URLs."),
+    ("uuid_ns_oid", uuid.NAMESPACE_OID, "The standard namespace UUID for ISO object identifiers."),
+    ("uuid_ns_x500", uuid.NAMESPACE_X500, "The standard namespace UUID for X.500 names."),
 ):
     define(_name, [Signature([], "uuid", partial(str, _value))], _help(f"{_name}()", _text, [f"{_name}()"]))
 
@@ -157,6 +157,6 @@ define(
 define(
     "hashtextextended",
     [Signature([TEXT, BIGINT], "bigint", hash_of_text)],
-    _help("hashtextextended(text, seed)", "The same with 64 bits.", ["hashtextextended('jobs', 0)"]),
+    _help("hashtextextended(text, seed)", "PostgreSQL's 64-bit hash of a text.", ["hashtextextended('jobs', 0)"]),
     is_slow=True,
 )

@@ -262,8 +262,8 @@ define(
     [_whole(round, ROUND_HALF_UP, _ANY_NUMBER), Signature([_AS_DECIMAL, INTEGER], Type.DECIMAL, _rounded)],
     _help(
         "round(x [, digits])",
-        "Rounds to a whole number, or to this many digits after the point. Halves are rounded away from zero, and "
-        "for FLOAT to the even number.",
+        "Rounds to a whole number, or to this many digits after the point. Halves are rounded away from zero. "
+        "Without `digits`, a FLOAT half is rounded to the even number.",
         ["round(2.5)", "round(3.14159, 2)"],
     ),
     postgres=_rounding,

@@ -219,7 +219,7 @@ define_rows(
     ],
     _help(
         "jsonb_path_query(json, path [, vars, silent])",
-        "All that a JSON path finds.",
+        "All values that a JSON path finds.",
         ["jsonb_path_query([5, 6], '$[last]')"],
     ),
     named_parameters=PATH_NAMES,
@@ -325,7 +325,11 @@ define_rows(
 define_rows(
     "jsonb_each_text",
     _of_document(_each_text),
-    _help("jsonb_each_text(object)", "The same, with the values as texts.", ['jsonb_each_text({"a": 1, "b": [2]})']),
+    _help(
+        "jsonb_each_text(object)",
+        "Like `jsonb_each`, with the values as texts.",
+        ['jsonb_each_text({"a": 1, "b": [2]})'],
+    ),
     aliases=["json_each_text"],
     named_parameters={"from_json": None},
     columns={"key": _TEXT, "value": _TEXT},

@@ -30,7 +30,7 @@ define(
     Help(
         "texts",
         "in_sample(text, percent, seed)",
-        "TRUE for about this percentage of all texts. Each seed chooses other ones. TABLESAMPLE calls it for each key.",
+        "TRUE for about this percentage of all texts. The seed decides which texts. TABLESAMPLE calls it for each key.",
         ["in_sample('ann', 100, 7)"],
     ),
 )

@@ -99,17 +99,17 @@ def _advisory(name: str, call: Call, *key: int) -> Any:
 
 def _define_advisory(name: str, result: str, text: str) -> None:
     """Define a function for exclusive locks, and the same for shared ones."""
-    entry = _help(f"{name}(key [, key])", f"{text} With `_shared`, the lock admits other shared locks.")
+    entry = _help(f"{name}(key [, key])", f"{text} It needs the PostgreSQL port. `_shared` is for shared locks.")
     for own in (name, f"{name}_shared"):
         signature = Signature([BIGINT, BIGINT], result, partial(_advisory, own), optional=1)
         _define(own, [signature], entry, volatility=Volatility.VOLATILE)
 
 
-_define_advisory("pg_advisory_lock", "void", "Waits for a lock of the session, on the PostgreSQL port.")
-_define_advisory("pg_advisory_xact_lock", "void", "Waits for a lock that ends with the transaction.")
-_define_advisory("pg_try_advisory_lock", "boolean", "Takes a lock of the session if it is free.")
-_define_advisory("pg_try_advisory_xact_lock", "boolean", "Takes a lock of the transaction if it is free.")
-_define_advisory("pg_advisory_unlock", "boolean", "Releases a lock of the session.")
+_define_advisory("pg_advisory_lock", "void", "Takes a session-level lock, and waits if necessary.")
+_define_advisory("pg_advisory_xact_lock", "void", "Takes a transaction-level lock, and waits if necessary.")
+_define_advisory("pg_try_advisory_lock", "boolean", "Takes a session-level lock if it is free.")
+_define_advisory("pg_try_advisory_xact_lock", "boolean", "Takes a transaction-level lock if it is free.")
+_define_advisory("pg_advisory_unlock", "boolean", "Releases a session-level lock.")
 
 
 def notify(call: Call, channel: str | None, payload: str | None) -> str:
@@ -140,7 +140,7 @@ _define(
     [Signature([], "text", version)],
     _help(
         "version()",
-        "The version of KVQL. On the PostgreSQL port, it follows the version of PostgreSQL that clients can expect.",
+        "The version of KVQL. On the PostgreSQL port, the text begins with the compatible PostgreSQL version.",
     ),
 )
 

@@ -47,7 +47,9 @@ define(
     "length",
     [Signature([either(TEXT, BYTES)], Type.INTEGER, len)],
     _help(
-        "length(x)", "The number of characters of a text, or of bytes of BYTES.", ["length('Köln')", "length(x'1fff')"]
+        "length(x)",
+        "The length of a text in characters, or of a BYTES value in bytes.",
+        ["length('Köln')", "length(x'1fff')"],
     ),
     aliases=["char_length", "character_length"],
 )
@@ -194,8 +196,9 @@ define(
     ],
     _help(
         "substring(text FROM start [FOR count])",
-        "The same as `substr`. With a regular expression after FROM, the first match, or its first group in "
-        'parentheses. With a pattern of SIMILAR TO and its escape after FOR, the part between two escaped `"`.',
+        "The same as `substr`. `substring(text FROM regex)` returns the first match, or its first group. "
+        "`substring(text FROM pattern FOR escape)` takes a SIMILAR TO pattern, "
+        'and returns the part between two escaped `"`.',
         ["substring('apples' FROM 2 FOR 3)", "substring('order 66' FROM '[0-9]+')"],
     ),
 )
@@ -204,16 +207,14 @@ define(
     [Signature([TEXT, INTEGER], Type.TEXT, lambda text, count: text[:count])],
     _help(
         "left(text, n)",
-        "The first n characters. A negative n gives all but the last ones.",
+        "The first n characters. With n = -2, all but the last two.",
         ["left('apples', 3)", "left('apples', -1)"],
     ),
 )
 define(
     "right",
     [Signature([TEXT, INTEGER], Type.TEXT, lambda text, count: text[-count:] if count else "")],
-    _help(
-        "right(text, n)", "The last n characters. A negative n gives all but the first ones.", ["right('apples', 2)"]
-    ),
+    _help("right(text, n)", "The last n characters. With n = -2, all but the first two.", ["right('apples', 2)"]),
 )
 define(
     "reverse",
@@ -333,7 +334,7 @@ define(
     ],
     _help(
         "overlay(text, new, start [, count])",
-        "The text with `count` characters from `start` on replaced. The default is the length of `new`.",
+        "Replaces `count` characters with `new`, beginning at `start`. By default, `count` is the length of `new`.",
         ["overlay('2026-01-02', '12', 6)"],
     ),
 )
@@ -512,7 +513,7 @@ define(
     [Signature([TEXT, BOOLEAN], "text[]", parse_ident, optional=1)],
     _help(
         "parse_ident(name [, is_strict])",
-        "The parts of a name with dots. Unless it is strict, other text may follow the name.",
+        "Splits a qualified name at its dots. If `is_strict` is FALSE, other text may follow the name.",
         ["parse_ident('Shop.\"Order\"')"],
     ),
     named_parameters={"str": None, "strict": True},
@@ -540,14 +541,14 @@ def quote_literal(value: Any) -> str:
 define(
     "quote_literal",
     [Signature([VALUE], Type.TEXT, quote_literal)],
-    _help("quote_literal(x)", "x as SQL text.", ["quote_literal(5)"]),
+    _help("quote_literal(x)", "x as a quoted SQL literal.", ["quote_literal(5)"]),
     growth=2,
     postgres=_quoting,
 )
 define(
     "quote_nullable",
     [Signature([or_null(VALUE)], Type.TEXT, quote_literal)],
-    _help("quote_nullable(x)", "x as SQL text; the word NULL for NULL.", ["quote_nullable(NULL)"]),
+    _help("quote_nullable(x)", "Like `quote_literal`, but NULL gives the text `NULL`.", ["quote_nullable(NULL)"]),
     growth=2,
     postgres=_quoting,
 )

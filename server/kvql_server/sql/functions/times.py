@@ -149,7 +149,8 @@ define(
     [Signature([TEXT, TIME], _in_other_zone, at_zone), Signature([INTERVAL, TIME], _in_other_zone, at_offset)],
     _help(
         "timezone(zone, time)",
-        "The time on the clocks of a zone, labelled UTC; the same as `time AT TIME ZONE zone`. The zone is a name "
+        "The local time in a zone, although it is printed with `Z`. The same as `time AT TIME ZONE zone`. "
+        "The zone is a name "
         "or an interval.",
         ["TIMESTAMP '2026-01-02T03:04:05Z' AT TIME ZONE 'Asia/Tokyo'"],
     ),
@@ -173,9 +174,7 @@ def _date_in_zone(builder: Builder, name: str, operands: list[Item], plain: Plai
 define(
     "date",
     [Signature([TIME], DATE_RESULT, _to_day)],
-    _help(
-        "date(time)", "The midnight before the time in UTC; the same as `time::date`.", ["date('2026-01-02T03:04:05Z')"]
-    ),
+    _help("date(time)", "00:00 UTC on the same day; the same as `time::date`.", ["date('2026-01-02T03:04:05Z')"]),
     kernel="DATE",
     postgres=_date_in_zone,
 )
@@ -635,7 +634,7 @@ define(
     [Signature([*[INTEGER] * 5, FLOAT, TEXT], Type.TIMESTAMP, make_time, optional=1)],
     _help(
         "make_timestamptz(year, month, day, hour, minute, seconds [, zone])",
-        "The time at which the clocks of a zone show these fields.",
+        "Builds a timestamp from a local date and time in the given zone.",
         ["make_timestamptz(2026, 7, 1, 12, 0, 0, 'Europe/Berlin')"],
     ),
     named_parameters=dict.fromkeys(("year", "month", "mday", "hour", "min", "sec", "timezone")),
@@ -777,7 +776,7 @@ define(
     [Signature([*[or_null(TIME), or_null(either(INTERVAL, TIME))] * 2], Type.BOOLEAN, overlaps)],
     _help(
         "overlaps(start, end, start, end)",
-        "Whether two periods overlap. NULL if this depends on an end that is NULL.",
+        "Whether two periods overlap. NULL if a NULL start or end leaves the answer open.",
         ["overlaps(now(), 2d, now(), 1d)"],
     ),
     postgres=_periods,
@@ -803,7 +802,7 @@ def _in_a_thread(builder: Builder, function: Scalar, operands: list[Item]) -> It
 define(
     "pg_sleep",
     [Signature([FLOAT], "void", wait)],
-    Help("session", "pg_sleep(seconds)", "Waits."),
+    Help("session", "pg_sleep(seconds)", "Waits for this many seconds."),
     volatility=Volatility.VOLATILE,
     takes_call=True,
     translate=_in_a_thread,

@@ -227,12 +227,11 @@ def _define_for_words(name: str, measure: _Measure, signs: str, text: str) -> No
     """Define a function and its four operators."""
     test, swapped_test, distance, swapped_distance = signs.split()
     setting = f"pg_trgm.{name}_threshold"
-    swapped = "The same with `a` and `b` exchanged."
     _define_number(name, measure, _help(f"{name}(a, b)", text, [f"{name}('word', 'two words')"]))
     _define_test(f"{name}_op", test, measure, setting, f"Whether `{name}` reaches the setting `{setting}`.")
-    _define_test(f"{name}_commutator_op", swapped_test, _swapped(measure), setting, swapped)
+    _define_test(f"{name}_commutator_op", swapped_test, _swapped(measure), setting, f"The same as `{name}_op(b, a)`.")
     _define_distance(f"{name}_dist_op", distance, measure, f"1 minus `{name}`.")
-    _define_distance(f"{name}_dist_commutator_op", swapped_distance, _swapped(measure), swapped)
+    _define_distance(f"{name}_dist_commutator_op", swapped_distance, _swapped(measure), f"1 minus `{name}(b, a)`.")
 
 
 define(
@@ -282,7 +281,7 @@ define(
 define(
     "set_limit",
     [Signature([FLOAT._replace(sql="float4")], "real", set_limit)],
-    _help("set_limit(x)", "Changes this setting. It needs the PostgreSQL port."),
+    _help("set_limit(x)", "Sets `pg_trgm.similarity_threshold`. It needs the PostgreSQL port."),
     takes_call=True,
     volatility=Volatility.VOLATILE,
 )

@@ -46,7 +46,11 @@ define_window(
 define_window(
     "rank",
     [Signature([], Type.INTEGER)],
-    _help("rank()", "The number of the first row that is equal in ORDER BY.", ["rank() OVER (ORDER BY n)"]),
+    _help(
+        "rank()",
+        "The rank of the row. Rows that tie share a rank, and leave a gap after it.",
+        ["rank() OVER (ORDER BY n)"],
+    ),
     of_partition=_ranked(lambda p, row, group: p.peers[group] - p.start + 1),
     kernel="rank",
 )
@@ -67,7 +71,11 @@ define_window(
 define_window(
     "cume_dist",
     [Signature([], Type.FLOAT)],
-    _help("cume_dist()", "The share of the rows that are not after this one.", ["cume_dist() OVER (ORDER BY n)"]),
+    _help(
+        "cume_dist()",
+        "The fraction of rows that sort before this row or tie with it.",
+        ["cume_dist() OVER (ORDER BY n)"],
+    ),
     of_partition=_ranked(lambda p, row, group: (p.peers[group + 1] - p.start) / (p.end - p.start)),
     kernel="cume_dist",
 )
@@ -89,7 +97,9 @@ define_window(
     "ntile",
     [Signature([INTEGER], "int4")],
     _help(
-        "ntile(count)", "The number of the row's part, if the rows are split evenly.", ["ntile(2) OVER (ORDER BY n)"]
+        "ntile(count)",
+        "Splits the rows evenly into `count` buckets, and returns this row's bucket number.",
+        ["ntile(2) OVER (ORDER BY n)"],
     ),
     of_partition=_ntile,
     kernel="ntile",

@@ -73,5 +73,5 @@ def _refuse_file(call: Call, path: str, may_be_missing: bool = False) -> None:
 _define(
     "pg_stat_file",
     [Signature([TEXT, BOOLEAN], "record", _refuse_file, optional=1)],
-    _help("pg_stat_file(path [, may_be_missing])", "NULL for the result of `pg_current_logfile`. It refuses any path."),
+    _help("pg_stat_file(path [, may_be_missing])", "Returns NULL if the path is NULL, and fails for any other path."),
 )

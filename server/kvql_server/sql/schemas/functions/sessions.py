@@ -25,9 +25,12 @@ def _define_for_session(name: str, result: str, function: Callable[[Call, Schema
     )
 
 
-_define_for_session("pg_blocking_pids", "integer[]", activity.blocking, "The sessions for whose locks one waits.")
+_define_for_session("pg_blocking_pids", "integer[]", activity.blocking, "The sessions that block the session `pid`.")
 _define_for_session(
-    "pg_cancel_backend", "boolean", activity.cancel, "Cancels the statement of a session. FALSE if you see no such one."
+    "pg_cancel_backend",
+    "boolean",
+    activity.cancel,
+    "Cancels the statement of a session. FALSE if the session is not visible to you.",
 )
 _define_for_session("pg_terminate_backend", "boolean", activity.terminate, "Ends a session, and so releases its locks.")
 define_reading(
