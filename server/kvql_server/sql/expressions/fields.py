@@ -9,6 +9,7 @@ import math
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime, timedelta
 from decimal import Decimal
+from functools import reduce
 from itertools import islice
 from typing import Any, Final
 
@@ -27,6 +28,7 @@ NAMES_KEPT_MAX: Final = 200
 LOOKS_MAX: Final = 1000
 """The number of JSON values without a field in which similar names are collected."""
 _ITEMS_LOOKED_AT: Final = 100
+_OBJECTS_LOOKED_AT: Final = 30
 _SHORT: Final = 100
 _DECODED_WHOLE: Final = 100
 """The number of JSON values that a statement decodes as a whole, before it decodes only the fields that it needs."""
@@ -142,7 +144,7 @@ class FieldPath:
     """Reads one field, such as ``address.city``, from the JSON values of many rows. It remembers whether any row has
     this field. If no row has it, a notice suggests a similar name."""
 
-    __slots__ = ("asked", "decode", "found", "in_items", "looks", "may_be_text", "name", "names", "steps")
+    __slots__ = ("asked", "decode", "deeper", "found", "in_items", "looks", "may_be_text", "name", "names", "steps")
 
     def __init__(self, steps: tuple[str | int, ...], decode: Decoder, *, looks: bool) -> None:
         """Create an object that reads one field. ``steps`` is the path to the field: ``tags[0]`` is ``("tags", 0)``.
@@ -163,6 +165,8 @@ class FieldPath:
         The dict key is the depth in the path to the field, counted from 0."""
         self.in_items: tuple[str | int, ...] = ()
         """The same path with more ``[*]``, if a value without the field had that path."""
+        self.deeper: tuple[str | int, ...] = ()
+        """The shortest path at which an inner object has the field, such as ``site.city`` for ``city``."""
 
     def __call__(self, value: Any) -> Any:
         """Return the value that the field has in this JSON value, or MISSING if the field is absent."""
@@ -194,7 +198,22 @@ class FieldPath:
         self.note_arrays(at)
         for depth, step in enumerate(self.steps):
             self.note_names(at, depth)
+            if type(at) is dict and step not in at and f'"{step}"' in value.text:
+                self._note_deeper(at, depth)
             at = reach(at, step)
+
+    def _note_deeper(self, at: dict[str, Any], depth: int) -> None:
+        """Search the objects inside ``at``, the outer ones first, for the steps from ``depth`` on."""
+        rest = self.steps[depth:]
+        objects = [(self.steps[:depth], at)]
+        for path, one in islice(objects, _OBJECTS_LOOKED_AT):  # the list grows meanwhile
+            if reduce(reach, rest, one) is not MISSING:
+                found = (*path, *rest)
+                # the choice must not depend on the order of the rows
+                self.deeper = min(self.deeper or found, found, key=lambda steps: (len(steps), shown(steps)))
+                return
+            members = islice(one.items(), NAMES_KEPT_MAX)
+            objects.extend(((*path, name), inner) for name, inner in members if type(inner) is dict)
 
     def note_arrays(self, document: Any) -> None:
         if len(self.steps) > 1 and not self.in_items:

@@ -6,7 +6,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, TypeAlias
 
-from kvql.names import ABSENT_FIELD, RESERVED, nearest, short
+from kvql.full_names import own_name
+from kvql.names import ABSENT_FIELD, RESERVED, VALUE, metadata_meant, nearest, short
 from kvql.result import Notice, WarningNotice
 from kvql.values import Type
 from kvql.values.texts import shorten
@@ -127,4 +128,22 @@ def absent(path: FieldPath, scope: Scope) -> Notice:
         hints.append(f"text needs single quotes: {shorten(dotted)}")
     # documents often lack a field; whether the metadata was meant depends on the text (``kvql.client.doubts``)
     kind = WarningNotice if hints and not (near and near.startswith("key.")) else Notice
-    return kind(ABSENT_FIELD + short(shown(path.steps)), " ".join(hints) or None)
+    message = ABSENT_FIELD + short(shown(path.steps))
+    deeper = _deeper_field(path, scope)
+    # strict programs fail by the kind and by the hint about metadata, so a deeper field changes neither
+    if deeper and not metadata_meant(message, " ".join(hints)):
+        if near:
+            hints[0] = f"did you mean {deeper} or {near}?"
+        else:
+            hints.insert(0, f"did you mean {deeper}?")
+    return kind(message, " ".join(hints) or None)
+
+
+def _deeper_field(path: FieldPath, scope: Scope) -> str | None:
+    """Return how to write the field of an inner object that may be meant, or None."""
+    if not path.deeper:
+        return None
+    first = str(path.deeper[0])
+    if scope.is_called(first) or first in map(own_name, scope.sources):
+        return None  # in the namespace ``site``, ``site.city`` means the absent field again
+    return short(shown((VALUE, *path.deeper) if first.lower() in RESERVED else path.deeper))

@@ -156,6 +156,8 @@ class Scope:
     """Whether names such as ``current_date`` can mean the current time."""
     elsewhere: dict[str, str] = field(default_factory=dict)
     """For a name that was read as a field of a pair, but may have been meant for another source: how to write that."""
+    sources: tuple[str, ...] = ()
+    """The names by which a planned statement calls its namespaces. Only hints use them."""
     dialect: Dialect = KVQL
     retired: frozenset[str] = frozenset()
     """Which of the bare names ``key`` and ``value`` do not mean the pair's, because a column has had them."""

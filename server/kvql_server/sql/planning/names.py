@@ -172,6 +172,7 @@ class Pairs(Member):
         super().__init__(context, name, [self.keys, self.entries], [one.name for one in fields] or ["key", "value"])
         self.scope = Scope("", fields, history=table.is_history, nullable=nullable, members=table.of_members)
         self.scope.has_large_hashes = table.has_large_hashes
+        context.builder.scope.sources += (name,)
         if table.of_members:
             self.columns = names.OF_MEMBERS
         if sight is None:  # the names in a view keep the meaning that they had

@@ -306,6 +306,7 @@ class Code:
                 if self.is_query:
                     before.append(f"{path.name}.looks, {path.name}.names = {looks}, {{}}")
                     before.append(f"{path.name}.in_items = ()")
+                    before.append(f"{path.name}.deeper = ()")
         if absent:
             tell = f"notices = {self.bind(_absent)}({self.bind(builders[0])})" if self.is_query else "raise Unusual"
             after.append(f"if {' or '.join(absent)}: {tell}")
