@@ -41,6 +41,8 @@ class Text:
     """``reading.rules`` names the rules of the statement that was read last."""
     parsed: Sequence[Parsed] | None = None
     """The statements, if they were read beforehand."""
+    on_statement: Callable[[Parsed], None] | None = None
+    """Called with each statement when it is parsed, except a series of plain PUTs."""
     positions: Positions = field(init=False)
     """Converts the offsets of statements to lines. Ask in ascending order; ``release`` frees the text before one."""
 
@@ -62,6 +64,8 @@ class Text:
         item: Parsed | Columns | None = None
         try:
             for item in (read_columns if columnar else read_statements)(self.positions, self.reading):
+                if self.on_statement is not None and isinstance(item, Parsed):
+                    self.on_statement(item)
                 yield item
         except Error as e:
             end = 0 if item is None else item.span.end

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from kvql.parser import Parsed
     from kvql_shell.arguments import Arguments
     from kvql_shell.render.rows import Naming
+    from kvql_shell.scripts.given_names import GivenNames
 
 ROLLED_BACK: Final = "the open transaction is rolled back"
 _HINTED: Final = (errors.NO_SUCH_KEY, errors.SYNTAX)
@@ -87,6 +88,12 @@ class Runner(runner.Runner):
         """The folders whose files a script may read, besides its own."""
         self.is_strict = is_strict
         """Whether a statement fails if a notice means that its answer may be wrong."""
+        self.given_names: GivenNames | None = None
+        """None at the prompt, and without parameters."""
+        if parameters and ask is None:
+            from kvql_shell.scripts import given_names
+
+            self.given_names = given_names.GivenNames(parameters)
 
     def show_waiting(self) -> None:
         """Show the progress of long statements outside the prompt, if somebody watches."""
@@ -119,11 +126,19 @@ class Runner(runner.Runner):
         self.output.out.flush()
         return self.outcome
 
+    def within(self, text: Text, work: Callable[[], None]) -> None:
+        if self.given_names is not None:
+            text.on_statement = self.given_names.note_uses
+        super().within(text, work)
+
     def end(self) -> int:
         """Return the exit code of the program, after all texts were run.
 
         If a transaction is still open, this counts as an error.
         """
+        if self.given_names is not None and not self.outcome.ended:  # the rest of a script might have used a name
+            for warning in self.given_names.warnings():
+                self.output.warning(safe(warning))
         if self.client.transaction_state != "none":
             if self.outcome.code:
                 self.output.info(f"NOTICE: {_NOT_KEPT}")
@@ -151,6 +166,8 @@ class Runner(runner.Runner):
     def carry_out(self, statement: ast.Statement, source: str) -> Result | None:
         """At the prompt, ask before a large change, and print advice after it."""
         self._fail_in_doubt("the statement was not run")  # its files are open, and their notices printed
+        if self.given_names is not None and isinstance(statement, ast.Let) and statement.is_default:
+            self.given_names.defaulted.add(statement.name.text)  # with a value, the LET is not carried out
         if self.ask is None or self.text.name is not None:
             return super().carry_out(statement, source)
         from kvql.files.host import Host

@@ -22,6 +22,7 @@ from kvql_shell.scripts import script
 if TYPE_CHECKING:
     from kvql.client import Client
     from kvql_shell.arguments import Arguments
+from kvql_shell.scripts.given_names import GivenNames
 
 _STATUS: Final = tuple(map(ResultColumn, State._fields))
 _UNCHANGED: Final = "nothing was changed"
@@ -71,6 +72,7 @@ class Command:
         self._options = options
         self._output = output
         self._parameters: dict[str, Any] = script.given_parameters(options)
+        self._given_names = GivenNames(self._parameters)
         self._outcome = ""
         """The line after the error of --undo."""
         self._migrator = Migrator(client, migrations, options.table, self._run)
@@ -95,6 +97,8 @@ class Command:
                 self._apply()
         except Error as e:
             return self._report(e)
+        for warning in self._given_names.warnings():
+            self._output.warning(safe(warning))
         return exits.FINE
 
     def _status(self) -> int:
@@ -152,6 +156,7 @@ class Command:
         runner = _Runner(
             self._client, self._output, dict(self._parameters), folders=options.folders, is_strict=options.strict
         )
+        runner.given_names = self._given_names  # a later script may use a name
         runner.is_dry = options.dry_run
         runner.show_waiting()
         outcome = runner.run(one.text())

@@ -108,3 +108,22 @@ def test_fmt_aligns_json_but_not_in_a_migration(run: Run) -> None:
     assert run("fmt", "-", given=script.encode()) == run("fmt", "-", given=aligned) == aligned
     Path("001_a.kvql").write_text(script)
     assert fingerprint(run("fmt", "001_a.kvql").decode()) == fingerprint(script)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("command", ["-f 1.kvql", "run 1.kvql", "migrate . :memory:"])
+def test_a_misspelled_name_gets_a_warning(run: Run, command: str) -> None:
+    Path("1.kvql").write_text("LET least DEFAULT 10; PUT a ':laest'")
+    printed = run(*command.split(), "--strict", "--set", "laest=5", "--set", "other=1")
+    assert b"WARNING: parameter laest was not used, and least took its default; did you mean least?" in printed
+    assert printed.count(b"WARNING") == 1
+
+
+@pytest.mark.parametrize("use", ["PUT a :day2", 'PUT a {"n": :day2}', "LET day2 DEFAULT 1", "SOURCE 'use.kvql'"])
+def test_a_similar_name_that_is_used_gets_no_warning(run: Run, use: str) -> None:
+    Path("use.kvql").write_text("PUT a :day2")
+    assert run("--set", "day2=5", "-c", "LET day1 DEFAULT 10; SELECT :day1", "-c", use) == b"10\n"
+
+
+def test_an_unused_name_gets_no_warning_if_no_default_was_taken(run: Run) -> None:
+    assert run("--set", "day1=4", "--set", "day2=5", "-c", "LET day1 DEFAULT 10; SELECT :day1") == b"4\n"
