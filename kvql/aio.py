@@ -30,7 +30,7 @@ from kvql.client.dict_values import Coder, check_coders, decoder_for, unchanged
 from kvql.client.events import Event
 from kvql.client.lane import TransactionState, deadline_ms, ends_transaction
 from kvql.client.messages import Tally
-from kvql.client.opening import access_of, check_folder_options, folder_of, is_read_committed, place_of
+from kvql.client.opening import access_of, check_folder_options, folder_of, is_read_committed, options_of, place_of
 from kvql.client.tasks import AsyncClient, Shared
 from kvql.compiler import Given
 from kvql.errors import Error
@@ -369,9 +369,10 @@ def open(
 
     async def opening() -> Store[Any]:
         parsed = parse_target(target)
-        connection = await connect(
-            target, namespace=namespace or parsed.namespace or "main", autocommit=True, **options
-        )
+        with options_of("kvql.aio.open", options):
+            connection = await connect(
+                target, namespace=namespace or parsed.namespace or "main", autocommit=True, **options
+            )
         try:
             store: Store[Any] = Store(
                 connection, parsed.address, encoder or unchanged, decoder_for(decoder, floats=floats)

@@ -23,7 +23,7 @@ from kvql._sync.pairs import PAGE_ROWS as PAGE_ROWS
 from kvql._sync.pairs import Pairs
 from kvql.blocks import OUTLIVED, Block, Held, TransactionBlock, undone_error, warn
 from kvql.client.dict_values import MISSING, Coder, V, check_coders, checked_key, checked_prefix, decoder_for, unchanged
-from kvql.client.opening import access_of
+from kvql.client.opening import access_of, options_of
 from kvql.client.rows import Row
 from kvql.compiler import Given
 from kvql.dbapi import Attempts, Connection
@@ -78,7 +78,8 @@ def open(
     namespace = namespace or parse_target(target).namespace or "main"
     if os.fspath(target) == MEMORY:
         options.setdefault("max_size", 1)
-    pool = ConnectionPool(target, namespace=namespace, autocommit=True, **options)
+    with options_of("kvql.open", options):
+        pool = ConnectionPool(target, namespace=namespace, autocommit=True, **options)
     try:
         store: Store[Any] = Store(pool, namespace, encoder=encoder, decoder=decoder, floats=floats)
     except BaseException:

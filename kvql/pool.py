@@ -14,7 +14,7 @@ from types import TracebackType
 from typing import Any, Final, TypeVar
 
 from kvql import errors
-from kvql.client.opening import absolute, ca_of, folder_of, place_of
+from kvql.client.opening import absolute, ca_of, folder_of, options_of, place_of
 from kvql.dbapi import Connection, connect
 from kvql.errors import Error
 from kvql.hosts import process
@@ -86,8 +86,9 @@ class ConnectionPool:
         """The namespace of new connections. None until the first one was opened."""
         self._begin()
         try:
-            for _ in range(min_size):
-                self._idle.append((time.monotonic(), self._connect(timeout)))
+            with options_of("kvql.ConnectionPool", options):
+                for _ in range(min_size):
+                    self._idle.append((time.monotonic(), self._connect(timeout)))
         except BaseException:
             self.close()
             raise

@@ -13,6 +13,7 @@ from kvql.cache.keys import CallKeys
 from kvql.cache.memoizing import Memoized
 from kvql.cache.naming import FunctionNames
 from kvql.client.dict_values import Coder, V, check_coders, duration
+from kvql.client.opening import options_of
 from kvql.mapping import Store
 from kvql.pool import ConnectionPool
 from kvql.transport.target import MEMORY, parse_target
@@ -52,7 +53,8 @@ class Cache(Store[V]):
         namespace = namespace or parse_target(target).namespace or "cache"
         if os.fspath(target) == MEMORY:
             options.setdefault("max_size", 1)
-        pool = ConnectionPool(target, namespace=namespace, autocommit=True, **options)
+        with options_of("kvql.Cache", options):
+            pool = ConnectionPool(target, namespace=namespace, autocommit=True, **options)
         try:
             super().__init__(pool, namespace, encoder=encoder, decoder=decoder, floats=floats)
         except BaseException:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 from kvql import errors
@@ -157,3 +158,15 @@ def ca_of(ca: str | os.PathLike[str] | None) -> str | None:
 def absolute(path: str | None) -> str | None:
     """Fix the path of a file that each reconnection reads. Links stay, because a renewal may replace them."""
     return path if path is None or os.path.isabs(path) else os.path.join(os.getcwd(), path)
+
+
+@contextmanager
+def options_of(function: str, options: Mapping[str, Any]) -> Iterator[None]:
+    """Surround a call to which ``function`` passes its ``options``. The error for an unknown one names ``function``."""
+    try:
+        yield
+    except TypeError as e:
+        for name in options:
+            if f"keyword argument {name!r}" in str(e):
+                raise TypeError(f"{function}() got an unexpected keyword argument {name!r}") from None
+        raise

@@ -236,7 +236,12 @@ def parse(text: str, *, postgres: bool = False) -> tuple[Statement, ...]:
     """
     if not isinstance(text, str):
         raise TypeError(f"a text to parse must be str, not {type(text).__name__}; read or decode it first")
-    return tuple(statements(text, postgres=postgres))
+    try:
+        return tuple(statements(text, postgres=postgres))
+    except Error as e:
+        if re.fullmatch(r"(?i)[^\s;'\"]+\.(?:kvql|sql)", text):
+            e.hint = "pass the text of the statements, not the name of a file; read the file first"
+        raise
 
 
 def only_statement(text: str, found: tuple[Statement, ...]) -> Statement:

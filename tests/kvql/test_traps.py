@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import gc
 import sqlite3
 import subprocess
@@ -230,3 +231,17 @@ def test_a_traceback_is_short():
     with closing(kvql.connect(":memory:")) as con, pytest.raises(kvql.ProgrammingError) as raised:
         con.execute("SELECT * FROM nowhere")
     assert len(traceback.extract_tb(raised.tb)) == 2
+
+
+@pytest.mark.parametrize("function", ["open", "Cache", "ConnectionPool"])
+def test_an_unknown_argument_names_the_function_that_was_called(function, tmp_path):
+    with pytest.raises(TypeError, match=rf"^kvql.{function}\(\) got an unexpected keyword argument 'max_keys'$"):
+        getattr(kvql, function)(tmp_path, sync="always", max_keys=5)
+
+
+def test_an_unknown_argument_names_the_open_of_asyncio():
+    async def opening():
+        await kvql.aio.open(":memory:", max_keys=5)
+
+    with pytest.raises(TypeError, match=r"^kvql.aio.open\(\) got an unexpected keyword argument 'max_keys'$"):
+        asyncio.run(opening())

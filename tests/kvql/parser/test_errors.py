@@ -233,3 +233,13 @@ def test_an_error_never_contains_a_password(text: str) -> None:
 @pytest.mark.parametrize("hint", [hint[6:] for _, _, hint in TYPOS if hint.startswith(("write GRANT", "write DROP"))])
 def test_hints_about_rights_can_be_typed(hint: str) -> None:
     assert parse(hint.replace("…", "n"))
+
+
+@pytest.mark.parametrize(
+    ("text", "is_file"), [("report.kvql", True), ("../a/B.SQL", True), ("import.kvql", True), ("GTE a.kvql", False)]
+)
+def test_the_name_of_a_file_in_place_of_its_text(text: str, is_file: bool) -> None:
+    with pytest.raises(Error) as caught:
+        parse(text)
+    assert caught.value.sqlstate == "42601"
+    assert ("not the name of a file" in str(caught.value.hint)) == is_file
