@@ -263,7 +263,7 @@ define(
     _help(
         "round(x [, digits])",
         "Rounds to a whole number, or to this many digits after the point. Halves are rounded away from zero. "
-        "Without `digits`, a FLOAT half is rounded to the even number.",
+        "The exception is `round(x)` of a FLOAT, which picks the even neighbour: `round(2.5::float)` is 2.",
         ["round(2.5)", "round(3.14159, 2)"],
     ),
     postgres=_rounding,

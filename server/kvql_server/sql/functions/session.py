@@ -172,7 +172,8 @@ _define(
     [Signature([TEXT, or_null(TEXT), BOOLEAN], "text", set_config)],
     _help(
         "set_config(name, text, is_local)",
-        "Changes a setting of the session, as SET does. It needs the PostgreSQL port.",
+        "Changes a setting of the session, as SET does. If `is_local` is true, the change ends with the transaction. "
+        "It needs the PostgreSQL port.",
     ),
     volatility=Volatility.VOLATILE,
 )

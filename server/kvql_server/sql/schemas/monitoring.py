@@ -24,11 +24,9 @@ def _part_of_endpoint(side: str, at: int, call: Call) -> Any:
 
 
 for _side in ("client", "server"):
-    _entry = _help(
-        f"inet_{_side}_addr(), inet_{_side}_port()",
-        f"The address and the port of the {_side}. They are NULL except on the PostgreSQL port.",
-    )
+    _entry = _help(f"inet_{_side}_addr()", f"The address of the {_side}. It is NULL except on the PostgreSQL port.")
     _define(f"inet_{_side}_addr", [Signature([], "inet", partial(_part_of_endpoint, _side, 0))], _entry)
+    _entry = _help(f"inet_{_side}_port()", f"The port number of the {_side}. It is NULL except on the PostgreSQL port.")
     _define(f"inet_{_side}_port", [Signature([], "integer", partial(_part_of_endpoint, _side, 1))], _entry)
 
 
