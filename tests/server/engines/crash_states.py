@@ -11,7 +11,8 @@ renamed or removed name arrives or is lost independently.
 from __future__ import annotations
 
 import random
-from collections.abc import Iterable, Iterator
+from collections.abc import Hashable, Iterable, Iterator
+from contextlib import contextmanager
 from itertools import product
 from typing import Final, NamedTuple
 
@@ -210,9 +211,46 @@ def states(disk: Disk, rng: random.Random, seen: set[int]) -> Iterator[Contents]
             yield found
 
 
+class Judged:
+    """Remembers the states that passed a test, to spare it those that a store cannot distinguish from them.
+
+    Most states differ only in the bytes of an unfinished file, which recovery removes without opening it. This is
+    observed and not assumed: if a faulty recovery opens or keeps such a file, each of its contents is a new state.
+    """
+
+    def __init__(self) -> None:
+        self._digests: dict[frozenset[str], set[int]] = {}
+        """The states, by the paths of the files whose bytes did not matter."""
+
+    def has(self, disk: Disk, expected: Hashable) -> bool:
+        """Return whether an equivalent disk has passed with this expectation. All its files must be synced."""
+        contents = _contents(disk)
+        return any(_digest(contents, ignored, expected) in digests for ignored, digests in self._digests.items())
+
+    @contextmanager
+    def adding(self, disk: Disk, expected: Hashable) -> Iterator[None]:
+        """Remember the state in which the disk is now, if the test in this block passes."""
+        contents = _contents(disk)
+        inodes = dict(disk.names_now)
+        yield
+        # a store may open any file later, except its spare MANIFEST and the copies of torn logs
+        kept = {inode for path, inode in disk.names_now.items() if not path.endswith((manifest.SPARE, ".broken"))}
+        ignored = frozenset(path for path, inode in inodes.items() if not inode.was_opened and inode not in kept)
+        self._digests.setdefault(ignored, set()).add(_digest(contents, ignored, expected))
+
+
+def _contents(disk: Disk) -> Contents:
+    return {path: inode.durable for path, inode in disk.names_durable.items()}
+
+
+def _digest(contents: Contents, ignored: frozenset[str], expected: Hashable) -> int:
+    files = frozenset((path, None if path in ignored else data) for path, data in contents.items())
+    return hash((files, expected))
+
+
 def worst(disk: Disk) -> Disk:
     """Return the state in which only synced data arrived."""
-    return Disk.holding({path: inode.durable for path, inode in disk.names_durable.items()})
+    return Disk.holding(_contents(disk))
 
 
 def drawn(disk: Disk, rng: random.Random) -> Disk:

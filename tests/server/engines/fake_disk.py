@@ -46,6 +46,7 @@ class Inode:
         self.data = bytearray(durable)
         self.durable = durable
         self.pending: list[Change] = []  # since the last sync
+        self.was_opened = False
 
     def copy(self) -> Inode:
         new = Inode()
@@ -154,6 +155,7 @@ class Disk:
         self.call("open", path)
         if path not in self.names_now:
             raise FileNotFoundError(errno.ENOENT, "no such file", path)
+        self.names_now[path].was_opened = True
         return DiskFile(self, path, self.names_now[path])
 
     def rename(self, path: str, new_path: str) -> None:

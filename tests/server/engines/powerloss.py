@@ -95,7 +95,8 @@ class Explorer:
     """Crashes a workload at each photo and judges the recoveries.
 
     With ``whole``, each recovery is crashed at each of its calls. Otherwise this is done once for each sequence of
-    calls, and other recoveries are crashed at one random call. With ``draws``, each opening uses another sync mode.
+    calls, and other recoveries are crashed at one random call; and of equivalent states, only the first is opened.
+    With ``draws``, each opening uses another sync mode.
     """
 
     def __init__(self, open_folder: Opener, seed: int, *, whole: bool, draws: bool = False) -> None:
@@ -106,6 +107,9 @@ class Explorer:
         self._draws = draws
         self._seen: set[int] = set()
         self._seen_in_recovery: set[int] = set()
+        self._judged = crash_states.Judged()
+        self._recovered = crash_states.Judged()
+        """The states whose recovery was crashed too, and whose store was used afterwards."""
         self._owed: tuple[int, int] | None = None
 
     def see(self, photo: Photo) -> None:
@@ -116,6 +120,8 @@ class Explorer:
             self._owed = photo.floor, id(photo.states)
             self._seen.clear()
             self._seen_in_recovery.clear()
+            self._judged = crash_states.Judged()
+            self._recovered = crash_states.Judged()
         self.counts.kills += 1
         self._kill(photo)
         for contents in crash_states.states(photo.disk, self.rng, self._seen):
@@ -134,7 +140,10 @@ class Explorer:
             self._judge(later, crash_states.worst(disk))
 
     def _recover(self, photo: Photo, disk: Disk) -> None:
-        engine, photos, owed = self._open(photo, disk)
+        if not self.whole and self._recovered.has(disk, photo.demands):
+            return
+        with self._recovered.adding(disk, photo.demands), self._judged.adding(disk, photo.demands):
+            engine, photos, owed = self._open(photo, disk)
         self._crash_recovery(photo, photos)
         if self.rng.random() < 0.25:
             self._judge(owed, crash_states.worst(disk))
@@ -172,7 +181,9 @@ class Explorer:
         return engine, photos, photo._replace(floor=which(photo.states, picture(engine), engine.status()["revision"]))
 
     def _judge(self, photo: Photo, disk: Disk) -> None:
-        abandon(self._opened(photo, disk))
+        if self.whole or not self._judged.has(disk, photo.demands):
+            with self._judged.adding(disk, photo.demands):
+                abandon(self._opened(photo, disk))
 
     def _opened(self, photo: Photo, disk: Disk) -> HashTableEngine:
         self.counts.openings += 1

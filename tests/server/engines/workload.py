@@ -78,6 +78,11 @@ class Photo(NamedTuple):
     skips: bool
     """Whether revisions may be missing after a crash. In mode ``always`` they never are."""
 
+    @property
+    def demands(self) -> tuple[int, int, int, SyncMode]:
+        """All that a recovery is judged by, beside the model."""
+        return self.floor, self.given_out, self.now, self.mode
+
 
 def settle(engine: HashTableEngine) -> None:
     """Write and sync everything that was committed, in every mode."""

@@ -25,6 +25,7 @@ from tests.hash_tables import abandon, commit, step
 from tests.machine import DAY_S, SECOND, YEAR_S
 from tests.openers import ALL, seeds
 from tests.repetitions import enough
+from tests.server.engines.crash_states import Judged
 from tests.server.engines.fake_disk import Disk, PowerLoss
 from tests.server.engines.workload import BEFORE_ALL, FOLDER, HISTORIES, Pair, Workload, pair_of, picture
 from tests.server.timed import TimedStore
@@ -118,6 +119,7 @@ def test_nothing_is_lost_by_a_power_loss_at_any_call(open_folder: Opener, seed: 
     abandon(engine)
     whole.killed()
     before = seen(whole.photo(), now)
+    judged = Judged()
     for call in range(1, 1000):
         disk = whole.photo()
         disk.die_at(call)
@@ -125,8 +127,11 @@ def test_nothing_is_lost_by_a_power_loss_at_any_call(open_folder: Opener, seed: 
             reset_time.reset(disk, FOLDER, now)
         except PowerLoss:
             disk = disk.crashed(work.rng)
-            assert seen(disk.photo(), now) == before
-            reset_time.reset(disk, FOLDER, now)
+            if judged.has(disk, now):  # most calls only read
+                continue
+            with judged.adding(disk, now):
+                assert seen(disk.photo(), now) == before
+                reset_time.reset(disk, FOLDER, now)
         else:
             break
     disk.heal()

@@ -98,3 +98,18 @@ def test_possible_outcomes_of_changed_names() -> None:
     assert {state["/old"] for state in found} == {b"1", b"3", b"", b"\0"}
     disk.sync_folder("/")
     assert crash_states.worst(disk).names("/") == ["old"]
+
+
+def test_only_the_bytes_of_files_that_were_removed_unread_make_no_new_state() -> None:
+    files = {"/read": b"1", "/kept": b"2", "/renamed": b"3", "/removed": b"4"}
+    disk = Disk.holding(files)
+    judged = crash_states.Judged()
+    with judged.adding(disk, "expected"):
+        disk.open("/read")
+        disk.remove("/read")
+        disk.rename("/renamed", "/new")
+        disk.remove("/removed")
+    assert [path for path in files if judged.has(Disk.holding(files | {path: b"torn"}), "expected")] == ["/removed"]
+    assert not judged.has(Disk.holding(files), "more is expected")
+    del files["/removed"]
+    assert not judged.has(Disk.holding(files), "expected")

@@ -27,6 +27,7 @@ from kvql_server.system.temporary import Quota, TemporaryFile
 from kvql.values import Json
 from tests.folders import as_server, merge, save
 from tests.hash_tables import step
+from tests.server.engines.crash_states import Judged
 from tests.server.engines.fake_disk import MUTATING, Disk, PowerLoss
 from tests.server.engines.layers import tiny_layers
 
@@ -56,6 +57,7 @@ class Programs:
         self.engines: list[HashTableEngine | None] = [self.join(0), None, None, None]
         self.shown: set[str] = set()
         self.commits = self.faults = 0
+        self._judged = Judged()
 
     def join(self, number: int) -> HashTableEngine:
         return assembly.for_program(self.folder, ManualClock(), files=self.disk, read_only=number == 3)
@@ -168,12 +170,16 @@ class Programs:
 
     def check(self, times: int = 1) -> None:
         """Open the store as a server would after a power loss now."""
+        shown = frozenset(self.shown)
         for _ in range(times):
-            engine = as_server(self.folder, files=self.disk.crashed(self.rng), clock=ManualClock())
-            found = keys(engine)
-            assert self.shown <= found, "a commit was lost"
-            counts = Counter(key.partition("-")[0] for key in found if key[0] == "b")
-            assert set(counts.values()) <= {BULK_KEYS}, "a bulk commit is there in part"
+            disk = self.disk.crashed(self.rng)
+            if self._judged.has(disk, shown):
+                continue
+            with self._judged.adding(disk, shown):
+                found = keys(as_server(self.folder, files=disk, clock=ManualClock()))
+                assert shown <= found, "a commit was lost"
+                counts = Counter(key.partition("-")[0] for key in found if key[0] == "b")
+                assert set(counts.values()) <= {BULK_KEYS}, "a bulk commit is there in part"
 
 
 @pytest.mark.long
