@@ -40,13 +40,19 @@ def is_installed() -> bool:
 class MongoDB:
     """A MongoDB on loopback. Without ``routers`` it is one replica set. ``processes.stop(folder)`` ends it."""
 
-    def __init__(self, folder: Path, *, members: int = 1, routers: int = 1) -> None:
-        """Start it without data. Raises TimeoutError if it does not answer."""
+    def __init__(self, folder: Path, *, members: int = 1, routers: int = 1, second_members: int | None = None) -> None:
+        """Start it without data. Raises TimeoutError if it does not answer.
+
+        Each replica set has so many ``members``, unless ``second_members`` gives another number for the second shard.
+        """
         self.folder = folder = folder.absolute()
         shutil.rmtree(folder / "mongodb", ignore_errors=True)
         names = SHARDS if routers else ("single",)
-        free = iter(processes.free_ports(len(names) * members + routers))
-        self.sets = {name: {f"mongod-{name}-{n}": next(free) for n in range(1, members + 1)} for name in names}
+        sizes = dict.fromkeys(names, members)
+        if second_members is not None:
+            sizes["second"] = second_members
+        free = iter(processes.free_ports(sum(sizes.values()) + routers))
+        self.sets = {name: {f"mongod-{name}-{n}": next(free) for n in range(1, sizes[name] + 1)} for name in names}
         self.routers = {f"mongos-{n}": next(free) for n in range(1, routers + 1)}
         for name, ports in self.sets.items():
             role = {"config": ["--configsvr"], "second": ["--shardsvr"]}.get(name, [])

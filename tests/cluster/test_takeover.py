@@ -16,6 +16,7 @@ from kvql_server.system import certs, exits
 import kvql
 import kvql.aio
 from tests.cluster.members import EtcdCluster
+from tests.repetitions import enough
 from tests.server.frontends.gateway.parts import get
 from tests.servers import ADMIN, BIN, PASSWORD, WAIT_S, Server, wait_until
 from tools.edge import status
@@ -25,8 +26,9 @@ pytestmark = pytest.mark.long
 
 
 @pytest.fixture
-def etcd(tmp_path: Path) -> Iterator[EtcdCluster]:
-    cluster = EtcdCluster(tmp_path, 3)
+def etcd(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[EtcdCluster]:
+    """Start one member, unless the test asks for more."""
+    cluster = EtcdCluster(tmp_path, getattr(request, "param", enough(1, soak=3)))
     yield cluster
     cluster.stop()
 
@@ -188,6 +190,7 @@ def test_a_gateway_follows_the_new_leader(pair: Pair) -> None:
             gateway.terminate()
 
 
+@pytest.mark.parametrize("etcd", [3], indirect=True)
 def test_the_store_outlives_a_member_of_etcd(etcd: EtcdCluster, pair: Pair) -> None:
     """The other server may take over meanwhile: while etcd elects a new leader, a lease of 2 s can end."""
     with kvql.connect(pair.url, password=PASSWORD, ca=str(pair.leader.ca), autocommit=True) as connection:

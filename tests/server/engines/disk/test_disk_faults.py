@@ -41,7 +41,8 @@ LATER = 12
 
 
 def failing(call: str, how: str) -> tuple[str, ...]:
-    return (*STRACE, "-D", "-o", "/dev/null", "-e", f"trace={call}", "-e", f"inject={call}:{how}")
+    # with seccomp, the server stops only at the traced call
+    return (*STRACE, "--seccomp-bpf", "-D", "-o", "/dev/null", "-e", f"trace={call}", "-e", f"inject={call}:{how}")
 
 
 @pytest.fixture
@@ -192,6 +193,7 @@ def test_unsynced_pairs_are_invisible_during_a_slow_sync(folder: Path) -> None:
             # at most one visible pair may lack its confirmation, because that is on its way
             assert len(there) <= len(written) + 1, (there, written)
             assert len(there) >= before
+            thread.join(0.02)
         assert reader.execute("SHOW NAMESPACES").fetchall()
     finally:
         thread.join(WAIT_S)

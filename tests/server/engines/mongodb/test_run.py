@@ -28,8 +28,9 @@ def test_faults_lose_nothing(tmp_path):
         ("a range", "moves"),
         ("config", "SIGKILL"),
     ]
-    with running(tmp_path / "mongodb", members=3) as mongodb:
-        assert asyncio.run(Run(tmp_path, mongodb, 1, servers=2).run(faults, 0)).startswith("4 faults")
+    # only the shard that loses its primary needs other members
+    with running(tmp_path / "mongodb", members=3, second_members=1) as mongodb:
+        assert asyncio.run(Run(tmp_path, mongodb, 1, servers=2, pause_s=0.4).run(faults, 0)).startswith("4 faults")
 
 
 @pytest.mark.parametrize("planted", PLANTED)
