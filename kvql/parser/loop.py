@@ -28,12 +28,14 @@ from kvql.parser.tables import (
     JSON,
     JSON_OPEN,
     KEPT,
+    REMOVE,
     ROWS,
     RULES,
     SCANNERS,
     START_STATE,
     STATES,
     SYMBOLS,
+    accepts_remove,
     kind_of_word,
     scanner,
 )
@@ -164,6 +166,8 @@ def run(
             term = words.get(word.upper(), name)
             if term != name and (term == DEPENDS or not word.isascii()):
                 term = kind_of_word(state, text, m.start(group), word)
+                if term == REMOVE and not accepts_remove(stack[::3]):
+                    term = name
             if term is None:
                 raise Refused
         action = row[term]

@@ -37,6 +37,7 @@ whole JSON value at once."""
 _IDS: Final = {name: i for i, name in enumerate(NAMES)}
 STRING: Final = _IDS["STRING"]
 DOLLAR_STRING: Final = _IDS["DOLLAR_STRING"]
+REMOVE: Final = _IDS["_REMOVE"]
 _NAMES: Final[dict[int, str]] = {_IDS["NAME"]: "", **_gen.EXCEPTED}
 """The kinds of tokens that are names, each with the words that it does not accept. A state accepts at most one kind."""
 CONDITIONAL: Final = frozenset(_gen.CONDITIONAL)
@@ -145,6 +146,17 @@ def kind_of_word(state: int, text: str, start: int, word: str) -> int | None:
     if name is None:
         return keywords[-1]  # accept the keyword, so that the syntax error is at the wrong text after it
     return None if word.upper() in _NAMES[name].split("|") else name
+
+
+def accepts_remove(stack: list[int]) -> bool:
+    """Return whether the clause REMOVE can begin after these states. The last state alone does not show this, because
+    an expression has the same states in SET as in SELECT, where the word is a label."""
+    states = list(stack)
+    while (action := ROWS[states[-1]].get(REMOVE)) is not None and action < 0:
+        symbol, size, _, _ = RULES[~action]
+        del states[len(states) - size :]
+        states.append(GOTOS[states[-1]][symbol])
+    return action is not None
 
 
 @cache

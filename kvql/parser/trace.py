@@ -21,10 +21,12 @@ from kvql.parser.tables import (
     KEYWORDS,
     NAMES,
     NOTIONS,
+    REMOVE,
     ROWS,
     SKIP,
     START_STATE,
     SYMBOLS,
+    accepts_remove,
     kind_of_word,
     scanner,
 )
@@ -86,6 +88,8 @@ def trace(text: str, at: int, check: Check | None = None, postgres: bool = False
             term = scan.words.get(word.upper(), scan.name)
             if term == DEPENDS or not word.isascii():
                 term = kind_of_word(state, text, m.start(group), word)
+                if term == REMOVE and not accepts_remove(stack):
+                    term = scan.name
         after = None if term is None else feed(stack, term)
         start, at = m.span(group)
         if after is None or len(after) * 3 > STACK_MAX:

@@ -9,6 +9,7 @@ from kvql_shell.formatting.words import words
 
 import kvql
 from kvql.compiler import compile_statement
+from kvql.parser import tokens
 from kvql.parser.assist import expected
 
 ORDER = {"items": [{"qty": 1}, {"qty": 5}], "tags": ["a", "b"]}
@@ -126,3 +127,17 @@ def test_a_long_loop_is_formatted_in_one_piece():
 @pytest.mark.parametrize("text", ["UPDATE t REMOVE ", "UPDATE t SET a = 1 remove "])
 def test_completion_expects_a_field_after_remove(text):
     assert expected(text, len(text)) == ((), ("name",), len(text))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "SELECT a remove LIMIT.5",
+        "SELECT a + 1 remove FROM[t]",
+        "SELECT a::int remove WHERE returning = 1",
+        "UPDATE t SET a = (SELECT b remove WHERE[1] = c) REMOVE limit.x",
+    ],
+)
+def test_remove_stays_a_label(text):
+    assert kvql.parse(text) == kvql.parse(text.replace("remove", "AS remove"))
+    assert ("name", text.index("remove"), text.index("remove") + len("remove")) in tokens(text)
