@@ -31,20 +31,36 @@ def reformat(chunks: Iterator[str], path: str = "") -> tuple[str, str]:
     aligns_json = version_of(os.path.basename(path)) is None
     kept: list[str] = []
     trees: list[ast.Statement] = []
-    statements: list[tuple[Span, str, str]] = []
+    read: list[tuple[Parsed, str]] = []
     script = Text(_keeping(chunks, kept))
     for parsed in script.statements():
         if parsed.error is not None:
             raise _moved(parsed.error, parsed.span.start, "".join(kept))
         assert parsed.statement is not None
         trees.append(parsed.statement)
-        if (formatted := _formatted(parsed, script.reading.rules, aligns_json=aligns_json)) is not None:
-            statements.append((parsed.span, parsed.text, formatted))
+        read.append((parsed, script.reading.rules))
     text = "".join(kept)
+    statements: list[tuple[Span, str, str]] = []
+    for parsed, rules in read:
+        formatted = _formatted(parsed, rules, aligns_json=False)
+        if formatted is not None and aligns_json and _may_misalign(text, parsed, formatted):
+            formatted = _formatted(parsed, rules, aligns_json=True)
+        if formatted is not None:
+            statements.append((parsed.span, parsed.text, formatted))
     result = _joined(text, statements)
     if result != text and [one.statement for one in Text(iter((result,))).statements()] != trees:
         raise errors.error(errors.NOT_SUPPORTED, "the standard format would change the meaning of this script")
     return text, result
+
+
+def _may_misalign(text: str, parsed: Parsed, formatted: str) -> bool:
+    """Return whether formatting changes or moves a statement that may have JSON of several lines. Other statements keep
+    their author's JSON, so a file that an earlier release has formatted stays as it is."""
+    if "\n" not in parsed.text or not any(bracket in parsed.text for bracket in "[{"):
+        return False
+    start = parsed.span.start
+    begins_line = start == 0 or text[start - 1] == "\n"
+    return not begins_line or not text.startswith(formatted, start)
 
 
 def _keeping(chunks: Iterator[str], kept: list[str]) -> Iterator[str]:

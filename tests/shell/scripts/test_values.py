@@ -127,3 +127,11 @@ def test_a_similar_name_that_is_used_gets_no_warning(run: Run, use: str) -> None
 
 def test_an_unused_name_gets_no_warning_if_no_default_was_taken(run: Run) -> None:
     assert run("--set", "day1=4", "--set", "day2=5", "-c", "LET day1 DEFAULT 10; SELECT :day1") == b"4\n"
+
+
+def test_fmt_keeps_the_json_of_a_formatted_statement(run: Run) -> None:
+    script = b'PUT a {\n    "t": [\n\n\t1]\n};\n'
+    assert run("fmt", "-", given=script * 2) == script * 2
+    run("fmt", "--check", "-", given=script)
+    moved = b'    PUT b {\n      "n": 1\n    };\n'
+    assert run("fmt", "-", given=script + moved) == script + b'PUT b {\n  "n": 1\n};\n'
