@@ -193,6 +193,12 @@ class Database(Protocol):
     async def rewrite(self, pairs: Sequence[Pair]) -> int:
         """Replace the values of the documents that still have these revisions. Return how many have changed."""
 
+    async def rewrite_history(self, history: Sequence[Replaced]) -> None:
+        """Replace these states. Insert those that are missing, so that a later ``write`` cannot add them."""
+
+    async def rewrite_record(self, record: Record) -> None:
+        """Replace the values in a record of the log, unless it was deleted."""
+
     async def get(self, places: Sequence[str]) -> dict[str, bytes]: ...
 
     async def scan(self, span: Span, choice: Choice, limit: int, reverse: bool) -> tuple[dict[str, bytes], bool]:

@@ -6,9 +6,11 @@ written one of them, and the engine then makes a new draft. Until then, revision
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final
+
+from msgspec.structs import replace
 
 from kvql_server.engines import base
 from kvql_server.engines.base import (
@@ -39,6 +41,7 @@ from kvql_server.engines.mongodb.records import (
     Group,
     Size,
     Span,
+    State,
     encode,
     marker_of,
     packed,
@@ -47,7 +50,9 @@ from kvql_server.engines.mongodb.records import (
     span_of,
     storage_of,
 )
+from kvql_server.engines.mongodb.scrubbing import stripped
 from kvql_server.engines.peers import PROVISIONAL, Alone, too_large
+from kvql_server.engines.row_layouts import Scrub
 from kvql_server.engines.sizes import pair_bytes
 
 _SOON_US: Final = 60_000_000
@@ -70,10 +75,13 @@ class _Commit:
 class Draft:
     """Use it only while the window is pinned."""
 
-    def __init__(self, reader: Reader, indexes: StoredIndexes, now: int, held: str) -> None:
+    def __init__(
+        self, reader: Reader, indexes: StoredIndexes, now: int, held: str, scrubs: Mapping[str, Sequence[Scrub]]
+    ) -> None:
         """``held`` is a storage in which expired pairs stay, unless a commit touches them."""
         self._reader, self._window, self._indexes, self._held = reader, reader.window, indexes, held
         self.slot, self.base, self.now = reader.window.head.slot, reader.window.head.last, now
+        self._scrubs = scrubs
         self.states: States = {}
         self.spans: set[Span] = set()
         self.until = NEVER
@@ -398,7 +406,7 @@ class Draft:
             if put is None and old is None:
                 continue
             written, before = self._written.setdefault(storage, set()), self.states[place]
-            earlier = None if before is None or place in written else packed(before)
+            earlier = None if before is None or place in written else packed(self._scrubbed(storage, before))
             written.add(place)
             size = self.growth.get(storage, EMPTY)
             if self.is_strict:
@@ -419,6 +427,14 @@ class Draft:
                 if ends is not None:
                     self._first_expiry = min(self._first_expiry, ends)
             self.growth[storage] = size
+
+    def _scrubbed(self, storage: str, state: State) -> State:
+        """Return a state without the columns that were dropped up to the horizon. Upkeep may have passed the log."""
+        scrubs = self._scrubs.get(storage)
+        if not scrubs or type(state) is not WholeEntry:
+            return state
+        due = [one for one in scrubs if one.revision <= self._window.head.horizon]
+        return replace(state, value=stripped(due, state.value, state.revision))
 
     def group(self, name: str) -> tuple[Group, list[str]]:
         """Return the group, and the places and markers that it has only read. Raises 53400 if it is too large."""

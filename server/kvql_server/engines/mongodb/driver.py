@@ -327,11 +327,7 @@ class Driver:
     # ── pairs and their history ───────────────────────────────────────────────────────────────────────────────
 
     async def write(self, pairs: Sequence[Pair], history: Sequence[Replaced]) -> None:
-        old = [
-            {"_id": _in_history(one.place, one.until), "r": one.revision, "u": one.until, "e": one.state}
-            for one in history
-        ]
-        for some in _portions(old):
+        for some in _portions(list(map(_history_document, history))):
             await self._change({"insert": "history", "documents": some})
         # a duplicate key does not prove that the stored pair is newer: an older one may just have been inserted
         again: list[Document] = []
@@ -352,6 +348,16 @@ class Driver:
             updates = [{"q": {"_id": one["_id"], "r": one["r"]}, "u": one} for one in some]
             count += (await self._write({"update": "pairs", "updates": updates}))["nModified"]
         return count
+
+    async def rewrite_history(self, history: Sequence[Replaced]) -> None:
+        for some in _portions(list(map(_history_document, history))):
+            updates = [{"q": {"_id": one["_id"]}, "u": one, "upsert": True} for one in some]
+            if await self._change({"update": "history", "updates": updates}):
+                raise Silent("another server has inserted the same history meanwhile")
+
+    async def rewrite_record(self, record: Record) -> None:
+        update = {"q": {"_id": record.slot, "t": record.time}, "u": {"$set": {"b": encode(record)}}}
+        await self._change({"update": "log", "updates": [update]})
 
     async def get(self, places: Sequence[str]) -> dict[str, bytes]:
         found = await self._find("pairs", {"_id": places[0] if len(places) == 1 else {"$in": places}}, "e")
@@ -461,6 +467,10 @@ def _document(pair: Pair) -> Document:
     if pair.fields:
         document["f"] = pair.fields
     return document
+
+
+def _history_document(old: Replaced) -> Document:
+    return {"_id": _in_history(old.place, old.until), "r": old.revision, "u": old.until, "e": old.state}
 
 
 def _portions(documents: list[Document]) -> Iterator[list[Document]]:

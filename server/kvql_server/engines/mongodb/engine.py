@@ -271,7 +271,7 @@ class MongoEngine:
             for tries in itertools.count():
                 ends_s += await self._wait_for_applying()
                 with window.pinned():
-                    draft = Draft(self.reader, self.indexes, self.log.clock.now(), self.held)
+                    draft = Draft(self.reader, self.indexes, self.log.clock.now(), self.held, self.scrubs)
                     result = await act(draft)
                     if draft.is_empty:
                         return result, 0
@@ -391,7 +391,9 @@ class MongoEngine:
     def forget(self, namespace: str) -> None:
         if namespace not in self.window.sizes:
             self._keep_us.pop(namespace, None)
-            self.scrubs.pop(namespace, None)
+            # the rows stay for a further period of history, but their dropped columns must not
+            if all(one.revision <= self.window.head.swept for one in self.scrubs.get(namespace, ())):
+                self.scrubs.pop(namespace, None)
 
     @property
     def longest_us(self) -> int:

@@ -7,6 +7,7 @@ body has no revisions and no time, because only its position in the log decides 
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections.abc import Callable
 from decimal import Decimal
 from typing import Any, Final, NamedTuple, TypeAlias
 
@@ -158,3 +159,21 @@ def decoded(group: Group, revision: int, now: int) -> Decoded:
             chain.append(state)
         out.commits.append((revision, Meta(now, user, comment, *described), own))
     return out
+
+
+def edited(group: Group, revision: int, storage: str, edit: Callable[[Any, int], Any]) -> Group:
+    """Return a group in which ``edit`` has changed the new and the replaced values of a storage. It gets each value
+    with the revision that wrote it. The first commit of the group follows ``revision``."""
+    if storage not in group.sizes:
+        return group
+    commits = _decode(group.body)
+    for written, (_, _, _, changes, *_) in enumerate(commits, revision + 1):
+        for at, (place, value, version, created_at, expires_at, before, *rest) in enumerate(changes):
+            old = before and _unpacked(before)
+            new = value
+            if storage_of(place) == storage:
+                new = edit(value, written)
+                if type(old) is WholeEntry:
+                    old = msgspec.structs.replace(old, value=edit(old.value, old.revision))
+            changes[at] = (place, packed_value(new), version, created_at, expires_at, old and packed(old), *rest)
+    return msgspec.structs.replace(group, body=encode(commits))

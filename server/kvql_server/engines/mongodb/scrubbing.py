@@ -1,21 +1,39 @@
-"""Remove the values of dropped columns from the stored rows. The rows keep their revisions, so nobody sees a change."""
+"""Remove the values of dropped columns from the stored rows. The rows keep their revisions, so nobody sees a change.
+
+A write after the drop copies the row that it replaces into its record and into ``history``. These copies would last for
+a further period of history, so they are rewritten too. Once the horizon has passed the drop, drafts copy no such value.
+"""
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Sequence
-from typing import Final
+from functools import partial
+from itertools import pairwise
+from typing import Any, Final
 
 from msgspec.structs import replace
 
 from kvql_server.engines.base import WholeEntry
 from kvql_server.engines.mongodb.applying import pair_of
-from kvql_server.engines.mongodb.database import Choice, patiently
+from kvql_server.engines.mongodb.database import Choice, Replaced, patiently
 from kvql_server.engines.mongodb.log import Log
-from kvql_server.engines.mongodb.records import span_of, state_of
+from kvql_server.engines.mongodb.records import Record, edited, encode, packed, span_of, state_of, storage_of
+from kvql_server.engines.mongodb.window import logged
 from kvql_server.engines.row_layouts import Scrub
 from kvql_server.engines.sizes import value_bytes
 
 _ROWS: Final = 200
+_DOCUMENT_BYTES: Final = 16_500_000
+"""A record can grow, because ``null`` is longer than a digit. Beyond this size, MongoDB could refuse it."""
+
+
+def stripped(scrubs: Sequence[Scrub], value: Any, revision: int) -> Any:
+    """Remove the dropped columns from a value that was written at a revision. Return the same object if it has none."""
+    for one in scrubs:
+        if revision < one.revision:
+            value = one.strip(value, revision)
+    return value
 
 
 async def scrub(log: Log, storage: str, scrubs: Sequence[Scrub]) -> AsyncIterator[int]:
@@ -31,9 +49,7 @@ async def scrub(log: Log, storage: str, scrubs: Sequence[Scrub]) -> AsyncIterato
             state = state_of(data)
             if type(state) is not WholeEntry:
                 continue
-            value = state.value
-            for one in scrubs:
-                value = one.strip(value, state.revision)
+            value = stripped(scrubs, state.value, state.revision)
             if value is not state.value:
                 pairs.append(pair_of(place, replace(state, value=value), is_new=False))
                 if state.revision >= cleared:
@@ -43,3 +59,40 @@ async def scrub(log: Log, storage: str, scrubs: Sequence[Scrub]) -> AsyncIterato
         if not more:
             return
         low = max(found) + "\0"
+
+
+async def scrub_copies(log: Log, storage: str, scrubs: Sequence[Scrub], horizon: int) -> None:
+    """Rewrite the records of a storage from the horizon on, and the history that follows from them."""
+    await log.current()
+    until = log.window.head.last
+    after = horizon - 1  # the record of the horizon itself is not deleted
+    strip = partial(stripped, scrubs)
+    dropped = max(one.revision for one in scrubs)
+    while True:
+        found, more = await patiently(log.database.records_of, storage, after, until)
+        for record in found:
+            await asyncio.sleep(0)
+            clean = replace(record, groups=[edited(one.group, one.base, storage, strip) for one in logged(record)])
+            if clean == record:
+                continue
+            # the history comes first, because a repeat after a crash skips the records that are clean
+            history = _replaced(clean, storage, dropped) if record.last > horizon else []
+            for at in range(0, len(history), _ROWS):
+                await log.change(log.database.rewrite_history, history[at : at + _ROWS])
+            if len(encode(clean)) <= _DOCUMENT_BYTES:
+                await log.change(log.database.rewrite_record, clean)
+        if not more:
+            return
+        after = found[-1].last
+
+
+def _replaced(record: Record, storage: str, dropped: int) -> list[Replaced]:
+    """Return the rows from before the revision ``dropped`` that a record has replaced."""
+    found = []
+    for one in logged(record):
+        for place, chain in one.decoded.chains.items():
+            for old, new in pairwise(chain):
+                assert new is not None
+                if type(old) is WholeEntry and old.revision < dropped and storage_of(place) == storage:
+                    found.append(Replaced(place, old.revision, new.revision, encode(packed(old))))
+    return found

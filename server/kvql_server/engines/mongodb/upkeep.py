@@ -127,6 +127,8 @@ class Upkeep:
         """Commit a new horizon, and return its slot and revision. Return None if there is nothing to delete."""
         engine, window = self._engine, self._window
         await self._log.current()
+        if any(engine.scrubs.values()):  # the index of a dropped column is deleted a period after it was emptied
+            await engine.drafted(partial(self._empty_unused_indexes, horizon=window.head.swept))
         applied = window.applied
         await self.save()  # a server that starts reads the log from the checkpoint
         found = await patiently(self._log.database.record_at, self._clock.now() - engine.longest_us)
@@ -144,15 +146,21 @@ class Upkeep:
         await self._log.change(self._log.database.delete, slot, horizon, cleared)
         await self._scrub(horizon)
         await engine.sequencer.sending.ask(Proposal(window.head.slot, swept=horizon))
+        await engine.drafted(partial(self._empty_unused_indexes, horizon=horizon))
 
-        async def remove_unused(draft: Draft) -> None:
-            """Empty the storages of indexes that were dropped, or whose creation has failed."""
-            used = {index.storage for some in engine.indexes.declared.values() for index in some.values()}
-            unused = [name for name in window.sizes if HIDDEN in name and name not in used]
-            if clears := [base.Clear(name) for name in unused if window.changed(name) <= horizon]:
-                await draft.run([base.Transaction((), clears)], ())
-
-        await engine.drafted(remove_unused)
+    async def _empty_unused_indexes(self, draft: Draft, horizon: int) -> None:
+        """Empty the storages of indexes that were dropped, or whose creation has failed. A server may still be creating
+        one that has changed after the horizon, unless its table has lost a column since."""
+        engine = self._engine
+        used = {index.storage for some in engine.indexes.declared.values() for index in some.values()}
+        clears = []
+        for name in self._window.sizes:
+            if HIDDEN in name and name not in used:
+                drops = [one.revision for one in engine.scrubs.get(name.partition(HIDDEN)[0], ())]
+                if self._window.changed(name) <= max([horizon, *drops]):
+                    clears.append(base.Clear(name))
+        if clears:
+            await draft.run([base.Transaction((), clears)], ())
 
     async def _scrub(self, horizon: int) -> None:
         """Erase the columns that were dropped up to the horizon, and after the last one that is ``swept``."""
@@ -160,3 +168,4 @@ class Upkeep:
             if due := [one for one in scrubs if self._window.head.swept < one.revision <= horizon]:
                 async for freed in scrubbing.scrub(self._log, storage, due):
                     await self._engine.drafted(partial(Draft.shrink, storage=storage, size=freed))
+                await scrubbing.scrub_copies(self._log, storage, due, horizon)

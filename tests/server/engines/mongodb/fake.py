@@ -130,7 +130,8 @@ class FakeMongo:
         self.todo -= set(slots)
 
     def write(self, pairs, history):
-        self.replaced |= {(one.place, one.until): one for one in history}
+        for one in history:
+            self.replaced.setdefault((one.place, one.until), one)
         for pair in pairs:
             if pair.revision > max(self.fence[1], self.pairs[pair.place].revision if pair.place in self.pairs else -1):
                 self.pairs[pair.place] = pair
@@ -139,6 +140,13 @@ class FakeMongo:
         same = [one for one in pairs if one.place in self.pairs and self.pairs[one.place].revision == one.revision]
         self.pairs |= {one.place: one for one in same}
         return len(same)
+
+    def rewrite_history(self, history):
+        self.replaced |= {(one.place, one.until): one for one in history}
+
+    def rewrite_record(self, record):
+        if record.slot in self.log:
+            self.log[record.slot] = as_record(encode(record))
 
     def count(self, spans, limit, since):
         found = [pair for span in spans for pair in self._within(span)]

@@ -9,7 +9,7 @@ from kvql_server.catalog.auth import LOCAL
 from kvql_server.engines import opening
 from kvql_server.engines.mongodb import drafts, reading, window
 from kvql_server.engines.mongodb.database import Choice
-from kvql_server.engines.mongodb.records import span_of
+from kvql_server.engines.mongodb.records import EVERYWHERE, NEVER, encode, span_of
 from kvql_server.executor import Executor, Lane, Pages
 from kvql_server.frontends.shared import text
 from kvql_server.system.clock import ManualClock
@@ -244,6 +244,96 @@ async def test_a_dropped_column_is_erased_when_its_history_ends(sessions, compar
         assert sum(b"hidden value" in data for data in stored.values()) == remaining
     assert engine.size("t")[1] == size - 300 * (len('"hidden value"') - len("null"))
     assert await compare("SELECT *, key.version FROM t WHERE secret = 7") < 30
+
+
+async def stored_bytes(database):
+    """Return the log, and the documents of table t in the other collections."""
+    pairs, _ = await database.scan(span_of("t"), Choice(), 1000, False)
+    history = await database.history(span_of("t"), NEVER, ("", 0), 1000)
+    log, more = await database.records(-1)
+    while more:
+        found, more = await database.records(log[-1].slot, log[-1].time)
+        log += found
+    return encode([pairs, history, log])
+
+
+UPDATES = "; ".join(f"UPDATE t SET a = a + 1 WHERE id <= {last}" for last in range(1, 8))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("connect", "write"),
+    [
+        pytest.param("real", UPDATES, marks=pytest.mark.xdist_group("mongodb")),
+        ("fake", UPDATES),
+        ("fake", "TRUNCATE t; INSERT INTO t VALUES (1, 1)"),
+        ("fake", "ALTER TABLE t ALTER a TYPE text"),
+        ("fake", "ALTER TABLE t ADD secret text; UPDATE t SET secret = 'new' WHERE id < 8; ALTER TABLE t DROP b"),
+    ],
+    ids=["real", "update", "truncate", "retype", "reuse"],
+    indirect=["connect"],
+)
+async def test_later_writes_do_not_keep_a_dropped_column(sessions, compare, write):
+    await compare(TABLE.replace("300", "12") + "; ALTER TABLE t DROP secret")
+    engine, other = [one.executor.engine for one in sessions[1:]]
+    await other.chores.stop()
+    engine.log.clock.advance(3000)
+    await compare(write)
+    await settle(engine, other)
+    engine.log.clock.advance(1000)
+
+    async def write_on_other(key):
+        for session in (sessions[0], sessions[2]):
+            assert len(await session(f"DELETE FROM t WHERE id = {key}")) == 2
+
+    await write_on_other(10)  # its record is applied only after the deletion
+    await sessions[2]("SELECT * FROM t WHERE id = 11")
+    found = await engine.chores.raise_horizon()
+    assert b"hidden value" in await stored_bytes(engine.log.database)
+    scrub = engine.chores._scrub
+
+    async def scrub_and_write(horizon):
+        await scrub(horizon)
+        await write_on_other(11)  # that server still has the whole row in its cache
+
+    engine.chores._scrub = scrub_and_write
+    await engine.chores.delete(*found)
+    await settle(engine, other)
+    assert b"hidden value" not in await stored_bytes(engine.log.database)
+    await compare("SELECT * FROM t")
+    await compare("SELECT DISTINCT id, a, mail FROM HISTORY OF t ORDER BY 1, 2")
+    await compare("SELECT * FROM t AS OF TIMESTAMP now() - 30m")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("connect", ["fake"], indirect=True)
+async def test_a_dropped_column_is_erased_in_time_after_its_table_is_gone(sessions):
+    _, asked, _ = sessions
+    engine = asked.executor.engine
+    await asked(TABLE + "; ALTER TABLE t DROP secret")
+    engine.log.clock.advance(3000)
+    assert len(await asked("DROP TABLE t PURGE")) == 2
+    await settle(engine)
+    engine.log.clock.advance(1000)
+    await engine.chores.delete(*await engine.chores.raise_horizon())
+    assert b"hidden value" not in await stored_bytes(engine.log.database)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("connect", ["fake"], indirect=True)
+async def test_the_index_of_a_dropped_column_is_erased_with_it(sessions, compare):
+    engine = sessions[1].executor.engine
+    await engine.chores.stop()
+    await compare(TABLE.replace("300", "12") + "; CREATE INDEX ON t (secret); ALTER TABLE t RENAME mail TO m")
+    await compare("ALTER TABLE t DROP secret")
+    for seconds, remaining in ((600, 12), (3700, 0)):
+        await settle(*[one.executor.engine for one in sessions[1:]])
+        engine.log.clock.advance(seconds)
+        if found := await engine.chores.raise_horizon():
+            await engine.chores.delete(*found)
+        stored, _ = await engine.log.database.scan(EVERYWHERE, Choice(), 1000, False)
+        assert sum("hidden value" in place for place in stored) == remaining
+    await compare("INSERT INTO t (id, m) VALUES (400, 'm10')", "23505")
 
 
 @pytest.mark.long
