@@ -11,7 +11,7 @@ from pathlib import Path
 import pexpect
 import pytest
 
-from tests.servers import WAIT_S
+from tests.servers import BIN, WAIT_S
 from tools.processes import free_ports
 
 ROOT = Path(__file__).parents[2]
@@ -52,13 +52,23 @@ def _type(terminal: pexpect.spawn, command: str) -> None:
     terminal.expect_exact("$ ")
 
 
+def _skip_installation(commands: str, home: Path) -> None:
+    """Use the programs of this environment. The test of the tutorial runs the same commands for another folder."""
+    assert commands.replace("~/kvql", "~/desk") in (ROOT / "docs/tutorial.md").read_text(encoding="utf-8")
+    (home / "kvql/bin").mkdir(parents=True)
+    (home / "kvql/bin/activate").write_text(f'PATH="{BIN}:$PATH"')
+
+
 @pytest.mark.long
 @pytest.mark.timeout(600)
-def test_the_page_works_as_printed(open_terminal: Callable[[], pexpect.spawn]) -> None:
+def test_the_page_works_as_printed(open_terminal: Callable[[], pexpect.spawn], tmp_path: Path) -> None:
     faulthandler.cancel_dump_traceback_later()  # this test may take longer than others
     server, client = open_terminal(), open_terminal()
     port, serves, users = str(free_ports(1)[0]), False, 0
     for label, text in BLOCKS:
+        if "pip install" in text:
+            _skip_installation(text, tmp_path)
+            continue
         for line in text.replace(PORT, port).splitlines():
             terminal = server if label == "sh server" else client
             if serves and terminal is server:

@@ -126,7 +126,7 @@ def test_old_marks_give_way_to_new_work(con: kvql.Connection) -> None:
 @pytest.mark.long
 def test_a_write_reads_few_pairs_of_a_large_cache(con: kvql.Connection, monkeypatch: pytest.MonkeyPatch) -> None:
     con.execute("ALTER NAMESPACE s SET (max_keys = 20000)")
-    con.executemany("PUT ? 1", [(f"k{number}",) for number in range(20_000)])
+    con.execute("INSERT INTO s SELECT 'k' || n, 1 FROM generate_series(1, 20000) AS n")
     seen = []
     monkeypatch.setattr(eviction, "pair_bytes", lambda key, value: seen.append(key) or 200)
     con.execute("PUT more 1")

@@ -237,7 +237,7 @@ LONG: dict[str, str] = {
     "DRY RUN": "DRY RUN DELETE FROM t",
     "SELECT": "SELECT key FROM t ORDER BY lower(key || value) DESC, value",
     "GROUP BY": "SELECT lower(key), count(*) FROM t GROUP BY 1",
-    "INSERT": "INSERT INTO t VALUES " + ", ".join(f"('n{i}', {i} + 1)" for i in range(20_000)),
+    "INSERT": "INSERT INTO t VALUES " + ", ".join(f"('n{i}', {i} + 1)" for i in range(enough(3_000, soak=20_000))),
     "INSERT SELECT": "INSERT INTO t SELECT key || 'x', value FROM t",
 }
 

@@ -199,23 +199,20 @@ def wide(operand: str, *, differ: bool) -> list[str]:
 
 @pytest.mark.long
 @pytest.mark.alone
-@pytest.mark.parametrize(
-    "statement",
-    [
+def test_a_wide_row_fails_before_it_takes_the_memory() -> None:
+    """The cases share one process, because its start takes longest."""
+    store = BusyStore()
+    store.run("UPSERT k ?", [{"text": "a" * 1_000}])
+    for statement in (
         "SELECT " + ", ".join(wide(f"'{'a' * 1_000}'", differ=False)),
         "SELECT " + ", ".join(wide("value.text", differ=False)) + " FROM t",
         "SELECT " + ", ".join(wide("value.text", differ=True)) + " FROM t",
         "DELETE FROM t WHERE key = 'k' RETURNING " + ", ".join(wide("value.text", differ=True)),
         "UPDATE t SET " + ", ".join(f"f{n} = {one}" for n, one in enumerate(wide("value.text", differ=True))),
-    ],
-    ids=["one constant", "one expression", "many expressions", "RETURNING", "SET"],
-)
-def test_a_wide_row_fails_before_it_takes_the_memory(statement: str) -> None:
-    store = BusyStore()
-    store.run("UPSERT k ?", [{"text": "a" * 1_000}])
-    with memory_below(100_000_000):
-        error = store.refused(statement)
-    assert (error.sqlstate, error.message) == (errors.TOO_COMPLEX, "a row has at most 67,108,864 bytes")
+    ):
+        with memory_below(100_000_000):
+            error = store.refused(statement)
+        assert (error.sqlstate, error.message) == (errors.TOO_COMPLEX, "a row has at most 67,108,864 bytes")
 
 
 @pytest.mark.long

@@ -93,7 +93,8 @@ def test_texts_beside_times(con: Any) -> None:
     con.execute("CREATE TABLE calls (at TIMESTAMP, n INTEGER)")
     start = datetime(2026, 1, 1, tzinfo=UTC)
     rows = [(start + timedelta(minutes=n * 13 % 50_000), n) for n in range(10_000)]  # enough for columns
-    con.executemany("INSERT INTO calls (at, n) VALUES (?, ?)", rows)
+    with con.transaction():
+        con.executemany("INSERT INTO calls (at, n) VALUES (?, ?)", rows)
     for index in (False, True):
         if index:
             con.execute("CREATE INDEX ON calls (at)")

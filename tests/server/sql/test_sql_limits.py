@@ -102,8 +102,9 @@ def test_many_columns_and_many_orders(busy: BusyStore) -> None:
 
 @pytest.mark.long
 def test_many_aliases(busy: BusyStore) -> None:
-    aliases = ", ".join(f"value AS x{i}" for i in range(5_000))
-    where = " OR ".join(f"Y{i} = 1" for i in range(5_000))
+    count = enough(1_500, soak=5_000)
+    aliases = ", ".join(f"value AS x{i}" for i in range(count))
+    where = " OR ".join(f"Y{i} = 1" for i in range(count))
     assert busy.rows(f"SELECT {aliases} FROM t WHERE {where}") == []
     assert len(busy.rows(f"SELECT {aliases} FROM t WHERE {where.replace('Y', 'X')}")) == 1
 
@@ -211,7 +212,7 @@ def test_a_missing_field_is_missing_however_deep_the_expression(busy: BusyStore)
 
 @pytest.mark.long
 def test_many_values_that_are_computed(busy: BusyStore) -> None:
-    count = 10_000
+    count = enough(4_000, soak=10_000)
     pairs = ", ".join(f"('k{i}', {i} + 1)" for i in range(count))
     assert busy.run(f"INSERT INTO t VALUES {pairs} RETURNING value").rows[-1] == (count,)
     assert busy.gap_s < GAP_MAX_S

@@ -7,13 +7,14 @@ import unicodedata
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from kvql_server.catalog.auth import Principal
 from kvql_server.engines.base import Put, Transaction
-from kvql_server.executor import step
+from kvql_server.executor import Work, step
 from kvql_server.model import rules
 from kvql_server.model.rules import KeyRule
 from kvql_server.system.settings import Settings
@@ -23,6 +24,7 @@ import kvql
 from kvql import ast
 from kvql.codec import encode_values
 from kvql.v1 import kvql_pb2 as pb
+from tests.repetitions import enough
 from tests.server.busy import GAP_MAX_S, BusyStore
 from tests.server.frontends.grpc.test_watch_wire import Watch, watch
 from tests.server.model.test_rules import commands
@@ -165,18 +167,22 @@ def test_an_existing_forbidden_key_prevents_the_option(store: TimedStore) -> Non
 
 
 @pytest.mark.long
-def test_checking_all_keys_yields_to_others() -> None:
+def test_checking_all_keys_yields_to_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    part = enough(5_000, soak=50_000)
     busy = BusyStore()
     busy.run("CREATE NAMESPACE s WITH (keys = 'text')")
     busy.lane.namespace = "s"
-    for start in range(0, 200_000, 50_000):
-        busy.run(put([(f"10.0.{n}", 1) for n in range(start, start + 50_000)], "s"))
+    for start in range(0, 4 * part, part):
+        busy.run(put([(f"10.0.{n}", 1) for n in range(start, start + part)], "s"))
     busy.run("DELETE FROM s WHERE key <> '10.0.7'")
-    for start in range(0, 200_000, 50_000):
-        busy.run(put([(f"k{n}", 1) for n in range(start, start + 50_000)], "s"))
+    for start in range(0, 4 * part, part):
+        busy.run(put([(f"k{n}", 1) for n in range(start, start + part)], "s"))
     assert "'10.0.7'" in busy.refused("ALTER NAMESPACE s SET (keys = 'word')").message
     busy.run("DELETE 10.0.7")
+    turn = mock.create_autospec(Work.turn, side_effect=Work.turn)
+    monkeypatch.setattr(Work, "turn", turn)
     busy.run("ALTER NAMESPACE s SET (keys = 'word')")
+    assert turn.call_count >= 4 * part // 4_096
     assert busy.gap_s < GAP_MAX_S
 
 

@@ -17,20 +17,22 @@ from tests.memory import memory_below
 from tests.server.frontends.redis.wire import Door, Wire, request
 from tests.servers import WAIT_S, until
 
+BROKEN = (
+    b"*2147483647\r\n", b"*2\r\n$999999999\r\n", b"*1\r\n$-5\r\n", b"*x\r\n", b"*1\r\n+OK\r\n", b"*" + b"1" * 5_000,
+    b"x" * 9_000, b"GET \"a\r\n", request("AUTH", "ann", "x" * 9_000),
+)  # fmt: skip
+
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "data",
-    [b"*2147483647\r\n", b"*2\r\n$999999999\r\n", b"*1\r\n$-5\r\n", b"*x\r\n", b"*1\r\n+OK\r\n", b"*" + b"1" * 5_000,
-     b"x" * 9_000, b"GET \"a\r\n", request("AUTH", "ann", "x" * 9_000)],
-)  # fmt: skip
 @pytest.mark.alone
-async def test_strangers_who_break_the_protocol(door: Door, data: bytes) -> None:
-    wire = await door.connect()
-    with memory_below(2_000_000):
-        wire.send(data)
-        assert b"-ERR Protocol error" in await wire.ended()
-    assert await (await door.log_in())("PING") == b"PONG"
+async def test_strangers_who_break_the_protocol(door: Door) -> None:
+    """The cases share one process, because its start takes longest."""
+    for data in BROKEN:
+        wire = await door.connect()
+        with memory_below(2_000_000):
+            wire.send(data)
+            assert b"-ERR Protocol error" in await wire.ended(), data[:20]
+        assert await (await door.log_in())("PING") == b"PONG"
 
 
 async def test_strangers_who_say_nothing(door: Door) -> None:

@@ -18,6 +18,7 @@ from kvql_server.system.settings import Settings
 
 import kvql
 from tests.postgres import data, queries
+from tests.repetitions import enough
 from tests.server.busy import BusyStore
 from tests.soak import columns
 from tests.soak.column_statements import Statements
@@ -80,9 +81,8 @@ def test_generated_queries_on_tables(
 
 @pytest.mark.long
 @pytest.mark.parametrize(("way", "seed"), [("rows", 1), ("columns", 2)])
-def test_generated_queries_on_mixed_values(
-    tmp_path: Path, spilled: Counter[str], way: str, seed: int, count: int = 70
-) -> None:
+def test_generated_queries_on_mixed_values(tmp_path: Path, spilled: Counter[str], way: str, seed: int) -> None:
+    count = enough(35, soak=70)
     statements = Statements(random.Random(seed))
     with both(tmp_path, way, 1) as (usual, small):
         usual.execute("CREATE NAMESPACE t")
@@ -143,7 +143,8 @@ def pairs() -> Iterator[tuple[str, dict[str, Any]]]:
 @WAYS
 def test_each_operator_spills(tmp_path: Path, spilled: Counter[str], way: str) -> None:
     with both(tmp_path, way, 40_000) as (usual, small):
-        usual.executemany("INSERT INTO t (key, value) VALUES (?, ?)", pairs())
+        with usual.transaction():
+            usual.executemany("INSERT INTO t (key, value) VALUES (?, ?)", pairs())
         usual.execute("UPDATE t SET price = price + 1 WHERE id % 3 = 0")
         for operator, text in LARGE:
             spilled.clear()
@@ -172,7 +173,10 @@ def test_a_row_that_limit_leaves_out_causes_no_error(tmp_path: Path, spilled: Co
     failing = "(SELECT id + 0 / (2999 - id) AS n FROM t) AS q"
     with both(tmp_path, way, 40_000) as (usual, small):
         usual.execute("CREATE NAMESPACE t")
-        usual.executemany("INSERT INTO t (key, value) VALUES (?, ?)", [(f"k{n:04}", {"id": n}) for n in range(3000)])
+        with usual.transaction():
+            usual.executemany(
+                "INSERT INTO t (key, value) VALUES (?, ?)", [(f"k{n:04}", {"id": n}) for n in range(3000)]
+            )
         for text in (f"SELECT DISTINCT n FROM {failing}", f"SELECT n, t.key FROM {failing} LEFT JOIN t ON id = n"):
             spilled.clear()
             assert compare(usual, small, f"{text} LIMIT 2900") and not compare(usual, small, text)

@@ -154,7 +154,8 @@ def test_large_ids(bits: int, monkeypatch: pytest.MonkeyPatch) -> None:
         for name, more in (("a", []), ("b", [*range(380), *[f"{one}.0" for one in ids[:2]], '"x"'])):
             values = [rng.choice(ids) for _ in range(400 if name == "a" else 3)] + more + ["null"]
             rows = [(f"k{n:03}", Json.parse(f'{{"id": {one}}}')) for n, one in enumerate(values)]
-            con.executemany(f"INSERT INTO {name} (key, value) VALUES (?, ?)", rows)
+            with con.transaction():
+                con.executemany(f"INSERT INTO {name} (key, value) VALUES (?, ?)", rows)
         for first, second in ("ab", "ba"):
             same_without_columns(con, f"SELECT a.key, b.id FROM {first} a LEFT JOIN {second} b ON a.id = b.id")
             same_without_columns(con, f"SELECT id FROM {first} UNION SELECT id FROM {second}")

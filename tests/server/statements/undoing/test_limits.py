@@ -8,7 +8,9 @@ from pathlib import Path
 import pytest
 
 import kvql
+from tests.repetitions import enough
 from tests.server.statements.undoing.twins import Store
+from tests.spilling import spill_early
 
 
 @pytest.mark.parametrize("is_removed", [False, True])
@@ -86,15 +88,18 @@ def test_explain_and_dry_run_write_nothing(store: Store) -> None:
 
 
 @pytest.mark.long
-def test_commits_that_are_too_large_for_memory(tmp_path: Path) -> None:
+@pytest.mark.parametrize("count", enough([600], soak=[600, 12_000]))
+def test_commits_that_are_too_large_for_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, count: int) -> None:
+    is_small = count < 12_000
+    bulk_commits = spill_early(monkeypatch, 100_000) if is_small else []
     total = "SELECT count(*), sum(price), sum(length(body)), count(DISTINCT code), sum(kind) FROM items"
     with closing(kvql.connect(tmp_path, autocommit=True)) as con:
-        con.executescript("""
+        con.executescript(f"""
             CREATE TABLE kinds (id int PRIMARY KEY, name text);
             CREATE TABLE items (
                 id int PRIMARY KEY, code int UNIQUE, kind int REFERENCES kinds, price numeric, body text);
             INSERT INTO kinds SELECT n, '' FROM generate_series(0, 9) n;
-            INSERT INTO items SELECT n, n, n % 10, n + 0.25, repeat('x', 900) FROM generate_series(1, 12000) n""")
+            INSERT INTO items SELECT n, n, n % 10, n + 0.25, repeat('x', 900) FROM generate_series(1, {count}) n""")
         right = con.execute(total).fetchall()
         for accident in (
             "UPDATE items SET code = code + 1, kind = 0",
@@ -105,6 +110,8 @@ def test_commits_that_are_too_large_for_memory(tmp_path: Path) -> None:
             con.execute(accident)
             [(revision, *_)] = con.execute("SHOW HISTORY LIMIT 1").fetchall()
             con.execute("RESTORE REVISION ?", [revision])
+            if is_small and accident.startswith(("UPDATE", "TRUNCATE")):
+                assert con.last_revision in bulk_commits
             assert con.execute(total).fetchall() == right, accident
             assert con.execute("SELECT id FROM items WHERE code = 77").fetchall() == [(77,)]
 

@@ -18,6 +18,12 @@ QUIET = ["--disable-background-networking", "--disable-component-update", "--dis
 UNUSED = "WebUIOmniboxPopup,WebUIOmniboxAimPopup,NetworkTimeServiceQuerying,OptimizationHints,MediaRouter,AimEnabled"
 """The first two draw the address bar, for two seconds in each window. The others would call out: this list replaces
 that of Playwright."""
+NO_BLUR = """{
+    const sheet = new CSSStyleSheet();
+    sheet.replaceSync("dialog, ::backdrop { backdrop-filter: none !important; box-shadow: none !important }");
+    document.adoptedStyleSheets = [sheet];
+}"""
+"""Without a graphics card, the blur around the login takes a fifth of the time of a short test."""
 
 
 @contextmanager
@@ -39,6 +45,7 @@ class Console:
         # without a graphics card, each frame of an animation costs much CPU time
         defaults = {"viewport": {"width": 1440, "height": 860}, "reduced_motion": "reduce"}
         self.context = browser.new_context(**defaults | options)
+        self.context.add_init_script(NO_BLUR)
         self.page = page = self.context.new_page()
         self.faults: list[str] = []
         own = (url.partition("#")[0], "blob:")

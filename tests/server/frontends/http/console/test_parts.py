@@ -6,6 +6,8 @@ from decimal import Decimal
 import pytest
 from playwright.sync_api import expect
 
+from tests.repetitions import enough
+
 pytestmark = pytest.mark.long
 
 
@@ -31,12 +33,13 @@ def test_the_editor_colours_completes_and_shows_errors_in_place(console):
 
 
 def test_a_large_table_draws_only_what_is_seen(console):
+    count = enough(20_000, soak=200_000)
     console.run(
-        "SELECT n AS key, jsonb_build_object('a', n % 7, 'b', 'x' || n) AS value FROM generate_series(1, 200000) n"
+        f"SELECT n AS key, jsonb_build_object('a', n % 7, 'b', 'x' || n) AS value FROM generate_series(1, {count}) n"
     )
-    expect(console["#summary"]).to_contain_text("200,000 rows")
+    expect(console["#summary"]).to_contain_text(f"{count:,} rows")
     console.press("Alt+r", "End")
-    assert console.rows()[-1] == ["200000", "3", "x200000"] and len(console.rows()) < 50
+    assert console.rows()[-1] == [str(count), str(count % 7), f"x{count}"] and len(console.rows()) < 50
     for step in (-100, -2000, 300):
         console[".grid"].evaluate(
             "(grid, step) => { grid.scrollTop += step; grid.dispatchEvent(new Event('scroll')) }", step
@@ -44,7 +47,7 @@ def test_a_large_table_draws_only_what_is_seen(console):
         keys = [int(row[0]) for row in console.rows()]
         assert keys == list(range(keys[0], keys[0] + len(keys))) and 15 < len(keys) < 50
     console.press("s", "s", "Home")
-    assert console.rows()[0][0] == "200000"
+    assert console.rows()[0][0] == str(count)
 
 
 def test_a_statement_can_be_stopped(console, admin):
