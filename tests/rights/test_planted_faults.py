@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import Final, NamedTuple
 
 import pytest
@@ -17,14 +18,13 @@ from tests.server.engines.mutants import Mutant, planted
 from tests.server.here import serving
 
 
-def generated() -> None:
-    """Send all examples by all methods as a user without rights, and then as one who may write."""
+def generated(rights: str) -> None:
+    """Send all examples as a user with these rights."""
 
     async def run() -> None:
         async with serving() as here:
             world = await World.of(here)
-            for name in ("nothing", "write"):
-                assert not await wrong_answers(world, GIVEN[name], "of another user", {})
+            assert not await wrong_answers(world, GIVEN[rights], "of another user", {})
 
     asyncio.run(run())
 
@@ -66,11 +66,11 @@ FAULTS: Final = (
     Fault(
         "DESCRIBE checks no right", "statements.admin.describing", "describe",
         "await call.access.existing(transaction, call.principal, name)",
-        "await call.access.catalog.namespace(transaction, name)", generated,
+        "await call.access.catalog.namespace(transaction, name)", partial(generated, "nothing"),
     ),
     Fault(
         "TRUNCATE needs only WRITE", "statements.admin.truncating", "truncate",
-        "names[0], ADMIN", "names[0]", generated,
+        "names[0], ADMIN", "names[0]", partial(generated, "write"),
     ),
     Fault(
         "a commit does not look at grants", "transaction.guards", "Guards.pages",

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Final
 
 import grpc
 from kvql_server.catalog.records import Catalog
+from kvql_server.frontends.http.routes import Site
+from kvql_server.frontends.http.served import Served
 from kvql_server.frontends.redis.server import RedisServer
 from kvql_server.frontends.redis.session import Session
 from kvql_server.transaction import Transaction
@@ -30,6 +32,11 @@ class Client:
         self._session = here.stub.Session(metadata=metadata)
         self._id = 0
 
+    @cached_property
+    def _site(self) -> Site:
+        """All requests share it, because a new one reads the files of the console."""
+        return Site(Served(self._service))
+
     @classmethod
     async def of(cls, here: Here, user: str) -> Client:
         transaction = Transaction(here.engine, "", tracked=False)
@@ -51,7 +58,7 @@ class Client:
             case "redis":
                 return await self._ask_redis(pb.TextCommand(text=text), request.namespace)
             case "http":
-                return await ask_once(self._service, dict(self._metadata), text, request.namespace)
+                return await ask_once(self._site, self._service.settings, dict(self._metadata), text, request.namespace)
             case "select":
                 return await first(self._stub.Select(request, metadata=self._metadata))
             case "watch":

@@ -14,8 +14,8 @@ from urllib.parse import urlencode
 import kvql_server.frontends.http
 from kvql_server.frontends.http.listener import HttpListener
 from kvql_server.frontends.http.routes import Site
-from kvql_server.frontends.http.served import Served
 from kvql_server.frontends.shared.listener import listen
+from kvql_server.system.settings import Settings
 
 from tests.servers import ADMIN, PASSWORDS, WAIT_S
 
@@ -148,9 +148,11 @@ class Watch:
         self._response.close()
 
 
-async def ask_once(service: Any, headers: dict[str, str], text: str, namespace: str) -> tuple[str, str]:
-    """Send a text to a service in this event loop. Return the SQLSTATE and the message of the error, or empty texts."""
-    listener = HttpListener(Site(Served(service)), service.settings, listen("127.0.0.1", 0), None, 10)
+async def ask_once(
+    site: Site, settings: Settings, headers: dict[str, str], text: str, namespace: str
+) -> tuple[str, str]:
+    """Send a text to a site in this event loop. Return the SQLSTATE and the message of the error, or empty texts."""
+    listener = HttpListener(site, settings, listen("127.0.0.1", 0), None, 10)
 
     def ask() -> Any:
         client = Http(listener.port, headers["authorization"])
