@@ -10,6 +10,7 @@ import pytest
 import kvql
 from tests import needs
 from tests.postgres import cluster
+from tests.repetitions import enough
 
 pytestmark = pytest.mark.long
 PIECES = [
@@ -89,9 +90,10 @@ def both(theirs, ours, folder, columns, content, options, query):
 
 def test_odd_files(theirs, tmp_path):
     rng = random.Random(1)
+    count = enough(150, soak=400)
     stored = 0
     with kvql.connect(":memory:", files=tmp_path) as ours:
-        for _ in range(400):
+        for _ in range(count):
             options, mark = rng.choice(OPTIONS)
             width = rng.randint(1, 3)
             end = rng.choice(["\n", "\n", "\r\n"])
@@ -106,7 +108,7 @@ def test_odd_files(theirs, tmp_path):
             right, own = both(theirs, ours, tmp_path, columns, content, options, "SELECT * FROM t")
             assert own == right, (content, options)
             stored += right is not None
-    assert stored > 200
+    assert stored > count // 2
 
 
 def test_cells_of_each_type(theirs, tmp_path):

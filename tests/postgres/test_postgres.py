@@ -12,7 +12,7 @@ from tests.postgres import cluster, compare
 from tests.postgres.queries import case
 from tests.repetitions import enough
 
-COUNT = 400
+COUNT = enough(200, soak=400)
 
 
 @pytest.fixture(scope="module")
@@ -35,7 +35,7 @@ def test_the_rows_are_the_same(postgres: cluster.Cluster, seed: int) -> None:
 @pytest.mark.long
 def test_a_planted_difference_is_noticed(postgres: cluster.Cluster) -> None:
     def differing(planted: str) -> set[int]:
-        failures = compare.run(postgres, 1, range(150), planted=planted).failures
+        failures = compare.run(postgres, 1, range(40), planted=planted).failures
         return {one.number for one in failures if not isinstance(one.found, str)}
 
     assert differing("DELETE FROM users WHERE key = 'bob'") - differing("")

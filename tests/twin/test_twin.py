@@ -21,7 +21,7 @@ from tests.twin.tree import Trait, sql
 
 pytestmark = pytest.mark.long
 SEED = 1
-COUNT = enough(1_000, soak=3_000)
+COUNT = enough(500, soak=3_000)
 SCENES_OF_WRITES = range(enough(7, soak=40))
 
 

@@ -16,4 +16,4 @@ def test_each_command_of_the_table_has_a_form() -> None:
 @pytest.mark.long
 def test_the_replies_are_those_of_redis() -> None:
     needs.program("redis-server", "on Debian: apt-get install redis-server")
-    assert generated.run(seed=1, replies=enough(5_000, soak=50_000)).differences == []
+    assert generated.run(seed=1, replies=enough(2_500, soak=50_000)).differences == []

@@ -113,7 +113,7 @@ def query(chance: random.Random) -> str:
 def test_the_same_rows_as_in_sqlite(tmp_path: Path, engine: str, whole: bool, seed: int) -> None:
     chance = random.Random(seed)
     twins = Twins(engine, tmp_path, chance, whole=whole)
-    for _ in range(150):
+    for _ in range(enough(75, soak=150)):
         twins.same(query(chance))
 
 

@@ -117,7 +117,7 @@ def statement(chance: random.Random) -> str:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(enough(2, soak=4)))
+@pytest.mark.parametrize("seed", range(enough(1, soak=4)))
 def test_random_statements_give_the_same_answers(connection: Any, seed: int) -> None:
     chance, inside, found = random.Random(seed), False, 0
     for _ in range(300):
@@ -157,7 +157,7 @@ def test_declared_fields_give_the_same_answers() -> None:
             row = [chance.choice((None, *some)) for some in VALUES.values()]
             for namespace in ("plain", "indexed"):
                 connection.execute(f"INSERT INTO {namespace} (at, share, data, number) VALUES (?, ?, ?, ?)", row)
-        for _ in range(500):
+        for _ in range(enough(200, soak=500)):
             field = chance.choice(("at", "share", "data"))
             other = chance.choice((field, field, field, "number"))
             operator = chance.choice(("=", "<", "<=", ">", ">=", "^="))

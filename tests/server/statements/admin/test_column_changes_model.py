@@ -238,7 +238,7 @@ def test_revisions_are_those_of_a_store_that_writes_the_rows(tmp_path: Path, see
             made = Migrations(partial(kvql.connect, place, autocommit=True), seed)
             changed = []
             with closing(made.con):
-                for _ in range(40):
+                for _ in range(enough(20, soak=40)):
                     [(seen,)] = rows_of(made.con, "SELECT max(key.revision) FROM t")
                     made.random.choice([made.change, made.change, made.drop, made.block])()
                     made.run("VACUUM")

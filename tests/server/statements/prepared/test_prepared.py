@@ -159,7 +159,7 @@ def test_generated_statements_answer_alike_prepared_and_not(seed, tmp_path, monk
             print(json.dumps([text, given]), file=other.stdin, flush=True)
             assert other.stdout.readline() == "\n"
 
-        for _ in range(20):
+        for _ in range(enough(10, soak=20)):
             for text in ("CREATE NAMESPACE IF NOT EXISTS n", *CHANGES[-2:]):
                 elsewhere(text)
             for key in KEYS[:6]:

@@ -48,7 +48,7 @@ def test_generated_statements_answer_alike_prepared_and_not(seed, monkeypatch):
 
         assert all(compare("program", text.format(**clauses)) for text in SCHEMA)
         assert compare("program", "INSERT INTO p (id) SELECT n FROM generate_series(100, 400) AS n")
-        for _ in range(enough(8, soak=16)):
+        for _ in range(enough(4, soak=16)):
             assert all(compare("program", f"GRANT READ, WRITE ON NAMESPACE {name} TO ann") for name in "pctu")
             door, texts = chance.choice(["program", "ann"]), [*chance.sample(FILLING, 2), *chance.sample(OTHERS, 5)]
             for _ in range(70):

@@ -100,7 +100,7 @@ def outcome(con, text):
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "seed", [0, *[pytest.param(seed, marks=pytest.mark.long) for seed in range(1, enough(3, soak=6))]]
+    "seed", [0, *[pytest.param(seed, marks=pytest.mark.long) for seed in range(1, enough(2, soak=6))]]
 )
 def test_random_statements_do_the_same_as_in_memory(tmp_path, commits, seed, monkeypatch):
     choices = random.Random(seed)
