@@ -129,19 +129,15 @@ class Collection:
 
     # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────
 
-    async def pages(self, start: str = "", end: str = AFTER, *, reverse: bool = False) -> AsyncIterator[list[Placed]]:
-        """Yield the members from the place ``start`` up to, but not including, ``end``. No page is empty."""
-        left = self.size
-        if not left:
-            return
+    def pages(self, start: str = "", end: str = AFTER, *, reverse: bool = False) -> AsyncIterator[list[Placed]]:
+        """Return the members from the place ``start`` up to, but not including, ``end``. No page is empty."""
+        head = self.head
+        if not head.size:
+            return _no_pages()
         tag = layout.TAGS[self.kind]
-        start = max(start, self.head.low or tag)
-        end = min(end, (self.head.high or tag) + AFTER)
-        async for page in self._pairs.pages(start, end, reverse=reverse):
-            yield page
-            left -= len(page)
-            if left <= 0:
-                return
+        start = max(start, head.low or tag)
+        end = min(end, (head.high or tag) + AFTER)
+        return self._pairs.pages(start, end, reverse=reverse, total=head.size)
 
     async def between(self, start: int, stop: int) -> list[Placed]:
         """Return the members with the indexes from ``start`` up to ``stop``. Read from the nearer end."""
@@ -181,7 +177,7 @@ class Collection:
         found: list[Placed] = []
         if not self.size:
             return 0, found
-        async for page in self._pairs.pages(f"{tag}{cursor:016x}", tag + AFTER):
+        async for page in self._pairs.pages(f"{tag}{cursor:016x}", tag + AFTER, total=self.size):
             self._charge(page)
             for place, value in page:
                 if len(found) >= max(1, count) and place[:17] != found[-1][0][:17]:
@@ -373,6 +369,11 @@ class Collection:
         if is_too_large:
             message = f"{NOUNS[self.kind]} {quote(self.key)} is full: one commit must be able to delete all its members"
             raise errors.error(errors.LIMIT, message, hint="spread them over several keys, or use a store in a folder")
+
+
+async def _no_pages() -> AsyncIterator[list[Placed]]:
+    for page in list[list[Placed]]():
+        yield page
 
 
 async def find(

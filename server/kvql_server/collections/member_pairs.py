@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import AsyncIterator, Sequence
 from contextlib import nullcontext
 from typing import Any, Final
 
 from kvql_server.collections import layout
 from kvql_server.engines.base import Entry, Order, Page, Put, members_storage
+from kvql_server.engines.direct_reads import Direct
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.sizes import run_bytes
 from kvql_server.request.context import Work
@@ -28,122 +30,77 @@ _NO_SHIELD: Final = nullcontext()
 class MemberPairs:
     """The pairs that belong to one key, by their places. This class does not change the head."""
 
-    __slots__ = ("_prefix", "_transaction", "_watch", "_work", "key", "storage")
+    __slots__ = ("_watch", "key", "prefix", "storage", "transaction", "work")
 
     def __init__(self, transaction: Transaction, work: Work, storage: str, key: str) -> None:
-        self._transaction = transaction
-        self._work = work
+        self.transaction = transaction
+        self.work = work
         self._watch = transaction.writing.watch_heads(storage)
-        self._prefix = key + layout.SEPARATOR
+        self.prefix = key + layout.SEPARATOR
         self.storage = members_storage(storage)
         self.key = key
 
     @property
     def is_written(self) -> bool:
-        return self.key in self._watch.changed or self.storage in self._transaction.writes.cleared
+        return self.key in self._watch.changed or self.storage in self.transaction.writes.cleared
 
     async def get(self, places: Sequence[str]) -> list[Any]:
         """Return the values at some places; None for missing ones."""
         return [None if entry is None else entry.value for entry in await self.entries(places)]
 
     async def entries(self, places: Sequence[str]) -> list[Entry | None]:
-        reading = self._transaction.reading
-        writes = self._transaction.writes
+        reading = self.transaction.reading
+        writes = self.transaction.writes
         found: list[Entry | None] = []
         for at in range(0, len(places), PAGE):
             if at:
-                await self._work.turn()
-            keys = [self._prefix + place for place in places[at : at + PAGE]]
+                await self.work.turn()
+            keys = [self.prefix + place for place in places[at : at + PAGE]]
             if self.storage in writes.cleared or not has_none(writes.of(self.storage), keys):
                 found += await reading.look_up(self.storage, keys)
             else:  # in one read of the layers
                 found += await reading.stored(self.storage, keys)
         return found
 
-    async def pages(
-        self, start: str = "", end: str = layout.AFTER, *, reverse: bool = False
+    def pages(
+        self, start: str = "", end: str = layout.AFTER, *, reverse: bool = False, total: int = sys.maxsize
     ) -> AsyncIterator[list[Placed]]:
-        """Yield the pairs from the place ``start`` up to, but not including, ``end``. No page is empty."""
-        if start >= end:
-            return
-        order: Order = "reverse" if reverse else "key"
-        start = self._prefix + start
-        end = self._prefix + end
-        if self.is_written:
-            pages = self._transaction.look(self.storage, start, end, order)
-        else:
-            pages = self._committed(start, end, order)
-        count = 0
-        cut = len(self._prefix)
-        async for page in pages:
-            if len(page):
-                yield [(key[cut:], entry.value) for key, entry in page]
-            count += 1
-            if count > _SHORT_PAGES:
-                self._lengthen()
-            await self._work.turn()
-
-    async def _committed(self, start: str, end: str, order: Order) -> AsyncIterator[Page]:
-        """Scan the snapshot, and begin with smaller pages than the engine would: most commands need one member."""
-        snapshot = self._transaction.snapshot
-        direct = snapshot.direct(_NO_SHIELD)
-        limit = _FIRST_PAGE
-        was_refused = False
-        count = 0
-        while direct is not None and limit < PAGE:
-            try:
-                keys, entries, following = direct.short_page(self.storage, start, end, order, limit)
-            except Unusual:
-                if was_refused:
-                    break
-                was_refused = True  # a server refuses some reads only so that other requests can run
-                await self._work.turn()
-                continue
-            was_refused = False
-            yield Page(keys, entries)
-            if following is None:
-                return
-            if order == "reverse":
-                end = following
-            else:
-                start = following
-            count += 1
-            if len(keys) == limit or limit < _LAST_PAGE or count > _SPARSE_PAGES:
-                limit *= 4
-        async for page in snapshot.scan(self.storage, start, end, order):
-            yield page
+        """Return the pairs from the place ``start`` up to, but not including, ``end``. No page is empty.
+        If the range has at most ``total`` pairs, pass it: a search for more might pass many deleted ones."""
+        return _Scan(self, start, end, "reverse" if reverse else "key", total)
 
     def put(self, place: str, value: Any, facts: str = "") -> None:
         self._watch.changed.add(self.key)
-        self._transaction.writing.put(
-            self.storage, self._prefix + place, value, None, is_checked=True, effect=None, facts=facts
+        self.transaction.writing.put(
+            self.storage, self.prefix + place, value, None, is_checked=True, effect=None, facts=facts
         )
 
     def delete(self, place: str) -> None:
         self._watch.changed.add(self.key)
-        self._transaction.writing.delete(self.storage, self._prefix + place, effect=None)
+        self.transaction.writing.delete(self.storage, self.prefix + place, effect=None)
 
     async def make_room(self) -> None:
         """Call this after each ``PAGE`` writes, so that other requests run, and the writes can spill."""
-        await self._work.turn()
-        await self._transaction.writing.spill_ahead(PAGE, self._work)
+        await self.work.turn()
+        await self.transaction.writing.spill_ahead(PAGE, self.work)
 
-    def _lengthen(self) -> None:
-        self._work.lengthen()
-        writes = self._transaction.writes
-        if writes.held is None and not self._transaction.is_block:
-            writes.held = self._work.held
+    def lengthen(self) -> None:
+        """Treat the request as a long one from now on: it lets others run, and its memory is counted."""
+        self.work.lengthen()
+        writes = self.transaction.writes
+        if writes.held is None and not self.transaction.is_block:
+            writes.held = self.work.held
 
     async def delete_all(self) -> None:
-        transaction = self._transaction
-        self._lengthen()
+        transaction = self.transaction
+        self.lengthen()
         start, end = layout.key_range(self.key)
         if self.key in self._watch.changed:
             await self._delete_keys(self._own_keys(start, end))
         self._watch.changed.add(self.key)
         if self.storage not in transaction.writes.cleared:
             async for page in transaction.snapshot.scan(self.storage, start, end):
-                await self._work.turn()
+                await self.work.turn()
                 if transaction.abilities.commits_bulk:  # an ordinary commit would keep the old values in memory
                     size = run_bytes(page.keys, [entry.value for entry in page.entries])
                     transaction.writes.weigh(size)
@@ -151,7 +108,7 @@ class MemberPairs:
                 await self._delete_keys(page.keys)
 
     def _own_keys(self, start: str, end: str) -> list[str]:
-        own = self._transaction.writes.of(self.storage)
+        own = self.transaction.writes.of(self.storage)
         if isinstance(own, dict):
             return [key for key, write in own.items() if start <= key < end and isinstance(write, Put)]
         return [write.key for _, writes in own.pages(start, end) for write in writes if isinstance(write, Put)]
@@ -159,20 +116,20 @@ class MemberPairs:
     async def _delete_keys(self, keys: Sequence[str]) -> None:
         for at in range(0, len(keys), PAGE):
             await self.make_room()
-            self._transaction.writing.delete_many(self.storage, keys[at : at + PAGE], is_checked=True, effect=None)
+            self.transaction.writing.delete_many(self.storage, keys[at : at + PAGE], is_checked=True, effect=None)
 
     async def expiry(self) -> int | None:
         """Return the time at which ``expiring`` will remove the members."""
-        with self._transaction.names.unrestricted():
-            entry = await self._transaction.get(self.storage, layout.EXPIRY_BY_KEY + self.key)
+        with self.transaction.names.unrestricted():
+            entry = await self.transaction.get(self.storage, layout.EXPIRY_BY_KEY + self.key)
         return entry.value if entry is not None and isinstance(entry.value, int) else None
 
     async def set_expiry(self, time: int | None) -> None:
         earlier = await self.expiry()
         if earlier == time:
             return
-        writing = self._transaction.writing
-        with self._transaction.names.unrestricted():  # these keys do not begin with the collection's
+        writing = self.transaction.writing
+        with self.transaction.names.unrestricted():  # these keys do not begin with the collection's
             if earlier is not None:
                 writing.delete(self.storage, layout.expiry_key(earlier, self.key), effect=None)
             if time is None:
@@ -180,3 +137,65 @@ class MemberPairs:
                 return
             writing.put(self.storage, layout.expiry_key(time, self.key), self.key, None, is_checked=True, effect=None)
             writing.put(self.storage, layout.EXPIRY_BY_KEY + self.key, time, None, is_checked=True, effect=None)
+
+
+class _Scan(AsyncIterator[list[Placed]]):
+    """Reads pages of members, and begins with smaller ones than the engine would: most commands need one member.
+
+    It is not a generator, because asyncio starts a task to close each generator that was not read to its end.
+    """
+
+    def __init__(self, pairs: MemberPairs, start: str, end: str, order: Order, total: int) -> None:
+        self._pairs = pairs
+        self._start = pairs.prefix + start
+        self._end = pairs.prefix + end
+        self._order: Order = order
+        self._left = total if start < end else 0
+        """The scan ends after so many more pairs."""
+        self._limit = _FIRST_PAGE
+        self._page_count = 0
+        self._rest: AsyncIterator[Page] | None = None
+        """The ordinary scan that follows the short pages. Only such a scan shows the transaction's own writes."""
+        if self._left and pairs.is_written:
+            self._rest = pairs.transaction.look(pairs.storage, self._start, self._end, order)
+
+    async def __anext__(self) -> list[Placed]:
+        pairs = self._pairs
+        while self._left > 0:
+            if self._page_count > _SHORT_PAGES:
+                pairs.lengthen()
+            if self._page_count:
+                await pairs.work.turn()
+            self._page_count += 1
+            page = await self._next_page()
+            cut = len(pairs.prefix)
+            if found := [(key[cut:], entry.value) for key, entry in page]:
+                self._left -= len(found)
+                return found
+        raise StopAsyncIteration
+
+    async def _next_page(self) -> Page:
+        if self._rest is None:
+            snapshot = self._pairs.transaction.snapshot
+            direct = snapshot.direct(_NO_SHIELD)
+            if direct is not None and self._limit < PAGE:
+                for _ in range(2):  # a server refuses some reads only so that other requests can run
+                    try:
+                        return self._short_page(direct)
+                    except Unusual:
+                        await self._pairs.work.turn()
+            self._rest = snapshot.scan(self._pairs.storage, self._start, self._end, self._order)
+        return await anext(self._rest)
+
+    def _short_page(self, direct: Direct) -> Page:
+        limit = self._limit
+        keys, entries, following = direct.short_page(self._pairs.storage, self._start, self._end, self._order, limit)
+        if following is None:
+            self._left = 0
+        elif self._order == "reverse":
+            self._end = following
+        else:
+            self._start = following
+        if len(keys) == limit or limit < _LAST_PAGE or self._page_count > _SPARSE_PAGES:
+            self._limit *= 4
+        return Page(keys, entries)

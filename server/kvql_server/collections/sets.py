@@ -40,6 +40,12 @@ class Set(Collection):
         """Return up to ``count`` different members at random."""
         return _members(await self._sample(ELEMENT, count))
 
+    async def pop(self, count: int) -> list[bytes]:
+        """Remove and return up to ``count`` members at random."""
+        found = await self._sample(ELEMENT, count)
+        await self.remove_placed(found)
+        return _members(found)
+
     async def add(self, members: Sequence[bytes]) -> int:
         """Add members, and return how many were new."""
         size = self.size

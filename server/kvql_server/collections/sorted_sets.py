@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from kvql import errors
@@ -30,22 +30,8 @@ def score_pair(place: str, value: Any) -> Placed:
 class SortedSet(Collection):
     kind = ZSET
 
-    async def pages(self, start: str = "", end: str = AFTER, *, reverse: bool = False) -> AsyncIterator[list[Placed]]:
-        # long members with the same score and the same start are stored in the order of their digests
-        tied: list[Placed] = []
-        async for page in super().pages(start, end, reverse=reverse):
-            ready: list[Placed] = []
-            for member in page:
-                if tied and not member[0].startswith(tied[0][0].partition(CUT)[0] + CUT):
-                    ready += _by_bytes(tied, reverse)
-                    tied = []
-                (tied if CUT in member[0] else ready).append(member)
-            if ready:
-                yield ready
-            else:
-                self._charge(page)
-        if tied:
-            yield _by_bytes(tied, reverse)
+    def pages(self, start: str = "", end: str = AFTER, *, reverse: bool = False) -> AsyncIterator[list[Placed]]:
+        return _SortedPages(super().pages(start, end, reverse=reverse), self._charge, reverse=reverse)
 
     async def ranked(
         self, low: float = -math.inf, high: float = math.inf, *, reverse: bool = False
@@ -144,5 +130,35 @@ class SortedSet(Collection):
             self.head.high = self.head.high[:SCORE_END]
 
 
-def _by_bytes(members: list[Placed], reverse: bool) -> list[Placed]:
-    return sorted(members, key=lambda member: bytes_of(member[1]), reverse=reverse)
+class _SortedPages(AsyncIterator[list[Placed]]):
+    """Sorts long members with the same score and the same start, which are stored in the order of their digests.
+
+    Like the scan that it reads, it is not a generator, so that a pop can leave it at no cost.
+    """
+
+    def __init__(
+        self, pages: AsyncIterator[list[Placed]], charge: Callable[[list[Placed]], None], *, reverse: bool
+    ) -> None:
+        self._pages = pages
+        self._charge = charge
+        self._reverse = reverse
+        self._tied: list[Placed] = []
+
+    async def __anext__(self) -> list[Placed]:
+        async for page in self._pages:
+            ready: list[Placed] = []
+            for member in page:
+                if self._tied and not member[0].startswith(self._tied[0][0].partition(CUT)[0] + CUT):
+                    ready += self._take_tied()
+                (self._tied if CUT in member[0] else ready).append(member)
+            if ready:
+                return ready
+            self._charge(page)
+        if not self._tied:
+            raise StopAsyncIteration
+        return self._take_tied()
+
+    def _take_tied(self) -> list[Placed]:
+        members = sorted(self._tied, key=lambda member: bytes_of(member[1]), reverse=self._reverse)
+        self._tied = []
+        return members

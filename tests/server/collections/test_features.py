@@ -144,7 +144,7 @@ async def test_others_go_on_while_a_short_command_deletes_many_members(
     make_room = MemberPairs.make_room
 
     async def noted(self: MemberPairs) -> None:
-        yields.append(self._work.yields)
+        yields.append(self.work.yields)
         await make_room(self)
 
     monkeypatch.setattr(MemberPairs, "make_room", noted)

@@ -108,13 +108,16 @@ class Direct:
         self, namespace: str, start: str, end: str | None, order: Order, limit: int
     ) -> tuple[Sequence[str], Sequence[Entry], str | None]:
         table = self._table(namespace)
-        if table is None or table.in_layers is None:
-            return self.page(namespace, start, end, order, limit)
+        if table is None:
+            return (), (), None
         read = partial(table.short_page, start, end, order, limit, self.revision, self.time)
         with self._shield, self.store.mutex:
-            page, following = self.store.threads.read_cached(read) if self.store.threads.may_wait else read()
-            table.in_layers.read += _LOOK_UP_PAIRS
-            self.store.want(table)
+            if table.in_layers is None:
+                page, following = read()
+            else:
+                page, following = self.store.threads.read_cached(read) if self.store.threads.may_wait else read()
+                table.in_layers.read += _LOOK_UP_PAIRS
+                self.store.want(table)
         return page.keys, page.entries, following
 
     def find(self, namespace: str, search: Search) -> Found | None:

@@ -290,7 +290,7 @@ class Table:
     def short_page(
         self, start: str, end: str | None, order: Order, limit: int, revision: int, time: int
     ) -> tuple[Page, str | None]:
-        """Do the same as :meth:`page` for a table in layers, but merge only ``limit`` keys of each block."""
+        """Do the same as :meth:`page` for a few pairs: skip all gaps, and merge only ``limit`` keys of each block."""
         self.check_whole()
         reverse = order == "reverse"
         start, end = self.gaps.narrow(start, end)
@@ -301,9 +301,13 @@ class Table:
         if keys := list(islice(single, limit)):  # look-ups have a cache, and decode no whole block
             entries = [self.get(key) or GONE for key in keys]
             following = keys[-1] if reverse else keys[-1] + "\0"
+        elif self.in_layers is None:
+            return self.page(start, end, order, limit, revision, time)
         else:
             sources: list[Source] = [partial(_cut_run, source) for source in self.sources()]
             keys, entries, following = merged(sources, start, end, limit, reverse=reverse)
+            if keys and keys[0] not in self.entries and self.in_layers.cached(keys[0]) is None:
+                self.in_layers.keep(keys[0], entries[0])  # the commit of a pop would read its block again
         page = seen(Page(keys, entries), revision, time)
         if len(page) < len(keys):
             self._record_gaps(start, end, order, keys, entries, following)

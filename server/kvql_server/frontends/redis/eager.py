@@ -23,7 +23,7 @@ class _Rest(Coroutine[Any, Any, None]):
     def __init__(self, work: Coroutine[Any, Any, None], awaited: Any) -> None:
         self._work = work
         self._awaited = awaited
-        self._is_told = False
+        self._is_told = awaited is None  # after ``sleep(0)``, the start of the task is pause enough
 
     def send(self, value: Any) -> Any:
         if self._is_told:

@@ -395,6 +395,8 @@ class Session(LaneSession):
             delivery = begin(self.connection.server.hub.deliver(pairs.messages, self.revision))
             if delivery is not None:
                 await asyncio.shield(delivery)  # go on even if the publisher disconnects
+        if pairs is not None and revision and pairs.transaction.writing.head_watches:
+            await self.executor.watches.waiters.offer(pairs.transaction, pairs.namespace, revision)
         return result
 
     async def carry_out_text(self, command: pb.TextCommand, *, maps: bool) -> Any:

@@ -64,9 +64,8 @@ async def spop(pairs: Pairs, key: bytes, *options: bytes) -> Any:
         raise Refusal(SYNTAX)
     count = count_of(options[0]) if options else 1
     members = await pairs.open(Set, key, writes=True)
-    found = await at_random(pairs, members.sample, count, bytes)
-    async for piece in pairs.call.work.pieces(found):
-        await members.remove(piece)
+    found = await members.pop(count)
+    pairs.count_reply(found)
     return Unordered(found) if options else next(iter(found), None)
 
 

@@ -141,13 +141,14 @@ class _Line:
                     entry = await snapshot.get(self._storage, self._key)
                 self._exists = entry is not None
                 if entry is not None:
-                    self._wake(entry.revision)
+                    self.wake(entry.revision)
         except base.EngineError as e:
             self._fail(e)
         finally:
             self._looking = None
 
-    def _wake(self, revision: int) -> None:
+    def wake(self, revision: int) -> None:
+        """Wake the oldest waiter that has not seen this revision of the key."""
         for waiter, seen in self.waiters.items():
             if not waiter.is_awake and seen != revision:
                 self.waiters[waiter] = revision
@@ -220,6 +221,24 @@ class Waiters:
         if place not in self._lines:
             self._lines[place] = _Line(call, namespace, key, lambda: self._lines.pop(place))
         return self._lines[place]
+
+    async def offer(self, transaction: Transaction, namespace: str, revision: int) -> None:
+        """Let the waiters for the keys that a commit has written run now, so that a push and its pop share a sync.
+
+        This only saves time: their lines learn of the commit when it is durable. The reply to a waiter waits for the
+        disk, as every reply does.
+        """
+        if not self._lines or transaction.is_large:
+            return
+        storage = transaction.storage(namespace)
+        has_waiters = False
+        for key, write in transaction.writes.of(storage).items():
+            line = self._lines.get((namespace, key))
+            if line is not None and line.waiters and type(write) is base.Put:
+                line.wake(revision)
+                has_waiters = True
+        if has_waiters:
+            await asyncio.sleep(0)
 
     def look_again(self, namespace: str | None) -> None:
         """Note that a namespace was created, changed, dropped or restored. None stands for a change of rights."""

@@ -71,6 +71,15 @@ def test_removed_keys_are_read_once(
     assert len(read) < 300
 
 
+def test_one_short_page_has_the_few_pairs_between_many_gaps(engine: Any) -> None:
+    kept = KEYS[100::200]
+    commit(engine, *[Delete("a", key) for key in KEYS if key not in kept])
+    with closing(engine.snapshot()) as snapshot:
+        for _ in range(2):
+            assert step(first_keys(snapshot, "short_page", "", "l", "key", 99)) == kept
+        assert snapshot.direct(nullcontext()).short_page("a", "", "l", "key", 16)[0] == kept
+
+
 @pytest.mark.parametrize("seed", range(enough(1, soak=50)))
 def test_each_snapshot_finds_its_pairs(engine: Any, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(key_order, "REMOVED_MIN", 2)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 import pytest
@@ -42,6 +43,27 @@ async def test_one_push_wakes_only_the_oldest_waiter(door: Door, monkeypatch: py
     await wire("RPUSH jobs b c d")
     assert [(await worker.reply())[1] for worker in workers[1:4]] == [b"b", b"c", b"d"]
     assert (len(attempts), blocked(door)) == (4, 1)
+
+
+async def test_a_push_and_its_pop_wait_for_one_sync(door: Door, monkeypatch: pytest.MonkeyPatch) -> None:
+    wire = await door.log_in()
+    await wire("RPUSH other a")
+    worker = await waiting(door, "BLPOP jobs 0")
+    before = door.here.engine.snapshot().revision
+    written = asyncio.Event()
+    awaited = []
+
+    async def synced(revision: int) -> None:
+        if revision > before:
+            awaited.append(revision - before)
+            await written.wait()
+
+    monkeypatch.setattr(door.here.engine, "synced", synced)
+    wire.send(request("RPUSH", "jobs", "a"))
+    await until(lambda: len(awaited) == 2)
+    assert awaited == [2, 1]  # the pop was committed before the push asked for a sync
+    written.set()
+    assert [await wire.reply(), await worker.reply()] == [1, [b"jobs", b"a"]]
 
 
 async def test_nothing_is_popped_for_a_client_that_has_left(door: Door) -> None:
