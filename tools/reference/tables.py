@@ -88,7 +88,8 @@ def functions() -> str:
         + "# Functions and operators\n\n"
         + paragraph(
             "Names of functions may be written in any case. NULL as an argument gives NULL unless said otherwise. "
-            "Each example shows its result after the arrow, with the result's [type](types.md)."
+            "Each example shows its result after the arrow, with the result's [type](types.md). Some results [differ "
+            "on the PostgreSQL port](differences.md)."
         )
         + "\n"
         + section("operators", "Operators", "Operators are listed from lowest to highest precedence.\n", operators)
@@ -98,7 +99,10 @@ def functions() -> str:
         + section(
             "rows",
             "Functions that return rows",
-            paragraph("Use these functions in FROM: `FROM orders, unnest(items) AS item`. NULL gives no rows."),
+            paragraph(
+                "Use these functions after SELECT, or in FROM: `FROM orders, unnest(items) AS item`. NULL gives no "
+                "rows."
+            ),
             rows,
         )
         + "\n"
@@ -118,7 +122,8 @@ def functions() -> str:
             "Window functions",
             paragraph(
                 "A window function computes a value for each row from the related rows that `OVER (…)` selects. "
-                f"An aggregate with `OVER` does the same. The examples read `{entries['window_rows']}`."
+                "An aggregate with `OVER` does the same. The *frame* is a part of these rows, such as `ROWS 2 "
+                f"PRECEDING`. The examples read `{entries['window_rows']}`."
             ),
             windows,
         )
@@ -151,7 +156,11 @@ def types() -> str:
     return (
         HEAD
         + "# Types and columns\n\n"
-        + paragraph("Each value has a type of its own; a namespace may hold values of several types.")
+        + paragraph(
+            "Each value has a type of its own; a namespace may hold values of several types. You can write the other "
+            "names of a type in casts and column definitions. [On the PostgreSQL port](differences.md), `smallint`, "
+            "`date` and others are separate types."
+        )
         + "\n"
         + "\n".join(sections)
         + "\n"
@@ -169,7 +178,8 @@ def types() -> str:
             "columns",
             "Columns of a pair",
             paragraph(
-                "`SELECT *` shows `key` and `value`. Metadata has the prefix `key.`. Every other name is a field of "
+                "`SELECT *` shows `key` and `value`, or the columns of a table. Metadata has the prefix `key.`. "
+                "Every other name is a field of "
                 "a JSON value: `city` means `value.city`, and `version` means `value.version`."
             ),
             _table(["column", "what it holds"], *([_code(c["name"]), c["text"]] for c in entries["column"])),
@@ -220,9 +230,11 @@ def error_codes() -> str:
         + "# Errors\n\n"
         + paragraph(
             "An error has a five-character code (SQLSTATE) and a message. Many errors also have a position in the "
-            "statement and a hint. Errors are the same in the shell, in scripts and in Python. In Python, the classes "
+            "statement and a hint. Errors are the same in the shell, in scripts and in Python; some codes differ on "
+            "the PostgreSQL port. In Python, the classes "
             "below derive from `kvql.Error`, whose attribute `sqlstate` has the code. A failed statement changes "
-            "nothing, unless it makes several commits, as BATCHES does. After error 40003, the outcome is unknown."
+            "nothing, unless it makes several commits, as `UPDATE … BATCHES` does. After error 40003, the outcome is "
+            "unknown."
         )
         + "\n"
         + "\n".join(rows)

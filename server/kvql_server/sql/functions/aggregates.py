@@ -155,7 +155,7 @@ _TRUTH: Final = [Signature([BOOLEAN], Type.BOOLEAN)]
 define_aggregate(
     "min",
     [Signature([VALUE], _extreme)],
-    _help("min(x)", "The least value, in the order of `ORDER BY`.", ["min(value)"]),
+    _help("min(x)", "The least value. Mixed types compare as in `ORDER BY`.", ["min(value)"]),
     accumulator=accumulators.Extreme,
     chooses_by_order=True,
     kernel="Least",
@@ -165,7 +165,7 @@ define_aggregate(
     [Signature([VALUE], _extreme)],
     _help(
         "max(x)",
-        "The greatest value, in the order of `ORDER BY`.",
+        "The greatest value. Mixed types compare as in `ORDER BY`.",
         ["max(value)", "max(value) FILTER (WHERE key.type = 'INTEGER')"],
     ),
     accumulator=accumulators.Extreme,
@@ -244,7 +244,7 @@ _OBJECT_AGG: Final = define_aggregate(
     [Signature([VALUE, or_null(VALUE)], _JSONB)],
     _help(
         "jsonb_object_agg(name, x)",
-        "An object with a member for each row. If a name is repeated, the last value counts.",
+        "An object with a member for each row, even if x is NULL. If a name is repeated, the last value counts.",
         ["jsonb_object_agg(key, value) FILTER (WHERE key < 'c')"],
     ),
     accumulator=accumulators.Members,

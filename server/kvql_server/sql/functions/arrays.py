@@ -355,7 +355,11 @@ def array_fill(item: Any, dimensions: Json) -> Any:
 define(
     "array_fill",
     [Signature([ITEM, ARRAY._replace(sql="int4[]")], _SQL_ARRAY, array_fill)],
-    _help("array_fill(item, sizes)", "Repeats an item.", ["array_fill(0, [2])"]),
+    _help(
+        "array_fill(item, sizes)",
+        "An array filled with the item. The sizes `[2, 3]` give two arrays of three items.",
+        ["array_fill(0, [2])"],
+    ),
     growth=math.inf,
     postgres=_of_arrays,
 )

@@ -204,7 +204,7 @@ _JSONB_OBJECT: Final = define(
     [Signature([TEXTS, TEXTS], JSONB_RESULT, object_of_texts, optional=1)],
     _help(
         "jsonb_object(names [, texts])",
-        "Builds an object from arrays of names and text values.",
+        "Builds an object from an array of names and an array of texts, or from one array in which they alternate.",
         ["jsonb_object('{a,1}')"],
     ),
     growth=2,

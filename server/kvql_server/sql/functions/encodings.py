@@ -75,7 +75,7 @@ define(
 define(
     "host",
     [Signature([TEXT], Type.TEXT, lambda address: casts.caster("inet")(address).partition("/")[0])],
-    _help("host(inet)", "An address without its mask.", ["host('192.0.2.1/24')"]),
+    _help("host(inet)", "An IP address without its netmask.", ["host('192.0.2.1/24')"]),
 )
 define(
     "bit_length",

@@ -228,7 +228,7 @@ define(
     _help(
         "grouping(x, …)",
         "With ROLLUP, CUBE or GROUPING SETS: a bit mask of the arguments. "
-        "A bit is 1 if the row is not grouped by that argument.",
+        "`grouping(a, b)` is 0 in a row grouped by both, 1 if only by a, and 3 in the total.",
     ),
     translate=_outside_groups,
 )

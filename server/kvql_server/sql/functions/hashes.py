@@ -64,7 +64,9 @@ define(
     "gen_random_bytes",
     [Signature([INTEGER], Type.BYTES, random_bytes)],
     _help(
-        "gen_random_bytes(n)", "Up to 1,024 random bytes that are fit for secrets.", ["length(gen_random_bytes(16))"]
+        "gen_random_bytes(n)",
+        "n random bytes, at most 1,024. They are suitable for secrets.",
+        ["length(gen_random_bytes(16))"],
     ),
     volatility=Volatility.VOLATILE,
 )
@@ -92,7 +94,11 @@ for _name, _make, _hash in (("uuid_generate_v3", uuid.uuid3, "MD5"), ("uuid_gene
     define(
         _name,
         [Signature([TEXT, TEXT], "uuid", partial(named_uuid, _make))],
-        _help(f"{_name}(uuid, name)", f"The UUID of a name, by {_hash}.", [f"{_name}(uuid_ns_dns(), 'example.com')"]),
+        _help(
+            f"{_name}(uuid, name)",
+            f"A UUID from the {_hash} hash of both arguments.",
+            [f"{_name}(uuid_ns_dns(), 'example.com')"],
+        ),
     )
 for _name, _value, _text in (
     ("uuid_nil", uuid.UUID(int=0), "The UUID of zeros."),

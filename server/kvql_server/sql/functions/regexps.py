@@ -207,7 +207,7 @@ define(
     [Signature([TEXT, PATTERN, INTEGER, INTEGER, INTEGER, TEXT, INTEGER], Type.INTEGER, position, optional=5)],
     _help(
         "regexp_instr(text, pattern [, start, n, at_end, flags, group])",
-        "The position of a match, or 0.",
+        "The position of match number n, or 0. If `at_end` is 1, the position after it.",
         ["regexp_instr('a1', '[0-9]')"],
     ),
 )

@@ -244,7 +244,11 @@ def _from_zero(rows: Rows, given: Sequence[OperandType], rules: Rules) -> Rows:
 define_rows(
     "generate_subscripts",
     [Signature([ARRAY, INTEGER, BOOLEAN], "int4", _subscripts, optional=1)],
-    _help("generate_subscripts(array, dimension)", "The positions, from 1.", ["generate_subscripts([5, 6], 1)"]),
+    _help(
+        "generate_subscripts(array, dimension)",
+        "The positions of the array's items, from 1.",
+        ["generate_subscripts([5, 6], 1)"],
+    ),
     postgres=_from_zero,
 )
 
@@ -286,7 +290,7 @@ _member_names: Final = partial(_members, read=arrays.member_names)
 define_rows(
     "unnest",
     [Signature([_ANY_ARRAY], FIELD_TYPE, arrays.items_of)],
-    _help("unnest(array)", "The items.", ['unnest(["a", "b"])']),
+    _help("unnest(array)", "A row for each item.", ['unnest(["a", "b"])']),
     postgres=_unnested,
     kernel="items_of",
 )

@@ -63,10 +63,7 @@ def setval(call: Call, sequence: Any, number: int, is_called: bool = True) -> in
 _define(
     "setval",
     [Signature([_SEQUENCE, BIGINT, BOOLEAN], Type.INTEGER, setval, optional=1)],
-    _help(
-        "setval(sequence, n [, is_called])",
-        "Makes n the last number of a sequence, or the next one if `is_called` is FALSE.",
-    ),
+    _help("setval(sequence, n [, is_called])", "Makes `nextval` continue after n, or with n if `is_called` is FALSE."),
     changes_sequence=True,
 )
 

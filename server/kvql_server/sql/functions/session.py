@@ -40,7 +40,11 @@ def current_schemas(call: Call, with_implicit: bool) -> Json:
 _define(
     "current_schemas",
     [Signature([BOOLEAN], "name[]", current_schemas)],
-    _help("current_schemas(with_catalog)", "The schemas in which names are searched.", ["current_schemas(TRUE)"]),
+    _help(
+        "current_schemas(with_catalog)",
+        "The schemas in which names are searched. TRUE includes `pg_catalog`.",
+        ["current_schemas(TRUE)"],
+    ),
 )
 _define(
     "pg_backend_pid",
@@ -99,7 +103,7 @@ def _advisory(name: str, call: Call, *key: int) -> Any:
 
 def _define_advisory(name: str, result: str, text: str) -> None:
     """Define a function for exclusive locks, and the same for shared ones."""
-    entry = _help(f"{name}(key [, key])", f"{text} It needs the PostgreSQL port. `_shared` is for shared locks.")
+    entry = _help(f"{name}(key [, key])", f"{text} It needs the PostgreSQL port.")
     for own in (name, f"{name}_shared"):
         signature = Signature([BIGINT, BIGINT], result, partial(_advisory, own), optional=1)
         _define(own, [signature], entry, volatility=Volatility.VOLATILE)
@@ -153,7 +157,11 @@ def current_setting(call: Call, name: str, may_be_missing: bool = False) -> str 
 _define(
     "current_setting",
     [Signature([TEXT, BOOLEAN], "text", current_setting, optional=1)],
-    _help("current_setting(name [, may_be_missing])", "A setting of the session.", ["current_setting('search_path')"]),
+    _help(
+        "current_setting(name [, may_be_missing])",
+        "A setting of the session. An unknown name gives NULL if `may_be_missing` is TRUE.",
+        ["current_setting('search_path')"],
+    ),
 )
 
 

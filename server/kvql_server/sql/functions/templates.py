@@ -106,7 +106,7 @@ define(
         "A time, an interval or a number as text. Times have all of PostgreSQL's fields, such as `YYYY YY MM DD HH24 "
         "HH12 MI SS MS US AM Month Mon Day Dy D DDD Q WW IYYY IW ID IDDD J RM AD TZ OF`. For numbers: `9` (a digit), "
         "`0` (a digit or zero), `. , D G V EEEE RN`, and the signs `S MI PL SG PR`. `FM` before a field leaves out the "
-        "padding, and `th` after it adds a suffix. Other letters belong in double quotes.",
+        "padding, and `th` after it gives `1st` or `2nd`. Other letters belong in double quotes.",
         ["to_char(DATE '2026-01-02', 'Dy, FMDD Mon YYYY')", "to_char(1234.5, 'FM9,990.00')"],
     ),
     growth=2,
@@ -117,6 +117,11 @@ define(
 define(
     "to_number",
     [Signature([TEXT, TEXT], Type.DECIMAL, read_number)],
-    Help("numbers", "to_number(text, template)", "Reads a formatted number.", ["to_number('1,234.5', '9,999.9')"]),
+    Help(
+        "numbers",
+        "to_number(text, template)",
+        "Reads a number by a template of `to_char`.",
+        ["to_number('1,234.5', '9,999.9')"],
+    ),
     postgres=_read_number,
 )

@@ -776,7 +776,7 @@ define(
     [Signature([*[or_null(TIME), or_null(either(INTERVAL, TIME))] * 2], Type.BOOLEAN, overlaps)],
     _help(
         "overlaps(start, end, start, end)",
-        "Whether two periods overlap. NULL if a NULL start or end leaves the answer open.",
+        "Whether two periods overlap. An `end` is a time or a duration. NULL if the answer depends on a NULL argument.",
         ["overlaps(now(), 2d, now(), 1d)"],
     ),
     postgres=_periods,

@@ -243,7 +243,11 @@ define(
 _define_number(
     "similarity",
     similarity,
-    _help("similarity(a, b)", "The share of the trigrams that both texts have.", ["similarity('word', 'two words')"]),
+    _help(
+        "similarity(a, b)",
+        "The number of shared trigrams, divided by the number of all distinct trigrams.",
+        ["similarity('word', 'two words')"],
+    ),
 )
 _define_test(
     "similarity_op", "%", similarity, _THRESHOLD, f"`a % b`: whether `similarity` reaches the setting `{_THRESHOLD}`."

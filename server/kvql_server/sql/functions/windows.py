@@ -57,7 +57,7 @@ define_window(
 define_window(
     "dense_rank",
     [Signature([], Type.INTEGER)],
-    _help("dense_rank()", "The rank without gaps.", ["dense_rank() OVER (ORDER BY n)"]),
+    _help("dense_rank()", "Like `rank`, but without gaps after ties.", ["dense_rank() OVER (ORDER BY n)"]),
     of_partition=_ranked(lambda p, row, group: group + 1),
     kernel="dense_rank",
 )
