@@ -149,6 +149,13 @@ def server(tmp_path: Path) -> Iterator[Server]:
 
 
 @pytest.fixture
+def without_syncs(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Spare this process the syncs of real files. Only a real power loss could show the difference."""
+    monkeypatch.setattr("kvql_server.engines.disk.os_files.native.sync_data", lambda descriptor: None)
+    monkeypatch.setattr("kvql_server.engines.disk.os_files.native.sync_folder", lambda folder: None)
+
+
+@pytest.fixture
 def store(tmp_path: Path, open_folder: Opener) -> Path:
     """Return a folder as ``kill -9`` leaves it; see ``killed_store``."""
     return killed_store(tmp_path / "store", open_folder)

@@ -143,6 +143,7 @@ class Movers:
             if wrong is not None:
                 self.faults.append(wrong)
             self._counted("looked")
+            self._stop.wait(0.02)  # leave the processor to the movers
             return
         try:
             move(connection, rng, self.size)

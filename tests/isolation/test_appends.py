@@ -140,6 +140,6 @@ def test_a_changing_snapshot_is_noticed(engine: str, tmp_path: Path, monkeypatch
 
 def names_of_a_run(engine: str, folder: Path) -> set[str]:
     history, store = History(), open_store(engine, folder)
-    in_turns(store, history, 1_000, SEED)
+    in_turns(store, history, enough(300, soak=1_000), SEED)
     store.close()
     return {anomaly.name for anomaly in check(history.transactions)}

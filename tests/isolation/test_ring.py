@@ -18,6 +18,8 @@ from tests.server.engines.oracle import Oracle
 from tests.servers import Server
 
 KILLS = enough(2, soak=4)
+MOVES = enough(20, soak=50)
+"""The most moves before a kill, and the number after the last one."""
 SEED, SIZE = 1729, 12
 
 
@@ -48,16 +50,16 @@ def test_across_kills(engine: str, tmp_path: Path) -> None:
         movers.start()
         try:
             for _ in range(KILLS):
-                movers.wait(movers.moved + rng.randrange(10, 50))
+                movers.wait(movers.moved + rng.randrange(10, MOVES))
                 server.kill()
                 server.start()
-            movers.wait(movers.moved + 50)
+            movers.wait(movers.moved + MOVES)
             while movers.looked <= 5 or not movers.conflicts:  # the run must include reads and conflicts
                 movers.wait(movers.moved + 10)
         finally:
             movers.stop()
         assert not movers.faults, movers.faults
-        assert movers.moved > 40 + 10 * KILLS
+        assert movers.moved >= MOVES + 10 * KILLS
         with server.connect("t") as connection:
             assert ring.look(connection, rng, SIZE) is None
 
@@ -85,7 +87,7 @@ GUARDS = {"memory": (Oracle, "_holds", True), "hashtable": (Guards, "broken", No
 @pytest.mark.parametrize("engine", ENGINES)
 def test_without_guards_the_ring_breaks(engine: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     store = open_store(engine, tmp_path)
-    assert in_process(store, 300) is None
+    assert in_process(store, enough(100, soak=300)) is None
     owner, name, answer = GUARDS[engine]
     monkeypatch.setattr(owner, name, lambda *_: answer)
     assert in_process(store, 300) is not None

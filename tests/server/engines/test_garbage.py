@@ -18,6 +18,13 @@ from tests.servers import WAIT_S
 pytestmark = pytest.mark.long
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _hide_older_objects() -> None:
+    """Otherwise, each collection examines all that earlier tests have left in this process."""
+    gc.collect()
+    gc.freeze()
+
+
 @pytest.fixture(autouse=True)
 def _no_automatic_collections() -> Iterator[None]:
     gc.disable()

@@ -52,7 +52,7 @@ async def main(folder, journal, mode):
             assert made == revision
             await engine.synced(revision)
             os.write(fd, b"%d\\n" % revision)
-            await asyncio.sleep(0)
+            await asyncio.sleep(rng.random() * 0.04)
 
     async def upkeep():
         while True:
@@ -128,7 +128,7 @@ def test_backups_while_others_write(tmp_path: Path, writers: Callable[[str], Wri
     points: set[str] = set()
     taken: list[int] = []
     number = 0
-    while number < 20 or len(points) < 4:
+    while number < 20 or len(points) < 4 or taken[-1] <= max(taken[0], 400):  # from 400 on, keys are replaced
         number += 1
         to = tmp_path / f"backup-{number}"
         confirmed = live.confirmed
@@ -209,31 +209,35 @@ def a_checkpoint_in_steps(engine: HashTableEngine) -> Iterator[None]:
 
 @both_formats
 @pytest.mark.long
+@pytest.mark.usefixtures("without_syncs")
 async def test_a_checkpoint_between_any_two_calls(open_folder: Opener, tmp_path: Path) -> None:
     """Stop the store at each step of a checkpoint and continue it at each step of the backup.
 
     The copy must always contain all commits up to some revision.
     """
-    engine = open_folder(tmp_path / "s")
-    commit(engine, Put("a", "first", 1))
-    engine.checkpoint()
     tried = 0
     for begun in (0, 3):
         calls = after = 0
         while after <= calls:
+            # a new store each time: a growing history would give each backup more calls than the one before
+            folder = tmp_path / f"store-{begun}-{after}"
+            engine = open_folder(folder)
+            commit(engine, Put("a", "first", 1), Put("a", "hot", 0))
+            commit(engine, Put("a", "hot", 1))
+            engine.checkpoint()
+            commit(engine, Put("a", "hot", 1))
             steps = a_checkpoint_in_steps(engine)
             for _ in range(begun):
                 next(steps)
             confirmed = commit(engine, Put("a", "hot", 1))
             reader, to = Meanwhile(after, steps), tmp_path / f"copy-{begun}-{after}"
-            done = back_up(tmp_path / "s", to, reader)
-            for _ in steps:
-                pass
+            done = back_up(folder, to, reader)
+            engine._store.threads.finish()
+            engine.close_now()
             assert examine(OsReader(), str(to)).effect is None
             entries, revision = loaded(to)
             assert entries["hot"].revision == revision == done.revision >= confirmed
             calls, after, tried = reader.calls, after + 1, tried + 1
-    engine.close_now()
     assert tried > 40
 
 

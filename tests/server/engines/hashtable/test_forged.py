@@ -7,6 +7,7 @@ from kvql_server.engines.disk.log import SyncMode
 
 from tests.folders import Opener, as_program, as_server, with_checkpoints
 from tests.openers import both_ways, case
+from tests.repetitions import enough
 from tests.server.engines.damage import Store, photos_of, stores
 from tests.server.engines.forged import forge
 
@@ -18,9 +19,9 @@ from tests.server.engines.forged import forge
 @pytest.mark.sampled(4)
 def test_forged_content_gives_a_documented_error(open_folder: Opener, mode: SyncMode) -> None:
     for number, store in enumerate(stores(photos_of(open_folder, 3, mode))):
-        counts = forge(open_folder, store, number, 400)
+        counts = forge(open_folder, store, number, enough(200, soak=400))
         print(counts)
-        assert min(counts["served"], counts["refused"], counts["repaired"]) > 20
+        assert min(counts["served"], counts["refused"], counts["repaired"]) > enough(10, soak=20)
 
 
 @both_ways

@@ -21,9 +21,13 @@ from kvql_server.tools.examine import examine
 from kvql.values import Json
 from tests.folders import Opener, add_layer, with_checkpoints
 from tests.openers import ALL, all_ways, both_formats, only_checkpoints, seeds
+from tests.repetitions import enough
 from tests.server.engines.fake_disk import Disk
 from tests.server.engines.history_conformance import SECOND, RandomStore, history_of, state_at
 from tests.servers import WAIT_S, wait_until
+
+MANY = enough(12_000, soak=70_000)
+"""More pairs than a TRUNCATE records one by one, and than a table remembers as removed."""
 
 
 def reopen(open_folder: Opener, engine: HashTableEngine, clock: ManualClock, folder: Path) -> HashTableEngine:
@@ -140,7 +144,7 @@ async def test_a_watcher_of_a_table_that_was_truncated_whole(open_folder: Opener
     clock = ManualClock()
     engine = open_folder(tmp_path, clock=clock)
     engine.keep_history("a", 3600 * SECOND, 1 << 30)
-    assert await engine.commit_puts(PutRun("a", [f"k{n}" for n in range(70_000)], list(range(70_000)))) == 1
+    assert await engine.commit_puts(PutRun("a", [f"k{n}" for n in range(MANY)], list(range(MANY)))) == 1
     engine.checkpoint()
     engine = reopen(open_folder, engine, clock, tmp_path)
     engine.keep_history("a", 3600 * SECOND, 1 << 30)
@@ -151,7 +155,7 @@ async def test_a_watcher_of_a_table_that_was_truncated_whole(open_folder: Opener
         if found.revision == cleared:
             break
         puts += len(list(found.changes))
-    assert puts == 70_000
+    assert puts == MANY
     engine.close_now()
 
 
@@ -202,15 +206,15 @@ async def test_a_table_that_was_truncated_whole(open_folder: Opener, tmp_path: P
     clock = ManualClock()
     engine = open_folder(tmp_path, clock=clock)
     engine.keep_history("a", 3600 * SECOND, 1 << 30)
-    keys = [f"k{n}" for n in range(70_000)]
-    assert await engine.commit_puts(PutRun("a", keys, list(range(70_000)))) == 1
+    keys = [f"k{n}" for n in range(MANY)]
+    assert await engine.commit_puts(PutRun("a", keys, list(range(MANY)))) == 1
     full = engine.snapshot().revision
     empty = await commit(engine, Clear("a"))
     engine.checkpoint()
     engine.close_now()
     engine = open_folder(tmp_path, clock=clock)
     engine.keep_history("a", 3600 * SECOND, 1 << 30)
-    assert len(await state_at(engine, full)) == 70_000 and not await state_at(engine, empty)
+    assert len(await state_at(engine, full)) == MANY and not await state_at(engine, empty)
     engine.close_now()
 
 

@@ -28,6 +28,8 @@ from tests.server.engines.hashtable.layers import small_disk
 from tests.server.engines.hashtable.layers.small_disk import SmallDisk
 from tests.servers import Server, wait_until
 
+pytestmark = pytest.mark.usefixtures("without_syncs")
+
 MIB = 1 << 20
 VALUE = bytes(MIB // 8)
 SECRET = "a value that must go"
