@@ -258,6 +258,7 @@ class Draft:
                 return False
         kept.append(index)
         self._markers.add(guard.namespace)
+        self._markers.add(index.storage)  # the upkeep of another server may be about to empty it as unused
         return True
 
     def _holds(self, guard: Guard) -> bool:

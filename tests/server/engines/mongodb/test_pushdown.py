@@ -9,7 +9,7 @@ from kvql_server.catalog.auth import LOCAL
 from kvql_server.engines import opening
 from kvql_server.engines.mongodb import drafts, reading, window
 from kvql_server.engines.mongodb.database import Choice
-from kvql_server.engines.mongodb.records import EVERYWHERE, NEVER, encode, span_of
+from kvql_server.engines.mongodb.records import EVERYWHERE, NEVER, encode, span_of, storage_of
 from kvql_server.executor import Executor, Lane, Pages
 from kvql_server.frontends.shared import text
 from kvql_server.system.clock import ManualClock
@@ -334,6 +334,68 @@ async def test_the_index_of_a_dropped_column_is_erased_with_it(sessions, compare
         stored, _ = await engine.log.database.scan(EVERYWHERE, Choice(), 1000, False)
         assert sum("hidden value" in place for place in stored) == remaining
     await compare("INSERT INTO t (id, m) VALUES (400, 'm10')", "23505")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("connect", ["fake"], indirect=True)
+@pytest.mark.parametrize("first", ["commit", "upkeep", "drop"])
+async def test_upkeep_does_not_empty_an_index_that_is_committed_meanwhile(sessions, monkeypatch, first):
+    monkeypatch.setattr(window, "KEPT_BYTES", 1 << 20)  # so the builder can commit although the horizon has passed it
+    _, asked, builder = sessions
+    engine, other = [one.executor.engine for one in sessions[1:]]
+    await asked(TABLE.replace("300", "12"))
+    await builder("BEGIN; CREATE UNIQUE INDEX ON t (a)")
+    if first == "drop":
+        await asked("ALTER TABLE t DROP secret")
+    await settle(engine, other)
+    await engine.chores.stop()
+    await other.chores.stop()
+    engine.log.clock.advance(4000)
+    outcomes = []
+
+    async def commit():
+        outcomes.append((await builder("COMMIT"))[0])
+
+    async def upkeep():
+        await engine.chores.delete(*await engine.chores.raise_horizon())
+
+    slow, fast, sequencer = (
+        (commit, upkeep, other.sequencer) if first == "upkeep" else (upkeep, commit, engine.sequencer)
+    )
+    submit = sequencer.submit
+
+    async def submit_late(proposal):
+        sequencer.submit = submit
+        await fast()
+        return await submit(proposal)
+
+    sequencer.submit = submit_late
+    await slow()
+    assert outcomes == ["()" if first == "commit" else "40001"]
+    assert await asked("SELECT id FROM t WHERE a = 7") == ("[(7,)]", [])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("connect", ["fake"], indirect=True)
+async def test_erasing_a_column_keeps_the_other_values_of_a_record(sessions, compare):
+    await compare(TABLE.replace("300", "12") + "; ALTER TABLE t DROP secret")
+    engine = sessions[1].executor.engine
+    engine.log.clock.advance(3000)
+    values = ['{"secret": 1.50}', "1.50", "1e30", "true", "''", "0", "x'00ff'", "(1.5::float8)", "(now())"]
+    upsert = "UPSERT " + ", ".join(f"k{at} {value}" for at, value in enumerate(values))
+    await compare(f"USE main; {upsert} TTL 9h; BEGIN; {upsert}; PUSH jobs 1.50; UPDATE t SET a = 0; COMMIT")
+    await settle(*[one.executor.engine for one in sessions[1:]])
+
+    async def last_changes():
+        found, _ = await engine.log.database.records_of("main", engine.window.changed("main") - 1, NEVER)
+        *_, changes = window.logged(found[0])[-1].decoded.commits[-1]
+        return {change.place: repr(change) for change in changes}
+
+    before = await last_changes()
+    engine.log.clock.advance(1000)
+    await engine.chores.delete(*await engine.chores.raise_horizon())
+    after = await last_changes()
+    assert {storage_of(place) for place in before if after[place] != before[place]} == {"t"}
 
 
 @pytest.mark.long
