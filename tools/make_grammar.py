@@ -19,6 +19,7 @@ import logging
 import re
 import sys
 from collections import Counter, defaultdict
+from functools import cache
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -95,10 +96,11 @@ def child_names(grammar: str) -> dict[tuple[str, str], list[str]]:
     return {key: list(found) for key, found in names.items()}
 
 
-def compiled(start: str | list[str] = STARTS) -> lark.Lark:
+@cache
+def compiled(start: str | None = None) -> lark.Lark:
     """Compile the grammar without the search for collisions, which takes long. Only ``build`` needs it."""
     with collisions.ignored():
-        return lark.Lark(read_grammar(), parser="lalr", lexer="contextual", start=start)
+        return lark.Lark(read_grammar(), parser="lalr", lexer="contextual", start=start or STARTS)
 
 
 def build() -> lark.Lark:

@@ -145,6 +145,7 @@ class Grammar:
         self.patterns = {t.name: t.pattern for t in lark.terminals}
         self.depth: dict[str, int] = {}
         self._measure()
+        self._fitting = cache(self._find_fitting)
 
     def _measure(self) -> None:
         """Compute the least depth of a tree for each rule, so that a walk can end in time."""
@@ -160,6 +161,11 @@ class Grammar:
     def _needs(self, rule: Rule) -> int:
         return max((self.depth.get(s.name, 10**6) for s in rule.expansion if isinstance(s, NonTerminal)), default=0)
 
+    def _find_fitting(self, name: str, budget: int) -> list[Rule]:
+        rules = self.rules[name]
+        least = min(map(self._needs, rules))
+        return [rule for rule in rules if self._needs(rule) < budget or self._needs(rule) == least]
+
     def statement(self, rng: random.Random) -> str:
         start = rng.choice(
             ["query", "write", "select", "select", "insert", "update", "delete", "prefixed", "statement", "definition"]
@@ -171,12 +177,7 @@ class Grammar:
             return [self._terminal(symbol.name, rng)]
         if symbol.name == "collation":
             return ["COLLATE", '"C"']
-        rules = self.rules[symbol.name]
-        fitting = [r for r in rules if self._needs(r) < budget]
-        if not fitting:
-            least = min(map(self._needs, rules))
-            fitting = [r for r in rules if self._needs(r) == least]
-        rule = rng.choice(fitting)
+        rule = rng.choice(self._fitting(symbol.name, budget))
         words = [word for part in rule.expansion for word in self._walk(part, rng, budget - 1)]
         names = _NAMES.get(symbol.name)
         if names and rng.random() < 0.9 and rule.expansion[0].name in ("NAME", "from_name"):

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import ast
+import dis
+import inspect
 import json
 import os
 import subprocess
 import sys
+from collections.abc import Iterator
 from importlib.util import find_spec
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -265,12 +266,27 @@ def test_loading_all_covers_the_imports_inside_functions_and_no_large_package() 
     wanted |= {f"{package}.{name}" for name, package in on_demand.PACKAGES.items()}
     for name in loaded:
         if name.startswith("kvql") and not name.startswith(("kvql_server.engines", "kvql_server.frontends.local")):
-            tree = ast.parse(Path(find_spec(name).origin).read_text())
-            functions = [one for one in ast.walk(tree) if isinstance(one, ast.FunctionDef | ast.AsyncFunctionDef)]
-            for one in (one for function in functions for one in ast.walk(function) if isinstance(one, ast.ImportFrom)):
-                wanted |= {one.module, *[f"{one.module}.{alias.name}" for alias in one.names]}
+            wanted.update(_imported_by_functions(name))
+    assert "difflib" in wanted, "the search must find the imports inside functions"
     missing = [name for name in wanted - loaded if name.startswith("kvql") and not name.startswith(OPTIONAL)]
     assert not " ".join(filter(_is_module, missing))
+
+
+def _imported_by_functions(module: str) -> Iterator[str]:
+    """Yield ``a`` and ``a.b`` for each ``from a import b``. The compiled code is much faster to read than the text."""
+    waiting = [find_spec(module).loader.get_code(module)]
+    while waiting:
+        code = waiting.pop()
+        waiting += filter(inspect.iscode, code.co_consts)
+        is_function = code.co_flags & inspect.CO_NEWLOCALS
+        if not is_function or dis.opmap["IMPORT_FROM"] not in code.co_code[::2]:
+            continue
+        for step in dis.get_instructions(code):
+            if step.opname == "IMPORT_NAME":
+                source = step.argval
+            elif step.opname == "IMPORT_FROM":
+                yield source
+                yield f"{source}.{step.argval}"
 
 
 def _is_module(name: str) -> bool:

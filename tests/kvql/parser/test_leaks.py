@@ -18,7 +18,7 @@ from lark import Lark
 from lark.parsers.lalr_analysis import Shift
 
 from tools import collisions
-from tools.make_grammar import read_grammar
+from tools.make_grammar import compiled
 
 WORDS = ("BAREWORD", "WORD", "NAME", "ALIAS", "LABEL")
 SAMPLES = """
@@ -43,9 +43,7 @@ _OF.2: /OF(?!\\w)/i
 class States:
     """Lark's parse table. It can be followed from a stack of which only the top is known."""
 
-    def __init__(self, grammar: str, start: str) -> None:
-        with collisions.ignored():  # `make grammar` searches for them
-            lark = Lark(grammar, parser="lalr", lexer="contextual", start=start)
+    def __init__(self, lark: Lark) -> None:
         self.table = lark.parser.parser._parse_table.states
         self.lexers = lark.parser.lexer.lexers
         self.patterns = {t.name: t.pattern.to_regexp() for t in lark.terminals}
@@ -112,7 +110,7 @@ class States:
 
 @pytest.fixture(scope="module")
 def states() -> States:
-    return States(read_grammar(), "script")
+    return States(compiled("script"))
 
 
 @pytest.mark.long
@@ -127,4 +125,6 @@ def test_no_terminal_hides_another(states: States) -> None:
 
 def test_the_check_finds_a_leak() -> None:
     """This is the grammar that most people would write first."""
-    assert ("BAREWORD", "COMMENT") in States(MUST_LEAK, "start").word_leaks()
+    with collisions.ignored():
+        lark = Lark(MUST_LEAK, parser="lalr", lexer="contextual")
+    assert ("BAREWORD", "COMMENT") in States(lark).word_leaks()

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import itertools
 import random
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import cache
 
 import pytest
 
@@ -50,7 +51,11 @@ def every_span(node: object) -> list[object]:
     return [getattr(node, "span", None), *(s for name in fields for s in every_span(getattr(node, name)))]
 
 
-def agree(known: list[str], texts: list[str]) -> int:
+def parsed(text: str) -> object:
+    return outcome(loop.run, text)
+
+
+def agree(known: list[str], texts: list[str], expected: Callable[[str], object] = parsed) -> int:
     """Learn the shapes of ``known``, and compare the results for ``texts``. Return how many were parsed by a shape."""
     shapes.forget()
     for text in known:
@@ -61,8 +66,7 @@ def agree(known: list[str], texts: list[str]) -> int:
                 continue
     taken = 0
     for text in texts:
-        expected = outcome(loop.run, text)
-        assert outcome(shapes.run, text) == expected, text
+        assert outcome(shapes.run, text) == expected(text), text
         row = shapes._shapes.get(text[: shapes._LETTERS], ())
         taken += any(shape.match(text, 0) for shape in row)
     return taken
@@ -74,9 +78,10 @@ def test_small_statements_against_each_other() -> None:
     texts = [f"{head} {a}{gap}{b}" for head in HEADS for a in PIECES for b in PIECES for gap in (" ", "")]
     rng = random.Random(3)
     taken = 0
+    parsed_once = cache(parsed)
     for _ in range(12):
         known = rng.sample(texts, 60)
-        taken += agree(known, texts)
+        taken += agree(known, texts, parsed_once)
     assert taken > 1_000
 
 

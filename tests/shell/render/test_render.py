@@ -132,12 +132,9 @@ def test_markdown() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("form", list(Format))
 @pytest.mark.alone
-def test_a_result_of_any_length_streams(form: Format) -> None:
+def test_a_result_of_any_length_streams() -> None:
     """A long result needs no more memory than a short one. A list of these rows would take 60 MB."""
-    if form is Format.KVQL:
-        pytest.importorskip("kvql.printer")
 
     class Sink(io.StringIO):
         def write(self, text: str) -> int:
@@ -147,9 +144,11 @@ def test_a_result_of_any_length_streams(form: Format) -> None:
         for i in range(count):
             yield f"key:{i}", "x" * 90
 
-    with memory_below(2_500_000):
-        count = write_rows(form, ("key", "value"), rows(20_000), Sink(), Style())
-        assert count == 20_000
+    for form in Format:
+        print(form)  # shown if the test fails
+        with memory_below(2_500_000):
+            count = write_rows(form, ("key", "value"), rows(20_000), Sink(), Style())
+            assert count == 20_000
 
 
 WIDE = st.text(st.sampled_from("ab 名前é🎉👩\u200d👩\u0301\x1b[31m\n\t\r\u202e\u2028\x00\x9b"), max_size=12)
