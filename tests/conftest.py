@@ -8,7 +8,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, nullcontext
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -18,10 +18,10 @@ from hypothesis import settings
 from hypothesis.internal.conjecture import providers
 
 from kvql import imports
+from tests import preloaded
 from tests.cluster.members import EtcdCluster
 from tests.folders import Opener
 from tests.hash_tables import killed_store
-from tests.preloaded import Template
 from tests.repetitions import IN_SOAK
 from tests.server_pool import ServerPool
 from tests.servers import Server, TwoServers
@@ -86,10 +86,9 @@ def pytest_collection_finish() -> None:
 
 
 @pytest.fixture(scope="session", autouse=True)
-def _preloaded_server(request: pytest.FixtureRequest) -> None:
-    if sys.platform == "linux" and not IN_SOAK:
-        Server.template = Template()
-        request.addfinalizer(Server.template.close)
+def _preloaded_programs() -> Iterator[None]:
+    with preloaded.enabled() if sys.platform == "linux" and not IN_SOAK else nullcontext():
+        yield
 
 
 @pytest.fixture(autouse=True)

@@ -1,12 +1,15 @@
-"""Start ``kvql-server`` as a fork of a process that has imported it, because imports are most of a server's start.
+"""Start a program as a fork of a process that has imported KVQL, because imports are most of a program's start.
 
-The server is a real child of the test, and runs the real entry point. It starts in the usual way in ``make soak``,
-outside Linux, and if the test has changed a variable that could matter to an import. The forks share one seed for
+``run`` and ``popen`` act as those of ``subprocess``, for ``kvql``, ``kvql-server``, ``python -c`` and ``python -m``.
+The program is a real child of the test, and runs its real entry point. It starts in the usual way outside pytest, in
+``make soak``, outside Linux, and if the test has changed a variable that could matter to an import.
+
+Use ``subprocess`` for tests of imports, memory, signals, terminals or installation, and for a program that patches
+KVQL before it imports the rest. A fork does not inherit the test's umask or limits. The forks share one seed for
 ``hash``; the test itself and the programs that it starts in other ways have their own.
 """
 
 import ctypes
-import gc
 import inspect
 import json
 import os
@@ -14,15 +17,71 @@ import socket
 import subprocess
 import sys
 import threading
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
+from pathlib import Path
+from subprocess import PIPE
 
 _PR_SET_CHILD_SUBREAPER = 36
 _PIPES = ("p2cread", "p2cwrite", "c2pread", "c2pwrite", "errread", "errwrite")
-_READ_AFTER_IMPORTS = ("KVQL_", "PYTEST_", "NO_COLOR", "GRPC_VERBOSITY", "OPENBLAS_")
+_OPTIONS = {"cwd", "env", "stdin", "stdout", "stderr", "text", "encoding"}
+_READ_BY_IMPORTS = ("PYTHON", "LANG", "LC_", "TZ", "LD_", "MALLOC_", "GRPC_", "PROTOCOL_BUFFERS_", "OPENSSL_")
+_SHELL = str(Path(sys.executable).with_name("kvql"))
+_SERVER = str(Path(sys.executable).with_name("kvql-server"))
+_templates = {}
 
 
-def _environment_of_imports():
-    return {name: value for name, value in os.environ.items() if not name.startswith(_READ_AFTER_IMPORTS)}
+@contextmanager
+def enabled():
+    """Let ``run`` and ``popen`` fork. Clients have a template without gRPC, or each would load it a second time."""
+    with closing(_Template("server")) as server, closing(_Template("client")) as client:
+        _templates.update(server=server, client=client)
+        try:
+            yield
+        finally:
+            _templates.clear()
+
+
+def popen(command, **options):
+    template = _templates.get(_kind_of(command))
+    if template is None or not template.can_fork(options):
+        return subprocess.Popen(command, **options)
+    return _Forked(template, command, **options)
+
+
+def run(command, *, input=None, capture_output=False, timeout=None, check=False, **options):
+    if input is not None:
+        options.update(stdin=PIPE)
+    if capture_output:
+        options.update(stdout=PIPE, stderr=PIPE)
+    with popen(command, **options) as process:
+        try:
+            output, errors = process.communicate(input, timeout)
+        except BaseException:
+            process.kill()
+            raise
+    done = subprocess.CompletedProcess(command, process.returncode, output, errors)
+    if check:
+        done.check_returncode()
+    return done
+
+
+def _kind_of(command):
+    """Return the kind of template that can run a command, or None."""
+    words = [os.fsdecode(word) for word in command[:2]]
+    if words == [_SERVER, "start"]:
+        return "server"
+    if words[0] in (_SHELL, _SERVER) or words in ([sys.executable, "-c"], [sys.executable, "-m"]):
+        return "client"
+    return None
+
+
+def _read_by_imports(environment):
+    found = {name: value for name, value in environment.items() if name.startswith(_READ_BY_IMPORTS)}
+    return {"GRPC_VERBOSITY": "NONE"} | found  # KVQL sets this default itself
+
+
+def _environment(options):
+    return dict(os.environ if options.get("env") is None else options["env"])
 
 
 @contextmanager
@@ -35,23 +94,24 @@ def _adopting_orphans():
         prctl(_PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0)
 
 
-class Template:
-    """The process that is forked. It starts with the first server, and ends when its socket closes."""
+class _Template:
+    """The process that is forked. It starts with the first program, and ends when its socket closes."""
 
-    def __init__(self):
-        self._environment = _environment_of_imports()
+    def __init__(self, kind):
+        self._kind = kind
+        self._environment = dict(os.environ)
+        self._owner = os.getpid()
         self._lock = threading.Lock()
         self._process = None
 
-    def popen(self, command, **options):
-        """Act as ``subprocess.Popen``. The options are ``cwd``, ``stdin``, ``stdout`` and ``stderr``."""
-        if _environment_of_imports() != self._environment:
-            return subprocess.Popen(command, **options)
-        return _Forked(self, command, **options)
+    def can_fork(self, options):
+        if os.getpid() != self._owner or not options.keys() <= _OPTIONS:
+            return False
+        return _read_by_imports(_environment(options)) == _read_by_imports(self._environment)
 
-    def fork(self, command, folder, streams):
-        """Start a server, and return its process id."""
-        order = json.dumps([command, folder, dict(os.environ)], default=str)
+    def fork(self, command, folder, environment, streams):
+        """Start a program, and return its process id."""
+        order = json.dumps([command, folder, environment], default=os.fsdecode)
         with self._lock:
             if self._process is None:
                 self._start()
@@ -62,11 +122,12 @@ class Template:
         return process_id
 
     def _start(self):
+        # without -P, tests/kvql would hide the package kvql
+        command = [sys.executable, "-P", Path(__file__).with_name("preloaded_template.py"), self._kind]
         self._socket, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         with theirs:
-            # without -P, tests/kvql would hide the package kvql
-            self._process = subprocess.Popen([sys.executable, "-P", __file__], stdin=theirs, stdout=subprocess.PIPE)
-        assert self._socket.recv(32) == b"ready", "the server cannot be imported"
+            self._process = subprocess.Popen(command, env=self._environment, stdin=theirs, stdout=PIPE, stderr=PIPE)
+        assert self._socket.recv(32) == b"ready", self._process.stderr.read().decode()
 
     def close(self):
         if self._process is not None:
@@ -81,57 +142,9 @@ class _Forked(subprocess.Popen):
 
     def _execute_child(self, *arguments):
         given = inspect.signature(super()._execute_child).bind(*arguments).arguments
-        streams = [given["p2cread"], given["c2pwrite"], given["errwrite"]]
-        self.pid = self._template.fork(given["args"], given["cwd"], streams)
+        chosen = [given["p2cread"], given["c2pwrite"], given["errwrite"]]
+        streams = [inherited if stream == -1 else stream for inherited, stream in enumerate(chosen)]
+        folder = os.path.abspath(given["cwd"] or os.curdir)
+        self.pid = self._template.fork(given["args"], folder, _environment(given), streams)
         self._child_created = True
         self._close_pipe_fds(*[given[name] for name in _PIPES])
-
-
-def _import_server():
-    from kvql_server import main
-
-    gc.disable()
-    os.environ.setdefault("GRPC_EXPERIMENTS", main.grpc_threads.experiments())
-    main.imports.load("kvql_server.serving.running")
-    main.imports.load_all()
-    gc.freeze()
-    gc.enable()
-
-
-def _fork_for_each_order(orders):
-    """Return only in a new server, with its order and its standard streams."""
-    while True:
-        orders.send(b"ready")
-        order, streams, _, _ = socket.recv_fds(orders, 1 << 20, 3)
-        if not order:
-            sys.exit()
-        if os.fork() == 0:
-            server = os.fork()  # its parent ends at once, so that the test adopts it
-            if server == 0:
-                return json.loads(order), streams
-            orders.send(b"%d" % server)
-            os._exit(0)
-        os.wait()
-        for stream in streams:
-            os.close(stream)
-
-
-def _main():
-    from kvql_server import start
-
-    _import_server()
-    with socket.socket(fileno=os.dup(0)) as orders:
-        (command, folder, environment), streams = _fork_for_each_order(orders)
-    for number, stream in enumerate(streams):
-        os.dup2(stream, number)
-        os.close(stream)
-    for name in [name for name in os.environ if name.startswith(_READ_AFTER_IMPORTS)]:
-        del os.environ[name]
-    os.environ.update(environment)
-    os.chdir(folder)
-    sys.argv = command
-    start.main()
-
-
-if __name__ == "__main__":
-    _main()

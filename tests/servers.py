@@ -12,13 +12,14 @@ import time
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
-from typing import Any, ClassVar
+from typing import Any
 
 from kvql_server.catalog.passwords import hash_password
 from kvql_server.system import certs
 
 import kvql
 from kvql.names import quoted
+from tests import preloaded
 
 BIN = Path(sys.executable).parent
 WAIT_S = 120.0
@@ -56,8 +57,6 @@ class Server:
     logs: list[Path] = field(default_factory=list)
     programs: Path = BIN
     """The folder that contains ``kvql-server``."""
-    template: ClassVar[Any] = None
-    """Under pytest, the ``preloaded.Template`` that shortens the start."""
 
     @property
     def data(self) -> Path:
@@ -94,8 +93,7 @@ class Server:
         # hash tables are the default engine
         engine = () if self.engine == "hashtable" else ("--engine", f"{self.engine}:")
         address = f"localhost:{self.port if self.keeps_port else 0}"
-        is_plain = not self.prefix and self.programs == BIN
-        popen = self.template.popen if self.template and is_plain else subprocess.Popen
+        popen = subprocess.Popen if self.prefix else preloaded.popen
         with log.open("wb") as err:
             self.process = popen(
                 [

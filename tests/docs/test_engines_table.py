@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import signal
-import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
@@ -16,7 +15,7 @@ import pytest
 import redis
 
 import kvql
-from tests import checkout
+from tests import checkout, preloaded
 from tests.cluster.members import EtcdCluster
 from tests.repetitions import enough
 from tests.server.engines.mongodb.mongodb import running
@@ -273,7 +272,7 @@ def purge(one, other, case):
 
 
 def tool(*arguments):
-    done = subprocess.run([BIN / "kvql-server", *arguments], capture_output=True, text=True, check=False)
+    done = preloaded.run([BIN / "kvql-server", *arguments], capture_output=True, text=True, check=False)
     if done.returncode and "needs a store in a folder" in done.stderr:
         raise Refused
     assert not done.returncode, done.stderr

@@ -16,7 +16,7 @@ from kvql_server.catalog import passwords
 from kvql_server.system import exits, private_file
 
 from kvql.v1 import kvql_pb2 as pb
-from tests import needs
+from tests import needs, preloaded
 from tests.server.support import BEGIN, Wire, act, get, put, refused
 from tests.servers import BIN, PASSWORDS, USERS, WAIT_S, Server
 
@@ -32,12 +32,12 @@ def stopped(tmp_path_factory: pytest.TempPathFactory) -> Server:
 def start(server: Server, *arguments: str) -> tuple[int, str]:
     """Run a start that fails, and return its exit code and output."""
     command = [str(BIN / "kvql-server"), "start", "--data", str(server.data), "--listen", "localhost:0", *arguments]
-    done = subprocess.run(command, cwd=server.folder, capture_output=True, text=True, timeout=WAIT_S, check=False)
+    done = preloaded.run(command, cwd=server.folder, capture_output=True, text=True, timeout=WAIT_S, check=False)
     return done.returncode, done.stderr.splitlines()[-1]
 
 
 def command(server: Server, *arguments: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
+    return preloaded.run(
         [str(BIN / "kvql-server"), *arguments],
         cwd=server.folder,
         input=stdin,

@@ -10,17 +10,16 @@ from pathlib import Path
 
 import pytest
 
+from tests import preloaded
 from tests.shell.terminal import Terminal
 
-ROOT = Path(__file__).resolve().parents[2]
 Kvql = Callable[..., "subprocess.CompletedProcess[str]"]
 
 
 def environment(home: Path, **extra: str) -> dict[str, str]:
     """Return an environment without the developer's own settings."""
     kept = {k: v for k, v in os.environ.items() if not k.startswith(("KVQL_", "XDG_")) and k != "NO_COLOR"}
-    path = f"{ROOT}:{ROOT}/shell:{ROOT}/server"
-    return kept | {"HOME": str(home), "PYTHONPATH": path, "TERM": "xterm-256color"} | extra
+    return kept | {"HOME": str(home), "TERM": "xterm-256color"} | extra
 
 
 @pytest.fixture
@@ -40,7 +39,7 @@ def kvql(tmp_path: Path) -> Kvql:
     def run(
         *arguments: str, input: str | bytes = "", env: dict[str, str] | None = None, timeout: float = 60
     ) -> subprocess.CompletedProcess[str]:
-        done = subprocess.run(
+        done = preloaded.run(
             [sys.executable, "-m", "kvql_shell.main", *arguments],
             input=input.encode() if isinstance(input, str) else input,
             capture_output=True,

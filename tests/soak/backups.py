@@ -7,12 +7,10 @@ equal that state at its revision. Sometimes the disk is lost, and the restored s
 from __future__ import annotations
 
 import itertools
-import os
 import random
 import re
 import shutil
 import signal
-import subprocess
 import sys
 import tempfile
 import threading
@@ -24,6 +22,7 @@ from typing import NamedTuple
 from kvql_server.system import backup_reports, exits
 
 import kvql
+from tests import preloaded
 from tests.checkout import ROOT
 from tests.server.tools.continuous.rig import KEY
 from tests.servers import WAIT_S, Server, wait_until
@@ -68,10 +67,9 @@ class Run:
     def launch(self, *arguments, killing=KILLING):
         faults = map(str, (self.seeds.randrange(2**32), FAILING, killing))
         command = [sys.executable, "-m", "tests.server.tools.continuous.rig", *faults, *map(str, arguments)]
-        environment = os.environ | {"PYTHONPATH": str(ROOT)}
         command += ["--key-file", str(self.folder / "key")]
         with tempfile.NamedTemporaryFile("w", dir=self.folder, suffix=".log", delete=False) as log:
-            process = subprocess.Popen(command, env=environment, stdout=log, stderr=log)
+            process = preloaded.popen(command, cwd=ROOT, stdout=log, stderr=log)
         process.log = Path(log.name)
         return process
 
@@ -166,7 +164,7 @@ class Run:
                 break
             assert code
         self.counts["restores"] += 1
-        verified = subprocess.run([self.server.programs / "kvql-server", "verify", to], capture_output=True, text=True)
+        verified = preloaded.run([self.server.programs / "kvql-server", "verify", to], capture_output=True, text=True)
         assert verified.returncode == 0, verified.stdout
         revision = int(re.search(r"sound, up to revision (\d+)", verified.stdout)[1])
         assert revision >= least

@@ -19,6 +19,7 @@ from kvql_server.system import certs, exits, private_file
 from kvql_server.system.settings import Settings
 
 import kvql
+from tests import preloaded
 from tests.server.engines.oracle import Oracle
 from tests.servers import BIN, WAIT_S
 
@@ -30,7 +31,7 @@ def started(folder: Path, *arguments: str) -> Iterator[str]:
     """Start a server in ``folder`` with default settings except the port. Return the command that it prints."""
     with (
         (folder / "log").open("a") as log,
-        subprocess.Popen(
+        preloaded.popen(
             [*START, "--listen", "localhost:0", *arguments], cwd=folder, stdout=subprocess.PIPE, stderr=log, text=True
         ) as process,
     ):
@@ -58,7 +59,7 @@ def run(command: str, elsewhere: Path, statements: str) -> str:
 
 
 def refused(folder: Path, *arguments: str) -> tuple[int, str]:
-    done = subprocess.run(
+    done = preloaded.run(
         [*START, "--listen", "localhost:0", *arguments], cwd=folder, capture_output=True, text=True, timeout=WAIT_S
     )
     assert "Traceback" not in done.stderr
@@ -123,7 +124,7 @@ def test_the_command_asks_for_a_changed_password(tmp_path: Path) -> None:
     with started(tmp_path) as command:
         assert "--password-file" in command
     changed = [str(BIN / "kvql-server"), "users", "passwd", "admin"]
-    subprocess.run(changed, cwd=tmp_path, input="another-word-9\n", text=True, check=True, capture_output=True)
+    preloaded.run(changed, cwd=tmp_path, input="another-word-9\n", text=True, check=True, capture_output=True)
     with started(tmp_path) as command:
         assert "kvql://admin@localhost:" in command and "--password-file" not in command
 
@@ -229,7 +230,7 @@ def test_certificates_without_a_user(tmp_path: Path) -> None:
 def test_users_without_certificates(tmp_path: Path) -> None:
     """If only the certificates are missing, no new ones are created, because clients trust the old ones."""
     add = [str(BIN / "kvql-server"), "users", "add", "ann"]
-    subprocess.run(add, cwd=tmp_path, input="ann-word-8\n", text=True, check=True, capture_output=True)
+    preloaded.run(add, cwd=tmp_path, input="ann-word-8\n", text=True, check=True, capture_output=True)
     code, said = refused(tmp_path)
     assert code == exits.CERTIFICATES and "server.key is missing; make certificates with: kvql-server certs" in said
     assert not (tmp_path / "certs").exists()

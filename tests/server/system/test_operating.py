@@ -16,6 +16,7 @@ from kvql_server.system.reloading import Reloader
 from kvql_server.system.settings import RELOADED, Settings
 
 import kvql
+from tests import preloaded
 from tests.servers import BIN, Server, wait_until
 
 
@@ -28,7 +29,7 @@ def settings(connection):
 
 
 def run(folder, *arguments):
-    return subprocess.run([BIN / "kvql-server", *arguments], cwd=folder, capture_output=True, text=True, check=False)
+    return preloaded.run([BIN / "kvql-server", *arguments], cwd=folder, capture_output=True, text=True, check=False)
 
 
 def flip(file, offset):

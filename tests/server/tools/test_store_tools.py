@@ -27,6 +27,7 @@ from kvql_server.system import exits
 
 import kvql
 from kvql.transport.target import parse_target
+from tests import preloaded
 from tests.folders import Opener, as_server, with_checkpoints
 from tests.hash_tables import RECORDS, ends, log_of, saved_file
 from tests.openers import both_formats
@@ -279,7 +280,7 @@ def test_a_running_server(tmp_path: Path) -> None:
         seen: list[dict[int, int]] = []
         for number in range(4):
             seen.append(dict(confirmed))
-            done = subprocess.run([*command, str(tmp_path / f"b{number}")], capture_output=True, text=True, check=False)
+            done = preloaded.run([*command, str(tmp_path / f"b{number}")], capture_output=True, text=True, check=False)
             assert done.returncode == 0, done.stderr
             assert "bytes, verified" in done.stdout
             wait_until(lambda: all(confirmed[writer] > n for writer, n in seen[-1].items()))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -12,6 +13,7 @@ from kvql_server.system import exits
 
 import kvql
 from kvql.v1 import kvql_pb2 as pb
+from tests import preloaded
 from tests.server.support import Wire, command, refused
 from tests.servers import BIN, PASSWORD, PASSWORDS, WAIT_S, Server
 
@@ -32,14 +34,14 @@ def run(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Run]:
 def kvql_server(
     server: Server, *arguments: str, stdin: str = "", login: str = PASSWORD
 ) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
+    return preloaded.run(
         [str(BIN / "kvql-server"), *arguments],
         cwd=server.folder,
         input=stdin,
         capture_output=True,
         text=True,
         timeout=WAIT_S,
-        env={"PATH": "/usr/bin:/bin", "KVQL_LOGIN_PASSWORD": login},
+        env=os.environ | {"KVQL_LOGIN_PASSWORD": login},
     )
 
 
@@ -141,7 +143,7 @@ def test_a_certificate_without_the_name_localhost(tmp_path: Path) -> None:
     server = Server(tmp_path)
     server.prepare()
     made = [str(BIN / "kvql-server"), "certs", "--host", "db.example", "--force"]
-    subprocess.run(made, cwd=tmp_path, check=True, capture_output=True)
+    preloaded.run(made, cwd=tmp_path, check=True, capture_output=True)
     server.start()
     try:
         assert kvql_server(server, "users", "list").stderr == ""

@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 
 from tests import needs
-from tests.shell.conftest import ROOT, environment
+from tests.checkout import ROOT
+from tests.shell.conftest import environment
 
 pytestmark = pytest.mark.long
 

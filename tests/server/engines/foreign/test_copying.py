@@ -15,6 +15,7 @@ from kvql_shell.subcommands import copying
 
 import kvql
 from kvql.client import connect
+from tests import preloaded
 from tests.server.engines.foreign.redis_process import WRITABLE, Redis
 from tests.servers import PASSWORD, Server, wait_until
 
@@ -27,7 +28,7 @@ def copied(target: Path) -> dict[str, Any]:
 
 
 def run(*arguments: object) -> Any:
-    return subprocess.run([KVQL, "copy", *map(str, arguments)], capture_output=True, text=True, check=False)
+    return preloaded.run([KVQL, "copy", *map(str, arguments)], capture_output=True, text=True, check=False)
 
 
 def test_all_pairs(store: Redis, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -22,6 +22,7 @@ from kvql_server.system.clock import SystemClock
 import kvql
 from kvql.v1 import kvql_pb2 as pb
 from kvql.v1.kvql_pb2_grpc import KvqlStub
+from tests import preloaded
 from tests.servers import ADMIN, BIN, PASSWORD, WAIT_S, Server, TwoServers, wait_until
 from tools import processes
 
@@ -265,7 +266,7 @@ async def test_clients_spread(servers):
 
 
 def tool(*arguments, code=0):
-    done = subprocess.run([BIN / "kvql-server", *map(str, arguments)], capture_output=True, text=True)
+    done = preloaded.run([BIN / "kvql-server", *map(str, arguments)], capture_output=True, text=True)
     assert done.returncode == code, done.stderr
     return done.stdout + done.stderr
 

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 import pytest
 
+from tests import preloaded
 from tests.servers import BIN, WAIT_S, Server
 from tools import edge, processes
 
@@ -74,7 +75,7 @@ class Edge:
 
     def run(self, name: str, command: list[str], **environment: str) -> None:
         with (self.folder / f"{name}.log").open("ab") as log:
-            self.processes[name] = subprocess.Popen(command, stdout=log, stderr=log, env=os.environ | environment)
+            self.processes[name] = preloaded.popen(command, stdout=log, stderr=log, env=os.environ | environment)
 
     def start_node(self, number: int) -> None:
         self.run(f"node-{number}", edge.memcached(self.nodes[number]))

@@ -10,6 +10,7 @@ from urllib.parse import quote
 
 import pytest
 
+from tests import preloaded
 from tests.server.frontends.gateway import parts
 from tests.server.frontends.gateway.parts import Edge, get
 from tests.server.frontends.gateway.test_answers import KEYS
@@ -230,7 +231,7 @@ def test_only_public_namespaces_are_served(edge: Edge) -> None:
 @pytest.mark.long
 def test_status_shows_the_gateway(edge: Edge) -> None:
     def lines() -> list[str]:
-        done = subprocess.run(
+        done = preloaded.run(
             [BIN / "kvql-server", "status", edge.server.data], capture_output=True, text=True, check=True
         )
         return done.stdout.splitlines()

@@ -12,6 +12,7 @@ import pytest
 import redis
 
 import kvql
+from tests import preloaded
 from tests.server.frontends.postgres.port import connect, started
 from tests.server.statements.admin.test_column_changes import MIGRATION, ROWS, TABLE, rows
 from tests.servers import ADMIN, BIN, PASSWORD, WAIT_S
@@ -20,7 +21,7 @@ pytestmark = pytest.mark.long
 
 
 def run(program, *arguments):
-    subprocess.run([BIN / program, *arguments], check=True, stdin=subprocess.DEVNULL)
+    preloaded.run([BIN / program, *arguments], check=True, stdin=subprocess.DEVNULL)
 
 
 def posts_in(folder):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shutil
 import signal
-import subprocess
 import sys
 from contextlib import closing
 from pathlib import Path
@@ -13,6 +12,7 @@ from typing import Any
 import pytest
 
 import kvql
+from tests import preloaded
 from tests.folders import add_layer
 from tests.repetitions import enough
 from tests.server.statements.undoing.stories import Story
@@ -92,7 +92,7 @@ def test_a_killed_undo_happens_whole_or_not_at_all(seed: int, wide_rows: int, tm
     for attempt in range(12):
         folder = shutil.copytree(tmp_path / "damaged", tmp_path / str(attempt))
         command = [sys.executable, "-c", KILLED, folder / "store", undo, str(3**attempt)]
-        assert subprocess.run(command, check=False).returncode == -signal.SIGKILL
+        assert preloaded.run(command, check=False).returncode == -signal.SIGKILL
         with closing(Store(folder, "SELECT 1")) as store:
             if (state := store.state()) == right:
                 break

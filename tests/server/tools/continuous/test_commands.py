@@ -11,6 +11,7 @@ import pexpect
 import pytest
 from kvql_server.system import backup_reports
 
+from tests import preloaded
 from tests.server.tools.continuous.rig import KEY, filled, rows, run
 from tests.servers import BIN, WAIT_S, Server, wait_until
 
@@ -206,5 +207,5 @@ def test_a_new_store_does_not_replace_the_backup_of_a_lost_one(backup, tmp_path)
 def test_wrong_settings_stop_the_start(tmp_path, options, message):
     keys = {"AWS_ACCESS_KEY_ID": "made-up", "AWS_SECRET_ACCESS_KEY": "made-up"}
     command = [BIN / "kvql-server", "start", "--listen", "localhost:0", *options]
-    done = subprocess.run(command, cwd=tmp_path, env=os.environ | keys, capture_output=True, text=True, timeout=WAIT_S)
+    done = preloaded.run(command, cwd=tmp_path, env=os.environ | keys, capture_output=True, text=True, timeout=WAIT_S)
     assert (done.returncode, message in done.stderr, os.listdir(tmp_path)) == (2, True, [])

@@ -14,7 +14,7 @@ from kvql_shell.prompt import completion, names
 import kvql
 from kvql.client import Client
 from kvql.full_names import written_name
-from tests import needs
+from tests import needs, preloaded
 from tests.postgres import cluster
 from tests.server.frontends.http.client import Http, basic
 from tests.server.frontends.postgres.port import connect, environment, options
@@ -82,7 +82,7 @@ def newest(connection) -> int:
 
 
 def command(program, *arguments) -> str:
-    done = subprocess.run([BIN / program, *arguments], capture_output=True, text=True, check=False)
+    done = preloaded.run([BIN / program, *arguments], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "warning" not in done.stderr.lower()
     return done.stdout
