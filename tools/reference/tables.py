@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from datetime import timedelta
 from typing import Any, Final
 
+import kvql
 from kvql import errors
 from kvql.errors import Error
 from kvql.values import Json, display, from_python, type_of
@@ -188,8 +189,17 @@ def types() -> str:
     )
 
 
+def _type_name(name: str) -> str:
+    """Return the name as a statement must spell it: some names of several words need quotes."""
+    try:
+        kvql.parse(f"SELECT CAST(NULL AS {name})")
+    except kvql.Error:
+        return _code(f'"{name}"')
+    return _code(name)
+
+
 def _type(connection: Any, entry: dict[str, Any]) -> str:
-    names = f"Other names: {', '.join(_code(n) for n in entry['aliases'])}. " if entry["aliases"] else ""
+    names = f"Other names: {', '.join(map(_type_name, entry['aliases']))}. " if entry["aliases"] else ""
     return section(
         anchor(entry["name"]),
         entry["name"],
