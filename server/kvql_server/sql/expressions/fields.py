@@ -207,7 +207,8 @@ class FieldPath:
         rest = self.steps[depth:]
         objects = [(self.steps[:depth], at)]
         for path, one in islice(objects, _OBJECTS_LOOKED_AT):  # the list grows meanwhile
-            if reduce(reach, rest, one) is not MISSING:
+            reached: Any = reduce(reach, rest, one)
+            if reached is not MISSING:
                 found = (*path, *rest)
                 # the choice must not depend on the order of the rows
                 self.deeper = min(self.deeper or found, found, key=lambda steps: (len(steps), shown(steps)))
