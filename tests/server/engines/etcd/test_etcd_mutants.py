@@ -25,6 +25,11 @@ class Fault(NamedTuple):
     judge: Callable[[], Any]
 
 
+def _kill_during_run() -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        test_repeated_runs.test_a_killed_server_neither_loses_nor_repeats_a_write(UPSERT, False, patch)
+
+
 FAULTS: Final = (
     Fault(
         "a replaced leader can write", "etcd.leadership", "Leadership.write",
@@ -52,11 +57,7 @@ FAULTS: Final = (
     ),
     Fault(
         "a server may die between a run and its outcome", ".statements.write.run_parts", "_write_once",
-        "with call.engine.together:", "if True:",
-        partial(
-            test_repeated_runs.test_a_killed_server_neither_loses_nor_repeats_a_write, UPSERT, False,
-            pytest.MonkeyPatch(),
-        ),
+        "with call.engine.together:", "if True:", _kill_during_run,
     ),
 )  # fmt: skip
 
