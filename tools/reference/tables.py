@@ -134,8 +134,11 @@ def functions() -> str:
 def description(entry: dict[str, Any]) -> str:
     """Return the text of a function, with its other names."""
     *first, last = [*map(_code, entry.get("also", ()))] or [""]
-    others = f"{', '.join(first)} and {last}" if first else last
-    return f"{entry['text']} This entry also covers {others}." if others else str(entry["text"])
+    if first:
+        return f"{entry['text']} The functions {', '.join(first)} and {last} work in the same way."
+    if last:
+        return f"{entry['text']} The function {last} works in the same way."
+    return str(entry["text"])
 
 
 def _functions(connection: Any, entries: list[dict[str, Any]], source: str = "") -> str:

@@ -103,8 +103,12 @@ def _advisory(name: str, call: Call, *key: int) -> Any:
 
 def _define_advisory(name: str, result: str, text: str) -> None:
     """Define a function for exclusive locks, and the same for shared ones."""
-    entry = _help(f"{name}(key [, key])", f"{text} It needs the PostgreSQL port.")
-    for own in (name, f"{name}_shared"):
+    texts = {
+        name: f"{text} It needs the PostgreSQL port.",
+        f"{name}_shared": f"Like `{name}`, for a lock that several sessions can hold at once.",
+    }
+    for own, own_text in texts.items():
+        entry = _help(f"{own}(key [, key])", own_text)
         signature = Signature([BIGINT, BIGINT], result, partial(_advisory, own), optional=1)
         _define(own, [signature], entry, volatility=Volatility.VOLATILE)
 
