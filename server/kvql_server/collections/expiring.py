@@ -17,6 +17,7 @@ from kvql_server.catalog.records import Catalog
 from kvql_server.collections import layout
 from kvql_server.collections.member_pairs import PAGE, MemberPairs
 from kvql_server.engines.base import Engine, Pause, Snapshot, StoreFull, Unchanged, members_storage
+from kvql_server.engines.management import file_reading
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.model.rules import is_head
 from kvql_server.request.context import Work
@@ -45,6 +46,7 @@ class Sweeper:
 
     def __init__(self, engine: Engine, catalog: Catalog) -> None:
         self._engine = engine
+        self._files = file_reading(engine)
         self._catalog = catalog
         self._due: list[Removal] = []
         self._look_at = 0
@@ -73,6 +75,8 @@ class Sweeper:
             return False
         if self._engine.expire_due():  # the heads go first
             return True
+        if self._files is not None and self._files.is_overrun():  # only a save frees the memory of the removals
+            return False
         removal = self._due.pop()
         try:
             rest = await _remove_some(self._engine, removal)

@@ -170,6 +170,9 @@ class FileReading(Protocol):
     async def fetch_run(self, namespace: str, keys: Sequence[str], values: Sequence[Any]) -> None:
         """Do the same for puts."""
 
+    def is_overrun(self) -> bool:
+        """Return whether saving is so far behind that bulk writes wait."""
+
     def blocking(self) -> AbstractContextManager[None]:
         """Return a context in which reads do not let other requests run. Use it around ``together``."""
 

@@ -10,8 +10,9 @@ from click.testing import CliRunner
 from kvql_server.catalog import users
 from kvql_server.catalog.auth import LOCAL, Principal
 from kvql_server.collections import expiring
-from kvql_server.collections.member_pairs import MemberPairs
+from kvql_server.collections.member_pairs import PAGE, MemberPairs
 from kvql_server.engines.base import Delete, Put, Unchanged
+from kvql_server.engines.hashtable.upkeep import rules
 from kvql_server.engines.mongodb.engine import MongoEngine
 from kvql_server.executor import Lane
 from kvql_server.system.clock import ManualClock
@@ -23,6 +24,7 @@ from kvql.errors import Error
 from tests.folders import as_server
 from tests.hash_tables import commit
 from tests.server.collections.rig import Rig
+from tests.server.engines.hashtable.layers.test_served import rest
 from tests.server.engines.mongodb.fake import Connection, FakeMongo, Faults
 from tests.server.frontends.redis.conftest import door as door
 from tests.server.frontends.redis.wire import Door, request
@@ -226,3 +228,20 @@ def test_a_copy_of_an_earlier_store_has_the_members(tmp_path: Path) -> None:
     with kvql.connect(tmp_path / "copy", autocommit=True) as con:
         con.execute("PUSH q 3")
         assert con.execute("SELECT value FROM MEMBERS OF main").fetchall() == [(1,), (2,), (3,)]
+
+
+async def test_the_removal_of_expired_members_waits_for_a_save(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    await rig.push("q", *range(4 * PAGE))
+    await rig.run("EXPIRE q 10s")
+    rig.engine.checkpoint()
+    monkeypatch.setattr(rules, "LOAD_BYTES", 64 << 10)  # more than all removals take in the log
+    rig.clock.advance(11)
+    await rig.expire_heads()
+    for _ in range(3):
+        assert await rig.executor.tick()
+    rig.engine.tick()
+    await rig.tick()
+    assert len(await rig.member_keys()) >= PAGE
+    rest(rig.engine)
+    await rig.tick()
+    assert await rig.member_keys() == []

@@ -24,20 +24,20 @@ class Fetcher:
 
     def __init__(self, store: Store, is_overrun: Callable[[], bool]) -> None:
         self._store = store
-        self._is_overrun = is_overrun
+        self.is_overrun = is_overrun
         self.blocking = store.threads.blocking
 
     async def fetch_run(self, namespace: str, keys: Sequence[str], values: Sequence[Any]) -> None:
         store = self._store
         table = store.tables.get(namespace)
         is_cold = table is not None and (table.in_layers is not None or store.indexes.has_unique(namespace))
-        if is_cold or self._is_overrun():
+        if is_cold or self.is_overrun():
             await self.fetch(list(map(base.Put, repeat(namespace), keys, values)))
 
     async def fetch(self, writes: Sequence[base.Write]) -> None:
         store = self._store
         is_bulk = len(writes) >= BULK_WRITES
-        while is_bulk and self._is_overrun() and store.threads.may_wait:  # noqa: ASYNC110 - upkeep ends it
+        while is_bulk and self.is_overrun() and store.threads.may_wait:  # noqa: ASYNC110 - upkeep ends it
             await asyncio.sleep(_WAIT_S)
         for namespace in {write.namespace for write in writes}:
             table = store.tables.get(namespace)

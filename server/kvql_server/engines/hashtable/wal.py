@@ -79,6 +79,8 @@ class WriteAheadLog:
         """Frees so many bytes, and calls the function that has failed for lack of them. It raises ``StoreFull``."""
         self.on_growth: Callable[[int, int], None] | None = None
         """Gets the bytes and revisions that were reserved. The revisions are 0 for the records of other programs."""
+        self.removals = 0
+        """The number of pairs that this process has removed by expiry or eviction."""
         self._syncs_always = log.mode == "always"
         self._reserved = 0
         """The highest revision that may be used without a further record of a reservation."""
@@ -426,6 +428,7 @@ class WriteAheadLog:
         store = self.store
         (payload,) = record.encode_transactions([base.Transaction((), due)])
         self._reserve_for_expiry(len(payload) + record.RECORD_EXTRA_BYTES)
+        self.removals += len(due)
         with self.fail_stop:
             store.apply(due, Meta(now, "", ""), store.revision + 1, expired=True)
             self.append(record.EXPIRY, payload, now)

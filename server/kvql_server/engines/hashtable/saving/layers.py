@@ -73,6 +73,9 @@ class LayerSaver:
         self._keeps_spare_log = keeps_spare_log
         self._earlier = {scan.segment.number: scan.end for scan in wal.recovered.scans}
         """The lengths of earlier log files, as far as they are known."""
+        self._taken_removals = 0
+        self._saved_removals = 0
+        """``wal.removals`` at the start of the last save, and at the start of the last one that has succeeded."""
         self._merger: Merger | None = None
         self.keeper.space.allowed_for_floor = partial(self.room.for_saves, 0)
         wal.on_full = self.keeper.space.attempt
@@ -94,6 +97,10 @@ class LayerSaver:
         current = self.wal.log.segment
         earlier = [one.number for one in self.folder.manifest.segments if one.number < current.number]
         return current.end + sum(self._earlier.get(number, 0) for number in earlier)
+
+    @property
+    def unsaved_removals(self) -> int:
+        return self.wal.removals - self._saved_removals
 
     @property
     def merger(self) -> Merger:
@@ -213,6 +220,7 @@ class LayerSaver:
         # the first save counts as an erasure, so older log files must not outlive it
         self.publish(new, keeps_log=not erases and bool(found.layers))
         self.attempts.saved_at = changes.now
+        self._saved_removals = self._taken_removals
 
     def _with_marks(self, new: manifest.Manifest, unsaved: Unsaved) -> manifest.Manifest:
         """Add a map in which the layers with purged rows are overdue. Only the log, which ends now, has their keys."""
@@ -225,6 +233,7 @@ class LayerSaver:
         return replace(new, layers=layers)
 
     def _take_changes(self) -> tuple[Changes, Unsaved]:
+        self._taken_removals = self.wal.removals
         now = self.history_time()
         unsaved = self.keeper.unsaved(self.stack.revision, now)
         return Changes(self.store, self.stack, now, self.resident.budget), unsaved

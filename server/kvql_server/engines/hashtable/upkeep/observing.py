@@ -15,6 +15,9 @@ LOOK_US: Final = 1_000_000
 """The interval at which runners look for ended history and overdue values. This is too costly for each call."""
 NEW_INDEX_PAIRS: Final = 1024
 """From this size of a namespace on, a new index is worth a save."""
+_REMOVAL_BYTES: Final = 512
+"""An expired pair takes few bytes of the log, but about this much memory until it is saved. A server lets its log grow
+far longer than a program does, so it counts this memory as part of the log."""
 
 
 def observe(saver: LayerSaver, *, with_history: bool, with_deadlines: bool) -> State:
@@ -33,10 +36,11 @@ def observe(saver: LayerSaver, *, with_history: bool, with_deadlines: bool) -> S
 
 
 def log_size(saver: LayerSaver) -> LogSize:
+    removals = saver.unsaved_removals if saver.is_served else 0
     return LogSize(
         commits=saver.store.revision - saver.revision,
         expiries=saver.store.wheel.taken,
-        bytes=saver.log_bytes,
+        bytes=saver.log_bytes + removals * _REMOVAL_BYTES,
         files=len(saver.folder.manifest.segments),
         has_large_sweep=saver.keeper.has_large_sweep,
     )
