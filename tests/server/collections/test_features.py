@@ -167,6 +167,7 @@ async def test_a_large_deletion_ends_beside_a_busy_queue(
     pushed = 0
     while not deletion.done():
         await rig.push("busy", pushed)
+        rig.engine.flush()  # as for a real client; a loop that never waits keeps Python's lock from the worker
         pushed += 1
         await asyncio.sleep(0)
     await deletion
