@@ -86,7 +86,9 @@ def test_quantiles():
 
 
 def test_a_slow_statement_is_logged(admin, web):
-    admin.query("SELECT count(*) FROM generate_series(1, 1000000000) AS n WHERE n % 7 = 4711", timeout_ms=300)
+    query = "SELECT count(*) FROM generate_series(1, {}) AS n WHERE n % 7 = 4711"
+    admin.run(query.format(1))  # a new server parses slowly, which counts for the time limit, but not for the log
+    admin.query(query.format(1_000_000_000), timeout_ms=1000)
     [line] = [line for line in web.logs[-1].read_text().splitlines() if "n % ? = ?" in line][-1:]
     assert 'kvql.slow slow statement actor="admin"' in line and "failed 57014" in line and "4711" not in line
 
