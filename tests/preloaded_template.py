@@ -81,7 +81,7 @@ def _execute(command):
         runpy.run_module(program, run_name="__main__", alter_sys=True)
     else:
         sys.modules["__main__"] = ModuleType("__main__")
-        exec(program, vars(sys.modules["__main__"]))  # noqa: S102 - as python -c does
+        exec(program, vars(sys.modules["__main__"]))  # noqa: S102 - it is a test's own program for python -c
 
 
 def _main():

@@ -8,7 +8,10 @@ import pytest
 from tests import preloaded
 from tests.repetitions import IN_SOAK
 
-pytestmark = [pytest.mark.long, pytest.mark.skipif(sys.platform != "linux" or IN_SOAK, reason="nothing is forked")]
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.skipif(sys.platform != "linux" or IN_SOAK, reason="programs are preloaded only on Linux, outside soak"),
+]
 
 REPORT = """
 import atexit, os, sys

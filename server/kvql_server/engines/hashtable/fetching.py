@@ -37,7 +37,8 @@ class Fetcher:
     async def fetch(self, writes: Sequence[base.Write]) -> None:
         store = self._store
         is_bulk = len(writes) >= BULK_WRITES
-        while is_bulk and self.is_overrun() and store.threads.may_wait:  # noqa: ASYNC110 - upkeep ends it
+        # polling is enough, because upkeep looks at the length of the log only once in a tick
+        while is_bulk and self.is_overrun() and store.threads.may_wait:  # noqa: ASYNC110 - no event to await
             await asyncio.sleep(_WAIT_S)
         for namespace in {write.namespace for write in writes}:
             table = store.tables.get(namespace)
