@@ -20,6 +20,7 @@ from hypothesis.internal.conjecture import providers
 from kvql import imports
 from tests import preloaded
 from tests.cluster.members import EtcdCluster
+from tests.failures import EarlyFailures
 from tests.folders import Opener
 from tests.hash_tables import killed_store
 from tests.repetitions import IN_SOAK
@@ -50,6 +51,7 @@ def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.import_plugin("tests.selection")
     if path := config.getoption("--times"):
         config.pluginmanager.register(Timing(path))
+    config.pluginmanager.register(EarlyFailures(config))
     if config.pluginmanager.has_plugin("xdist"):
         config.pluginmanager.import_plugin("tests.scheduling")
 
