@@ -164,8 +164,8 @@ class HashTableEngine:
 
         def begin(after: int) -> AsyncIterator[base.Commit]:
             store = self._store
-            replay = Replay(store, namespace)
-            return store.watchers.watch(store.journal(namespace), after, self._check, interest, replay)
+            journal = store.journal(namespace)
+            return store.watchers.watch(journal, after, self._check, interest, Replay(store, journal))
 
         if self.sharing is None:
             return begin(from_revision)

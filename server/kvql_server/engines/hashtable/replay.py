@@ -18,7 +18,7 @@ from kvql_server.engines.hashtable.archive.searching import Volumes
 from kvql_server.engines.hashtable.checkpoint_history import linked
 from kvql_server.engines.hashtable.past import PastSnapshot
 from kvql_server.engines.hashtable.table import ALWAYS
-from kvql_server.engines.journal import WATCH_CHANGES
+from kvql_server.engines.journal import WATCH_CHANGES, Journal
 from kvql_server.engines.journal_records import LATER, Step, with_erased
 
 if TYPE_CHECKING:
@@ -31,9 +31,11 @@ _VOLUMES: Final = 2
 class Replay:
     """Reads the commits of one namespace: a ``commit_feed.Replay``."""
 
-    def __init__(self, store: Store, namespace: str) -> None:
+    def __init__(self, store: Store, journal: Journal) -> None:
         self._store = store
-        self._namespace = namespace
+        self._journal = journal
+        """The journal that the watch reads. After a PURGE, the store no longer has it under its name."""
+        self._namespace = journal.namespace
 
     async def older(self, after: int) -> tuple[list[Commit], int]:
         if not self._store.threads.may_wait:
@@ -49,7 +51,8 @@ class Replay:
                 task.exception()  # otherwise asyncio would log that nobody has seen it
 
     async def _older(self, after: int) -> tuple[list[Commit], int]:
-        store, journal = self._store, self._store.journal(self._namespace)
+        store = self._store
+        journal = self._journal
         await journal.recalled(after, store.threads.read)
         journal.check_kept(after)
         if after >= (until := journal.archived):

@@ -235,6 +235,21 @@ def test_a_namespace_that_is_dropped_ends_it(store: Watched) -> None:
     assert caught.value.sqlstate == "3F000" and watch.closed and watch.next(1) is None
 
 
+@pytest.mark.parametrize("text", ["WATCH shop", "WATCH shop WHERE key = 'a'"])
+@pytest.mark.parametrize("is_recreated", [False, True])
+def test_a_purge_between_two_reads_ends_it(store: Watched, text: str, is_recreated: bool) -> None:
+    store.run("INSERT INTO shop VALUES ('a', 1)")
+    watch = store.connection.watch(text)
+    store.run("UPDATE shop SET value = 2")
+    assert watch.next(WAIT_S).value == 2
+    store.run("DROP NAMESPACE shop PURGE")
+    if is_recreated:
+        store.run("INSERT INTO shop VALUES ('a', 3)")
+    with pytest.raises(kvql.Error) as caught:
+        watch.next(WAIT_S)
+    assert caught.value.sqlstate == "3F000"
+
+
 def test_a_purge_is_not_mistaken_for_falling_behind(store: Watched, monkeypatch: pytest.MonkeyPatch) -> None:
     purged = threading.Event()
 

@@ -88,7 +88,7 @@ async def answers(engine: Any, snapshot: Any, seed: float) -> list[Any]:
         past.close()
         journal, commits = engine._store.journal_of(namespace), []
         while revision < journal.archived:
-            older, revision = await Replay(engine._store, namespace).older(revision)
+            older, revision = await Replay(engine._store, journal).older(revision)
             commits += [one for one in older if one.revision <= snapshot.revision]
         for one in commits + journal.commits(revision, snapshot.revision):
             found.append(
