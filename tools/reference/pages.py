@@ -100,7 +100,7 @@ def index(pages: list[Page]) -> str:
         HEAD
         + "# The language\n\n"
         + paragraph(
-            "Where these pages say nothing, KVQL behaves like PostgreSQL. The examples show real output; a code such "
+            "KVQL follows PostgreSQL unless these pages state a difference. A code such "
             "as 22023 is [an error](errors.md). In the syntax of a statement, `[…]` may be left out, "
             "`|` separates alternatives, and `…` repeats. `ns` is a namespace, `k` a key, and `e` an expression. "
             "The formal grammar is [kvql.lark](../../grammar/kvql.lark). The shell's `help` has more examples."

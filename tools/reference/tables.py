@@ -88,12 +88,20 @@ def functions() -> str:
         HEAD
         + "# Functions and operators\n\n"
         + paragraph(
-            "Names of functions may be written in any case. NULL as an argument gives NULL unless said otherwise. "
-            "Each example shows its result after the arrow, with the result's [type](types.md). Some results [differ "
+            "Function names ignore case. Most functions return NULL if an argument is NULL. The examples show the "
+            "result and its [type](types.md). Some results [differ "
             "on the PostgreSQL port](differences.md)."
         )
         + "\n"
-        + section("operators", "Operators", "Operators are listed from lowest to highest precedence.\n", operators)
+        + section(
+            "operators",
+            "Operators",
+            paragraph(
+                "Operators are listed from lowest to highest precedence. The entries from LIKE to IN have equal "
+                "precedence, and so do those from `||` to `>>`."
+            ),
+            operators,
+        )
         + "\n"
         + section("functions", "Functions", *scalars)
         + "\n"
@@ -101,8 +109,8 @@ def functions() -> str:
             "rows",
             "Functions that return rows",
             paragraph(
-                "Use these functions after SELECT, or in FROM: `FROM orders, unnest(items) AS item`. NULL gives no "
-                "rows."
+                "Use these functions in FROM: `FROM orders, unnest(items) AS item`. A function that returns one "
+                "column also works after SELECT. A NULL array or object gives no rows."
             ),
             rows,
         )
@@ -111,7 +119,8 @@ def functions() -> str:
             "aggregates",
             "Aggregates",
             paragraph(
-                "An aggregate computes one value from all rows, or from each group of `GROUP BY`. NULLs are left out. "
+                "An aggregate computes one value from all rows, or from each group of `GROUP BY`. Most aggregates "
+                "skip NULLs. "
                 "`DISTINCT` before the argument takes each value once. `FILTER (WHERE e)` after the call takes "
                 f"only rows for which e is true. The examples read a namespace made by `PUT {entries['pairs']}`."
             ),
@@ -123,8 +132,8 @@ def functions() -> str:
             "Window functions",
             paragraph(
                 "A window function computes a value for each row from the related rows that `OVER (…)` selects. "
-                "An aggregate with `OVER` does the same. The *frame* is a part of these rows, such as `ROWS 2 "
-                f"PRECEDING`. The examples read `{entries['window_rows']}`."
+                "Aggregates accept `OVER` too. A *frame* narrows these rows: `ROWS 2 "
+                f"PRECEDING` means this row and the two before it. The examples read `{entries['window_rows']}`."
             ),
             windows,
         )
@@ -135,9 +144,9 @@ def description(entry: dict[str, Any]) -> str:
     """Return the text of a function, with its other names."""
     *first, last = [*map(_code, entry.get("also", ()))] or [""]
     if first:
-        return f"{entry['text']} The functions {', '.join(first)} and {last} work in the same way."
+        return f"{entry['text']} The functions {', '.join(first)} and {last} do the same."
     if last:
-        return f"{entry['text']} The function {last} works in the same way."
+        return f"{entry['text']} The function {last} does the same."
     return str(entry["text"])
 
 
@@ -243,10 +252,10 @@ def error_codes() -> str:
         + "# Errors\n\n"
         + paragraph(
             "An error has a five-character code (SQLSTATE) and a message. Many errors also have a position in the "
-            "statement and a hint. Errors are the same in the shell, in scripts and in Python; some codes differ on "
-            "the PostgreSQL port. In Python, the classes "
-            "below derive from `kvql.Error`, whose attribute `sqlstate` has the code. A failed statement changes "
-            "nothing, unless it makes several commits, as `UPDATE … BATCHES` does. After error 40003, the outcome is "
+            "statement and a hint. Some codes differ on the PostgreSQL port. For codes that are not listed here, see "
+            "PostgreSQL's manual. In Python, the classes "
+            "below derive from `kvql.Error`, whose attribute `sqlstate` has the code. A failed statement changes no "
+            "rows, unless it makes several commits, as `UPDATE … BATCHES` does. After error 40003, the outcome is "
             "unknown."
         )
         + "\n"

@@ -127,7 +127,7 @@ define_aggregate(
     [Signature([_AMOUNT], _sum)],
     _help(
         "sum(x)",
-        "The sum of the numbers; DECIMAL for integers, so that it cannot overflow. NULL if there are none.",
+        "The sum of numbers or intervals; DECIMAL for integers, to avoid overflow. NULL without values.",
         ["sum(value) FILTER (WHERE key.type = 'INTEGER')", "sum(DISTINCT value) FILTER (WHERE key.type = 'INTEGER')"],
     ),
     accumulator=sums.Sum,
@@ -139,7 +139,7 @@ define_aggregate(
     [Signature([_AMOUNT], _mean)],
     _help(
         "avg(x)",
-        "The mean of the numbers; DECIMAL for integers. NULL if there are none.",
+        "The mean of numbers or intervals; DECIMAL for integers. NULL without values.",
         ["avg(value) FILTER (WHERE key.type = 'INTEGER')"],
     ),
     accumulator=sums.Average,
@@ -360,7 +360,7 @@ _define_sorted(
     [Signature([_AMOUNT], partial(_mapped, _BETWEEN))],
     _help(
         "median(x)",
-        "The middle value, or the mean of the two middle ones; the same as `percentile_cont(0.5)`.",
+        "The middle number, or the mean of the two middle ones; the same as `percentile_cont(0.5)`.",
         ["median(value) FILTER (WHERE key.type = 'INTEGER')"],
     ),
     accumulator=statistics.Median,

@@ -437,7 +437,7 @@ define(
     [Signature([ARRAY, ITEM, ITEM], _SQL_ARRAY, array_replace)],
     _help(
         "array_replace(array, old, new)",
-        "The array with every `old` replaced. Both can be NULL.",
+        "The array with every `old` replaced. `old` and `new` can be NULL.",
         ["array_replace([1, 2, 1], 1, 0)"],
     ),
     growth=math.inf,
@@ -506,8 +506,8 @@ define(
     [Signature([ARRAY, INTEGER, INTEGER], Type.JSON, slice_of, optional=1)],
     _help(
         "slice(array, from [, to])",
-        "The items from the index `from` to the one before `to`. Both count from 0, or from the end if they are "
-        "negative, as in Python and jq.",
+        "Like Python's `array[from:to]`: indexes count from 0, and `to` is excluded. Negative indexes count from the "
+        "end.",
         ["slice([5, 6, 7], 1)", "slice([5, 6, 7], 0, -1)"],
     ),
     postgres=_slice,

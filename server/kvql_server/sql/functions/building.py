@@ -71,7 +71,7 @@ _TO_JSONB: Final = define(
     [Signature([VALUE], _as_json, to_json)],
     _help(
         "to_jsonb(x)",
-        "The value as a document stores it: times, intervals and bytes become texts. A text is not read as JSON.",
+        "Converts a value to JSON: times, intervals and bytes become texts. A text is not read as JSON.",
         ["jsonb_set({}, '{zip}', to_jsonb('89073'))"],
     ),
     takes_source=True,
@@ -305,8 +305,8 @@ _JSONB_SET: Final = define(
     [Signature([DOCUMENT, TEXTS, or_null(DOCUMENT), BOOLEAN], JSONB_RESULT, with_value, optional=1)],
     _help(
         "jsonb_set(x, path, new [, create])",
-        "Replaces the value at a path. If only the last field of the path is absent, it is added, unless `create` is "
-        "FALSE. If `new` is a text constant, it is parsed as JSON. NULL becomes `null`.",
+        "Replaces the value at a path. Adds a missing field unless `create` is FALSE, but never adds missing parent "
+        "objects. If `new` is a text constant, it is parsed as JSON. NULL becomes `null`.",
         ['jsonb_set({"a": {"b": 1}}, \'{a,b}\', \'"new"\')', 'jsonb_set({"a": [1]}, ["a", 0], 2 + 3)'],
     ),
     growth=2,
@@ -364,8 +364,8 @@ _JSONB_INSERT: Final = define(
     [Signature([DOCUMENT, TEXTS, or_null(DOCUMENT), BOOLEAN], JSONB_RESULT, with_inserted, optional=1)],
     _help(
         "jsonb_insert(x, path, new [, after])",
-        "Inserts an item before the one at the path, or after it if `after` is TRUE. In an object, it adds a "
-        "member that must not exist yet.",
+        "Inserts an item before the one at the path, or after it if `after` is TRUE. In an object, adds a field, and "
+        "fails if the field exists.",
         ["jsonb_insert({\"a\": [1, 3]}, '{a,1}', 2)"],
     ),
     growth=2,
@@ -406,8 +406,8 @@ define(
     [Signature([or_null(DOCUMENT), DOCUMENT], lambda arguments: _same_json(arguments[1:]), json_patch)],
     _help(
         "json_patch(x, patch)",
-        "Merges the object `patch` into x at every depth, as RFC 7396 defines it. A member that is `null` removes its "
-        "field, and an array replaces the old one. If x is absent or not an object, it counts as `{}`.",
+        "Merges the object `patch` into x at every depth, as RFC 7396 defines it. A `null` in the patch removes that "
+        "field. Arrays are replaced, not merged. If x is absent or not an object, it counts as `{}`.",
         ['json_patch({"a": {"b": 1, "c": 2}}, {"a": {"b": null, "d": 3}})'],
     ),
     postgres=_giving_jsonb,

@@ -102,8 +102,8 @@ define(
     [Signature([DOCUMENT], Type.TEXT, json_scalars.kind_of)],
     _help(
         "jsonb_typeof(x)",
-        "`object`, `array`, `string`, `number` or `boolean`. For a field, it is `null` if the field contains "
-        "`null`, and NULL if it is absent.",
+        "`object`, `array`, `string`, `number` or `boolean`. A JSON `null` gives the text `null`; an absent field "
+        "gives NULL.",
         ["jsonb_typeof([1])"],
     ),
     aliases=["json_typeof"],
@@ -121,7 +121,7 @@ define(
     "json_keys",
     [Signature([JSON], JSONB_RESULT, json_keys)],
     _help(
-        "json_keys(x)", "The names of a JSON object, as an array; NULL for an array.", ['json_keys({"a": 1, "b": 2})']
+        "json_keys(x)", "The field names of an object, as an array; NULL for an array.", ['json_keys({"a": 1, "b": 2})']
     ),
     postgres_type="json",
 )
@@ -331,7 +331,7 @@ define(
     [Signature([DOCUMENT, TEXT], Type.BOOLEAN, lambda value, name: name in _names(value))],
     _help(
         "jsonb_exists(x, name)",
-        "True if an object has a member of this name, or an array has this text.",
+        "True if `name` is a field of the object x, or an item of the array x.",
         ["jsonb_exists({\"a\": null}, 'a')"],
     ),
     aliases=["?"],

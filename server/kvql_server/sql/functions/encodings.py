@@ -190,8 +190,8 @@ define(
     [Signature([BYTEA, TEXT], Type.TEXT, encode)],
     _help(
         "encode(bytes, encoding)",
-        "The bytes as a text in `'hex'` or `'base64'`, without line breaks. "
-        "The PostgreSQL port adds a line break after every "
+        "The bytes as a text in `'hex'`, `'base64'` or `'escape'`. Only the PostgreSQL port adds a line break after "
+        "every "
         "76 characters of Base64.",
         ["encode(x'1fff', 'base64')"],
     ),
@@ -216,11 +216,7 @@ def decode(text: str, encoding: str) -> bytes:
 define(
     "decode",
     [Signature([TEXT, TEXT], Type.BYTES, decode)],
-    _help(
-        "decode(text, encoding)",
-        "The bytes that a text in `'hex'` or `'base64'` stands for.",
-        ["decode('H/8=', 'base64')"],
-    ),
+    _help("decode(text, encoding)", "Converts a result of `encode` back to bytes.", ["decode('H/8=', 'base64')"]),
 )
 
 

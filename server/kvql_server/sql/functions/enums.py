@@ -71,7 +71,7 @@ _define(
     [Signature([_ENUM, _ENUM], "text[]", _without_enum, optional=1)],
     _help(
         "enum_range(x [, y])",
-        "All labels of the type of x in their order, or those from x to y. A NULL leaves that end of the range open.",
+        "All labels of the type of x in their order, or those from x to y. If x or y is NULL, that end is unbounded.",
     ),
     translate=partial(_translate, _range),
 )

@@ -227,7 +227,7 @@ define(
     [Signature([_ANYTHING], "int4", repeats=True)],
     _help(
         "grouping(x, …)",
-        "With ROLLUP, CUBE or GROUPING SETS: a bit mask of the arguments. "
+        "With ROLLUP, CUBE or GROUPING SETS: shows which columns a row is grouped by. "
         "`grouping(a, b)` is 0 in a row grouped by both, 1 if only by a, and 3 in the total.",
     ),
     translate=_outside_groups,

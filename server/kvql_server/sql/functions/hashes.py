@@ -157,7 +157,7 @@ def _signed(number: int, bits: int) -> int:
 define(
     "hashtext",
     [Signature([TEXT], "integer", lambda text: _signed(hash_of_text(text, 0), 32))],
-    _help("hashtext(text)", "PostgreSQL's hash of 32 bits, the usual key of an advisory lock.", ["hashtext('jobs')"]),
+    _help("hashtext(text)", "PostgreSQL's 32-bit hash of a text.", ["hashtext('jobs')"]),
     is_slow=True,
 )
 define(

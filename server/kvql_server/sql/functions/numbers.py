@@ -218,7 +218,7 @@ define(
     _help(
         "width_bucket(x, low, high, n)",
         "Divides the range from `low` to `high` into n equal buckets, and returns the number of the bucket of x. "
-        "Outside the range, it is 0 or n + 1.",
+        "Returns 0 below `low`, and n + 1 from `high` upwards.",
         ["width_bucket(35, 0, 100, 10)"],
     ),
     kernel="WIDTH_BUCKET",

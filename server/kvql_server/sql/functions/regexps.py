@@ -155,7 +155,8 @@ define(
     ],
     _help(
         "regexp_replace(text, pattern, new [, start [, n]] [, flags])",
-        "Replaces the first match, or match number n. With the flag `g`, or if n is 0, it replaces all. In `new`, "
+        "Replaces the first match, or match number n. To replace all matches, pass the flag `g` instead of n, or n = "
+        "0. In `new`, "
         "`\\1` to `\\9` are the groups, and `\\&` is the match.",
         ["regexp_replace('a1b22', '[0-9]+', '#', 'g')", "regexp_replace('Ann Lee', '(.+) (.+)', '\\2, \\1')"],
     ),
@@ -207,7 +208,7 @@ define(
     [Signature([TEXT, PATTERN, INTEGER, INTEGER, INTEGER, TEXT, INTEGER], Type.INTEGER, position, optional=5)],
     _help(
         "regexp_instr(text, pattern [, start, n, at_end, flags, group])",
-        "The position of match number n, or 0. If `at_end` is 1, the position after it.",
+        "The position of match number n, or 0. With `at_end` = 1, returns the position after the match.",
         ["regexp_instr('a1', '[0-9]')"],
     ),
 )

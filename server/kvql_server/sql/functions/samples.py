@@ -30,7 +30,8 @@ define(
     Help(
         "texts",
         "in_sample(text, percent, seed)",
-        "TRUE for about this percentage of all texts. The seed decides which texts. TABLESAMPLE calls it for each key.",
+        "TRUE for about `percent` of 100 texts. Another `seed` selects other texts. TABLESAMPLE uses this function to "
+        "choose keys.",
         ["in_sample('ann', 100, 7)"],
     ),
 )

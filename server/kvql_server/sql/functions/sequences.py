@@ -75,7 +75,7 @@ def currval(call: Call, sequence: Any) -> int:
 _define(
     "currval",
     [Signature([_SEQUENCE], Type.INTEGER, currval)],
-    _help("currval(sequence)", "The last number that this session has taken from a sequence."),
+    _help("currval(sequence)", "This session's latest `nextval` or `setval` result for the sequence."),
 )
 
 

@@ -104,7 +104,7 @@ def _advisory(name: str, call: Call, *key: int) -> Any:
 def _define_advisory(name: str, result: str, text: str) -> None:
     """Define a function for exclusive locks, and the same for shared ones."""
     texts = {
-        name: f"{text} It needs the PostgreSQL port.",
+        name: f"{text} It needs a SELECT on the PostgreSQL port.",
         f"{name}_shared": f"Like `{name}`, for a lock that several sessions can hold at once.",
     }
     for own, own_text in texts.items():

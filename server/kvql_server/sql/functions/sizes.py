@@ -113,8 +113,8 @@ define(
     Help(
         "any type",
         "pg_column_size(x)",
-        "The bytes that PostgreSQL needs for the value, without compression. A row counts as a JSON object. "
-        "`key.size` has the size in KVQL.",
+        "The bytes that PostgreSQL needs for the value, without compression. A row is measured as JSON. For a pair's "
+        "size in KVQL, use `key.size`.",
         ["pg_column_size(TRUE)"],
     ),
     volatility=Volatility.STABLE,

@@ -46,8 +46,8 @@ define(
     [Signature([FLOAT], Type.TIMESTAMP, of_seconds), Signature([TEXT, TEXT], Type.TIMESTAMP, read_time)],
     _help(
         "to_timestamp(seconds), to_timestamp(text, template)",
-        "The time so many seconds after the start of 1970. With a template of `to_char`, it reads a text; `TZH` "
-        "and `TZM` are the offset from UTC.",
+        "Converts Unix time to a timestamp, or parses a text with a `to_char` template. `TZH:TZM` reads the offset "
+        "from UTC.",
         ["to_timestamp(1767323045)", "to_timestamp('01/02/2026 3:04 PM', 'MM/DD/YYYY HH12:MI AM')"],
     ),
     kernel="TO_TIMESTAMP",
@@ -56,7 +56,9 @@ define(
 define(
     "to_date",
     [Signature([TEXT, TEXT], DATE_RESULT, read_date)],
-    _help("to_date(text, template)", "Reads a date by a template of `to_char`.", ["to_date('2.1.2026', 'DD.MM.YYYY')"]),
+    _help(
+        "to_date(text, template)", "Parses a date, using a `to_char` template.", ["to_date('2.1.2026', 'DD.MM.YYYY')"]
+    ),
     postgres=_read_in_zone,
 )
 
@@ -103,10 +105,10 @@ define(
     ],
     _help(
         "to_char(x, template)",
-        "A time, an interval or a number as text. Times have all of PostgreSQL's fields, such as `YYYY YY MM DD HH24 "
-        "HH12 MI SS MS US AM Month Mon Day Dy D DDD Q WW IYYY IW ID IDDD J RM AD TZ OF`. For numbers: `9` (a digit), "
-        "`0` (a digit or zero), `. , D G V EEEE RN`, and the signs `S MI PL SG PR`. `FM` before a field leaves out the "
-        "padding, and `th` after it gives `1st` or `2nd`. Other letters belong in double quotes.",
+        "A time, an interval or a number as text. The template uses PostgreSQL's fields, as in `'YYYY-MM-DD "
+        "HH24:MI:SS'` or `'9,999.00'`. In a number, `9` is a digit, and `0` also shows a leading zero. `FM` before a "
+        "field leaves out the "
+        "padding, and `th` after it gives `1st` or `2nd`. Put literal text in double quotes.",
         ["to_char(DATE '2026-01-02', 'Dy, FMDD Mon YYYY')", "to_char(1234.5, 'FM9,990.00')"],
     ),
     growth=2,
@@ -120,7 +122,7 @@ define(
     Help(
         "numbers",
         "to_number(text, template)",
-        "Reads a number by a template of `to_char`.",
+        "Parses a number, using a `to_char` template.",
         ["to_number('1,234.5', '9,999.9')"],
     ),
     postgres=_read_number,

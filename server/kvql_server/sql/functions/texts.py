@@ -198,7 +198,7 @@ define(
         "substring(text FROM start [FOR count])",
         "The same as `substr`. `substring(text FROM regex)` returns the first match, or its first group. "
         "`substring(text FROM pattern FOR escape)` takes a SIMILAR TO pattern, "
-        'and returns the part between two escaped `"`.',
+        'and returns the marked part. With the escape `#`, write `#"` before and after that part.',
         ["substring('apples' FROM 2 FOR 3)", "substring('order 66' FROM '[0-9]+')"],
     ),
 )
@@ -313,8 +313,8 @@ define(
     [Signature([TEXT, TEXT, TEXT], Type.TEXT, translate)],
     _help(
         "translate(text, from, to)",
-        "Replaces each character of `from` by the character of `to` at the same position. If `to` is too short, it "
-        "removes the character.",
+        "Replaces each character of `from` by the character of `to` at the same position. Characters without a "
+        "counterpart in `to` are removed.",
         ["translate('1.234,5', ',.', '.')"],
     ),
 )
@@ -513,7 +513,7 @@ define(
     [Signature([TEXT, BOOLEAN], "text[]", parse_ident, optional=1)],
     _help(
         "parse_ident(name [, is_strict])",
-        "Splits a qualified name at its dots. If `is_strict` is FALSE, other text may follow the name.",
+        "Splits a qualified name at its dots. If `is_strict` is FALSE, text after the name is ignored.",
         ["parse_ident('Shop.\"Order\"')"],
     ),
     named_parameters={"str": None, "strict": True},

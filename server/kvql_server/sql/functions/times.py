@@ -149,7 +149,7 @@ define(
     [Signature([TEXT, TIME], _in_other_zone, at_zone), Signature([INTERVAL, TIME], _in_other_zone, at_offset)],
     _help(
         "timezone(zone, time)",
-        "The local time in a zone, although it is printed with `Z`. The same as `time AT TIME ZONE zone`. "
+        "The time that clocks show in a zone. The result still prints with `Z`. The same as `time AT TIME ZONE zone`. "
         "The zone is a name "
         "or an interval.",
         ["TIMESTAMP '2026-01-02T03:04:05Z' AT TIME ZONE 'Asia/Tokyo'"],
@@ -174,7 +174,7 @@ def _date_in_zone(builder: Builder, name: str, operands: list[Item], plain: Plai
 define(
     "date",
     [Signature([TIME], DATE_RESULT, _to_day)],
-    _help("date(time)", "00:00 UTC on the same day; the same as `time::date`.", ["date('2026-01-02T03:04:05Z')"]),
+    _help("date(time)", "The start of the day in UTC; the same as `time::date`.", ["date('2026-01-02T03:04:05Z')"]),
     kernel="DATE",
     postgres=_date_in_zone,
 )
@@ -270,8 +270,8 @@ define(
     ],
     _help(
         "date_trunc(unit, time [, zone])",
-        "The start of the time's `'second'`, `'minute'`, `'hour'`, `'day'`, `'week'` (a Monday), `'month'`, "
-        "`'quarter'` or `'year'`, in UTC or in the given time zone.",
+        "Rounds the time down to a unit such as `'second'`, `'minute'`, `'hour'`, `'day'`, `'week'`, `'month'`, "
+        "`'quarter'` or `'year'`. Weeks begin on Monday.",
         [
             "date_trunc('hour', TIMESTAMP '2026-01-02T03:04:05Z')",
             "date_trunc('day', '2026-01-02T03:04:05Z', 'Europe/Berlin')",
@@ -301,8 +301,8 @@ define(
     [Signature([INTERVAL, TIME, TIME], _local_if_given, date_bin)],
     _help(
         "date_bin(length, time, origin)",
-        "The start of the period that contains the time. The periods have this length, and one of them starts at "
-        "`origin`.",
+        "Rounds the time down to a multiple of `length`, counted from `origin`. The length cannot contain months or "
+        "years.",
         ["date_bin(15m, '2026-01-02T03:44:05Z', '2026-01-01')"],
     ),
     kernel="DATE_BIN",
@@ -465,7 +465,8 @@ define(
         "extract(field FROM x)",
         "A field of a time or an interval: `year`, `quarter`, `month`, `day`, `hour`, `minute`, `second`, "
         "`milliseconds`, `microseconds`, `decade`, `century`, `millennium`, or `epoch` (seconds since 1970, or of "
-        "the whole interval). Times also have `week` and `isoyear` (ISO 8601), `doy`, `dow` (Sunday is 0) and "
+        "the whole interval). Times also have `week` and `isoyear` (ISO 8601), `julian`, `doy`, `dow` (Sunday is 0) "
+        "and "
         "`isodow` (Sunday is 7).",
         ["extract(year FROM DATE '2026-01-02')", "extract(epoch FROM 90m)"],
     ),

@@ -260,7 +260,7 @@ _define_for_words(
     "strict_word_similarity",
     partial(word_similarity, is_strict=True),
     "<<% %>> <<<-> <->>>",
-    "The greatest similarity between `a` and some successive words of `b`.",
+    "Like `word_similarity`, but the part of `b` must be whole words.",
 )
 
 

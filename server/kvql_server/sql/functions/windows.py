@@ -48,7 +48,7 @@ define_window(
     [Signature([], Type.INTEGER)],
     _help(
         "rank()",
-        "The rank of the row. Rows that tie share a rank, and leave a gap after it.",
+        "The rank of the row. Tied rows share a rank, and the following ranks are skipped.",
         ["rank() OVER (ORDER BY n)"],
     ),
     of_partition=_ranked(lambda p, row, group: p.peers[group] - p.start + 1),
@@ -129,7 +129,7 @@ define_window(
     _SHIFT,
     _help(
         "lag(x [, distance [, default]])",
-        "The value in the row before, or that many rows before. If there is no such row, the default or NULL.",
+        "The value one row earlier, or `distance` rows earlier. Before the first row, returns `default` or NULL.",
         ["lag(n) OVER (ORDER BY n)"],
     ),
     of_partition=partial(_shifted, -1),
@@ -140,7 +140,7 @@ define_window(
     _SHIFT,
     _help(
         "lead(x [, distance [, default]])",
-        "The value in the next row, or that many rows after. If there is no such row, the default or NULL.",
+        "The value one row later, or `distance` rows later. Beyond the last row, returns `default` or NULL.",
         ["lead(n, 2, 0) OVER (ORDER BY n)"],
     ),
     of_partition=partial(_shifted, 1),
@@ -180,7 +180,7 @@ define_window(
     [Signature([or_null(VALUE)], _value_or_default)],
     _help(
         "last_value(x)",
-        "The value in the last row of the frame. By default, the frame ends with this row and those equal to it.",
+        "The value in the last row of the frame. By default, the frame ends with this row and its ties in ORDER BY.",
         ["last_value(n) OVER (ORDER BY n)"],
     ),
     of_partition=partial(_picked, is_last=True),

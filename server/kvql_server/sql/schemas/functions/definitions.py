@@ -59,7 +59,8 @@ define_reading(
     "pg_get_indexdef",
     [Signature([OID, INTEGER, BOOLEAN], "text", index, optional=2)],
     catalog_help(
-        "pg_get_indexdef(oid [, column, pretty])", "The statement that creates an index, or one of its columns."
+        "pg_get_indexdef(oid [, column, pretty])",
+        "The CREATE INDEX statement. With a `column` number, only that column.",
     ),
 )
 
@@ -99,7 +100,7 @@ def rule(call: Call, oid: int, pretty: bool = False) -> str | None:
 define_reading(
     "pg_get_ruledef",
     [Signature([OID, BOOLEAN], "text", rule, optional=1)],
-    catalog_help("pg_get_ruledef(oid [, pretty])", "The rule of a view, as PostgreSQL would define it."),
+    catalog_help("pg_get_ruledef(oid [, pretty])", "A view's definition, as a CREATE RULE statement."),
 )
 
 
@@ -245,7 +246,7 @@ define_reading(
 define_reading(
     "pg_get_triggerdef",
     [Signature([VALUE], "text", _of_missing_object, repeats=True)],
-    catalog_help("pg_get_triggerdef(oid, …)", "Always NULL, because KVQL has no such objects."),
+    catalog_help("pg_get_triggerdef(oid, …)", "Always NULL, because KVQL has no triggers."),
     aliases=[
         "pg_get_partkeydef",
         "pg_get_partition_constraintdef",

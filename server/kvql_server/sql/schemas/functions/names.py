@@ -199,7 +199,7 @@ def is_visible(call: Call, oid: int) -> bool | None:
 define_reading(
     "pg_table_is_visible",
     [Signature([OID], "boolean", is_visible)],
-    catalog_help("pg_table_is_visible(oid)", "True if the name of a table needs no schema."),
+    catalog_help("pg_table_is_visible(oid)", "True if the search path finds the table."),
 )
 
 
@@ -226,7 +226,7 @@ def is_type_visible(call: Call, oid: int) -> bool:
 define_reading(
     "pg_type_is_visible",
     [Signature([OID], "boolean", is_type_visible)],
-    catalog_help("pg_type_is_visible(oid)", "True if the name of a type needs no schema."),
+    catalog_help("pg_type_is_visible(oid)", "True if the search path finds the type."),
 )
 
 
@@ -243,6 +243,6 @@ def is_built_in_visible(call: Call, oid: int) -> bool:
 define_reading(
     "pg_function_is_visible",
     [Signature([OID], "boolean", is_built_in_visible)],
-    catalog_help("pg_function_is_visible(oid)", "Always TRUE, because all such objects are in `pg_catalog`."),
+    catalog_help("pg_function_is_visible(oid)", "Always TRUE, because all functions are in `pg_catalog`."),
     aliases=[f"pg_{kind}_is_visible" for kind in _BUILT_IN_KINDS],
 )

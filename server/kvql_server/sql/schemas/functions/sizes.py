@@ -34,7 +34,7 @@ define_reading(
     catalog_help(
         "pg_table_size(table [, fork])",
         "The bytes of a table's pairs, without indexes and history. For an index, the bytes of its entries in memory. "
-        "It is unknown on MongoDB.",
+        "On MongoDB, the result is NULL.",
     ),
     aliases=["pg_relation_size"],
 )
@@ -125,6 +125,6 @@ def size_in_bytes(call: Call, text: str) -> int:
 define_reading(
     "pg_size_bytes",
     [Signature([TEXT], "bigint", size_in_bytes)],
-    catalog_help("pg_size_bytes(text)", "The bytes of a size with a unit.", ["pg_size_bytes('1.5 kB')"]),
+    catalog_help("pg_size_bytes(text)", "Converts a size to bytes.", ["pg_size_bytes('1.5 kB')"]),
     reads_catalog=False,
 )
