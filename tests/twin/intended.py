@@ -231,7 +231,7 @@ RENAMED_ROW: Final = Entry("12.7", "the row `x` has the new names as JSON", lamb
 ROW_IN_VIEW: Final = Entry(
     "12.7", "omits the columns that were added after CREATE VIEW", lambda case, difference: False
 )
-EXISTING_ROW: Final = Entry("12.7", "In DO UPDATE, a column without its table", lambda case, difference: False)
+EXISTING_ROW: Final = Entry("12.7", "reads `n` from the existing row", lambda case, difference: False)
 OTHER_OVERLOAD: Final = Entry("12.7", "tries other types for a quoted constant", lambda case, difference: False)
 UNNEEDED: Final = Entry("12.7", "skip an expression that cannot affect the result", lambda case, difference: False)
 WIDE_IN_WRITE: Final = Entry(

@@ -109,7 +109,7 @@ AVOIDED: Final = (
     Avoided("floats beside other numbers", _mixes_floats),
     Avoided("NaN", _stores_nan),
     Avoided("precedence of `~`", _inverts_bits),
-    Avoided("a parent that one statement deletes and inserts", _replaces_rows),
+    Avoided("one statement deletes a referenced row and inserts it again", _replaces_rows),
     Avoided("regular expressions", _has_other_match),
     Avoided("times", _labelled(r"timezone\(|-\(date, date")),
     Avoided("times", lambda node: node.label.startswith("to_char(timestamp,") and re.search("TZ|tz", str(node))),
