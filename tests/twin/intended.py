@@ -281,12 +281,12 @@ OMISSIONS: Final = (
     Omission("12.7", "No `numeric` is NaN or infinite", "such numbers"),
     Omission("12.7", "An interval is at most 292,000 years long", "longer intervals"),
     Omission("12.7", "No time is before the year 1", "constants with BC"),
-    Omission("12.7", "Arrays begin at 1", "constants with bounds, and SET of an item before the first"),
-    Omission("12.7", "A `bpchar` column without a length", "such columns"),
-    Omission("12.7", "Types with fields, such as `interval hour`", "such types"),
+    Omission("12.7", "Array positions always begin at 1", "constants with bounds, and SET of an item before the first"),
+    Omission("12.7", "A `bpchar` column", "such columns"),
+    Omission("12.7", "but not `interval hour`", "such types"),
     Omission("12.16", "Back-references fail", "patterns with them"),
     Omission("12.5", "neither `.datetime()` nor `.keyvalue()`", "paths with them"),
-    Omission("differences", "an aggregate of only outer columns", "such aggregates"),
+    Omission("differences", "SELECT (SELECT sum(t.n)) FROM t", "such aggregates"),
     Omission("differences", "order of texts", "other collations than C"),
 )
 WITHOUT_ONE_ANSWER: Final = (
