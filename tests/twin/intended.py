@@ -275,7 +275,7 @@ class Omission(NamedTuple):
 
 
 OMISSIONS: Final = (
-    Omission("11.8", "continues above the column's highest value", "an id above the next number of its sequence"),
+    Omission("11.8", "continues above its highest value", "an id above the next number of its sequence"),
     Omission("11.8", "ROLLBACK leaves a gap", "the state of a sequence after an error"),
     Omission("12.7", "The row of a table is a `jsonb` object", "the row of a source as a text"),
     Omission("12.7", "No `numeric` is NaN or infinite", "such numbers"),
