@@ -306,17 +306,21 @@ def test_an_idle_transaction_is_rolled_back(engine: Any) -> None:
 @pytest.mark.long
 def test_a_server_looks_for_idle_transactions(tmp_path: Path) -> None:
     settings = tmp_path / "server.toml"
-    settings.write_text("transaction_idle_s = 2\n")
+    settings.write_text("transaction_idle_s = 0.5\n")
     server = Server(tmp_path / "server", engine="memory", arguments=("--config", str(settings))).start()
     try:
-        with server.connect("t") as idle:
-            idle.execute("BEGIN")
-            idle.execute("UPSERT c 1")
-            with server.connect() as admin:
-                wait_until(lambda: not any(row[-2] for row in admin.execute("SHOW SESSIONS")))  # its memory is free
-            with pytest.raises(kvql.Error, match="idle for too long"):
-                idle.execute("UPSERT d 1")
-            assert idle.transaction_state == "failed"
-            idle.execute("ROLLBACK")
+        with server.connect() as admin:
+            # the server's limit must not apply before the transaction has written
+            admin.execute("ALTER USER other SET (idle_in_transaction_session_timeout = 0)")
+            with server.connect("t", "other") as idle:
+                idle.execute("BEGIN")
+                idle.execute("UPSERT c 1")
+                admin.execute("ALTER USER other SET (idle_in_transaction_session_timeout = NULL)")
+                # wait until its memory is free
+                wait_until(lambda: not any(row[-2] for row in admin.execute("SHOW SESSIONS") if row[1] == "other"))
+                with pytest.raises(kvql.Error, match="idle for too long"):
+                    idle.execute("UPSERT d 1")
+                assert idle.transaction_state == "failed"
+                idle.execute("ROLLBACK")
     finally:
         server.stop()

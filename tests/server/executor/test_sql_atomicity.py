@@ -13,7 +13,9 @@ import pytest
 
 import kvql
 import kvql.aio
+from tests.folders import as_server
 from tests.repetitions import enough
+from tests.server.here import serving
 from tests.servers import ADMIN, PASSWORDS, WAIT_S, Server, wait_until
 
 PAIRS = 100_000
@@ -209,22 +211,21 @@ def test_a_statement_on_all_pairs_finishes_while_pairs_expire(running: Server) -
 
 
 @pytest.mark.long
-def test_a_quick_statement_overtakes_a_large_one_of_the_same_connection(running: Server) -> None:
-    with running.connect("t") as connection:
-        fill(connection, PAIRS)
-
-    async def work() -> tuple[bool, int]:
-        async with open_async(running, "t") as connection:
-            transport = connection._shared.transport
-            before = transport.batches
-            large = asyncio.create_task(connection.execute("UPDATE t SET value = lower('x' || value) || key"))
-            while transport.batches == before:  # wait until it was sent
-                await asyncio.sleep(0)
-            await connection.execute("GET k000001")
-            waited = large.done()
-            return waited, (await large).rowcount
-
-    assert asyncio.run(work()) == (False, PAIRS)
+async def test_a_quick_statement_overtakes_a_large_one_of_the_same_connection(tmp_path: Path) -> None:
+    """The server shares the client's event loop, so the large statement cannot go on while the client is delayed."""
+    async with (
+        serving("ann", engine=as_server(tmp_path, sync="checkpoint")) as here,
+        kvql.aio.connect(f"kvql://ann@127.0.0.1:{here.port}/t", password="word", insecure=True) as connection,
+    ):
+        await connection.executemany("PUT ? ?", [(f"k{i:06}", 0) for i in range(PAIRS)])
+        transport = connection._shared.transport
+        before = transport.batches
+        large = asyncio.create_task(connection.execute("UPDATE t SET value = lower('x' || value) || key"))
+        while transport.batches == before:  # wait until it was sent
+            await asyncio.sleep(0)
+        assert (await connection.execute("GET k000001")).rows == [("k000001", 0)]
+        assert not large.done()
+        assert (await large).rowcount == PAIRS
 
 
 # ── stopped ───────────────────────────────────────────────────────────────────────────────────────────────────────

@@ -68,7 +68,9 @@ def many_files() -> Any:
 
 
 @pytest.mark.long
-async def test_idle_connections_leave_files_to_the_engine(tmp_path: Path, many_files: None) -> None:
+async def test_idle_connections_leave_files_to_the_engine(
+    tmp_path: Path, many_files: None, request: pytest.FixtureRequest
+) -> None:
     settings = tmp_path / "settings.toml"
     settings.write_text("connection_idle_s = 20.0\n")
     server = Server(
@@ -76,7 +78,9 @@ async def test_idle_connections_leave_files_to_the_engine(tmp_path: Path, many_f
         prefix=("prlimit", f"--nofile={FILES}"),
         arguments=("--checkpoint-interval", "0.2", "--config", str(settings)),
     ).start()
+    request.addfinalizer(server.stop)
     wire = Wire(server, "other")
+    session = wire.session()  # an open call keeps this connection from being closed as idle, too
 
     def write_until_another_checkpoint() -> None:
         before, number = set(server.data.glob("*.kvt")), 0
@@ -97,6 +101,7 @@ async def test_idle_connections_leave_files_to_the_engine(tmp_path: Path, many_f
         await asyncio.to_thread(write_until_another_checkpoint)
         # after a while the server closes them and accepts others
         await asyncio.to_thread(wait_until, can_log_in)
+    session.close()
     wire.close()
     assert server.stop() == 0
     assert "Too many open files" not in server.logs[-1].read_text()
@@ -111,9 +116,10 @@ async def test_2_000_requests_in_flight(server: Server) -> None:
     wire, other = Wire(server, "user"), Wire(server, "other")
     other.execute(put([("a", 1)], "beside"))
     async with contextlib.AsyncExitStack() as stack:
-        stubs = [
-            kvql_pb2_grpc.KvqlStub(await stack.enter_async_context(channel_to(server))) for _ in range(CONNECTIONS)
-        ]
+        channels = [await stack.enter_async_context(channel_to(server)) for _ in range(CONNECTIONS)]
+        for at in range(0, CONNECTIONS, 50):  # all handshakes at once could exceed the time limit for each
+            await asyncio.gather(*(channel.channel_ready() for channel in channels[at : at + 50]))
+        stubs = [kvql_pb2_grpc.KvqlStub(channel) for channel in channels]
 
         async def ask(stub: Any) -> str:
             try:

@@ -44,6 +44,17 @@ class Bystander:
 
 
 @pytest.fixture(scope="module")
+def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
+    """Start a server that waits long for messages. A shared one would bring its log and its peak of memory."""
+    folder = tmp_path_factory.mktemp("entrance")
+    settings = folder / "settings.toml"
+    settings.write_text(f"handshake_timeout_s = {WAIT_S}\nstatement_timeout_s = {WAIT_S}\n")
+    made = Server(folder / "server", engine="memory", arguments=("--config", str(settings))).start()
+    yield made
+    made.stop()
+
+
+@pytest.fixture(scope="module")
 def bystander(server: Server) -> Iterator[Bystander]:
     made = Bystander(server)
     yield made
@@ -65,7 +76,7 @@ async def test_watches_of_the_servers_health(server: Server, bystander: Bystande
     async with health_watches(server, CALLS):
         await asyncio.to_thread(wait_until, lambda: LIMIT in server.logs[-1].read_text())
         await asyncio.to_thread(bystander.works)
-    assert server.logs[-1].read_text().count(LIMIT) == 1
+        assert server.logs[-1].read_text().count(LIMIT) == 1
 
 
 @pytest.mark.long

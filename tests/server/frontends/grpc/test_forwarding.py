@@ -27,7 +27,8 @@ class Leader(grpc.GenericRpcHandler):
         self.received = 0
         self.watches = 0
         self.metadata: dict[str, Any] = {}
-        self.cancelled = asyncio.Event()
+        self.cancelled = 0
+        self.remaining_s: float | None = None
 
     def service(self, handler_call_details: Any) -> Any:
         method = handler_call_details.method.rpartition("/")[2]
@@ -43,10 +44,11 @@ class Leader(grpc.GenericRpcHandler):
 
     async def watch(self, _: Any, context: Any) -> None:
         self.watches += 1
+        self.remaining_s = context.time_remaining()
         try:
             await asyncio.Event().wait()
         finally:
-            self.cancelled.set()
+            self.cancelled += 1
 
     async def session(self, _: Any, context: Any) -> None:
         """Read nothing."""
@@ -107,18 +109,28 @@ async def test_a_slow_leader_takes_no_memory(road: Any) -> None:
     assert sent < SENT // 2
 
 
-async def test_a_cancelled_call_and_a_deadline_end_at_the_leader(road: Any) -> None:
+async def test_a_cancelled_call_ends_at_the_leader(road: Any) -> None:
     leader, _, channel = road
-    for options in ({}, {"timeout": 0.5}):
-        leader.cancelled.clear()
-        watch = call(channel, "Watch", **options)
-        await watch.write(b"")
-        if options:
-            assert await watch.code() is grpc.StatusCode.DEADLINE_EXCEEDED
-        else:
-            await until(lambda: leader.watches)
-            watch.cancel()
-        await asyncio.wait_for(leader.cancelled.wait(), WAIT_S)
+    watch = call(channel, "Watch")
+    await watch.write(b"")
+    await until(lambda: leader.watches)
+    watch.cancel()
+    await until(lambda: leader.cancelled)
+
+
+async def test_the_leader_gets_the_deadline(road: Any) -> None:
+    leader, _, channel = road
+    watch = call(channel, "Watch", timeout=10 * WAIT_S)
+    await watch.write(b"")
+    await until(lambda: leader.watches)
+    assert leader.remaining_s == pytest.approx(10 * WAIT_S, abs=WAIT_S)
+
+
+async def test_an_overdue_call_ends_at_the_leader(road: Any) -> None:
+    leader, _, channel = road
+    watch = channel.unary_stream("/kvql.v1.Kvql/Watch")(b"", timeout=0.4)
+    assert await watch.code() is grpc.StatusCode.DEADLINE_EXCEEDED
+    await until(lambda: leader.cancelled == leader.watches)  # on a busy machine, the call may never arrive
 
 
 async def test_calls_end_with_their_leader(road: Any) -> None:

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Iterator
+from typing import Any
 
 import pytest
+from kvql_server.frontends.shared import text
 
 from kvql.codec import encode_values
 from kvql.v1 import kvql_pb2 as pb
+from tests.server.here import Here, metadata_of
 from tests.server.support import BEGIN, COMMIT, PUT, ROLLBACK, UPDATE, Session, Wire, act, get, put, request, write
-from tests.servers import WAIT_S
+from tests.servers import WAIT_S, until
 
 STOP = pb.ON_ERROR_STOP
 
@@ -50,18 +54,31 @@ def test_requests_behind_a_long_one_stay_in_order(session: Session) -> None:
 
 
 @pytest.mark.long
-def test_a_long_text_is_parsed_in_another_thread(session: Session) -> None:
+async def test_a_long_text_is_parsed_in_another_thread(here: Here, monkeypatch: pytest.MonkeyPatch) -> None:
     """Parsing megabytes takes seconds. Requests for single pairs must be answered meanwhile."""
-    long = "SELECT 1" + " + 1" * 150_000
-    session.send(put([("a", 1)], id=1, lane=2))
-    session.receive(1)
-    session.send(request(id=2, lane=1, text=pb.TextCommand(text=long)))
-    session.send(get("a", id=4, lane=2))
-    session.receive(4)  # so the server has taken the text
-    session.send(get("a", id=3, lane=2))
-    answers = session.receive(2, 3)
-    assert session.order()[-2:] == [3, 2]
-    assert outcome(answers[2]) == "54001"
+    begun = threading.Event()
+    may_go_on = threading.Event()
+    parse = text.requests
+
+    def parse_later(*arguments: Any, **options: Any) -> Any:
+        begun.set()
+        assert threading.current_thread() is not threading.main_thread()
+        may_go_on.wait(WAIT_S)
+        return parse(*arguments, **options)
+
+    metadata = await metadata_of(here.stub, "ann")
+    await here.stub.Execute(put([("a", 1)]), metadata=metadata)
+    monkeypatch.setattr(text, "requests", parse_later)
+    call = here.stub.Session(metadata=metadata)
+    long = pb.TextCommand(text="SELECT 1" + " + 1" * 150_000)
+    await call.write(pb.ClientBatch(requests=[request(id=1, lane=1, text=long)]))
+    await until(begun.is_set)
+    await call.write(pb.ClientBatch(requests=[get("a", id=2, lane=2)]))
+    first = await call.read()
+    may_go_on.set()
+    second = await call.read()
+    answers = [(one.id, outcome(one)) for one in (*first.responses, *second.responses)]
+    assert answers == [(2, "ok"), (1, "54001")]
 
 
 def test_an_error_stops_the_lane_until_it_is_confirmed(session: Session) -> None:

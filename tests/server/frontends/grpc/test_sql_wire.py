@@ -163,7 +163,7 @@ def test_a_stream_that_is_not_read_ends_in_time(admin: Wire) -> None:
     stream = admin.stub.Select(
         command("SELECT * FROM big", deadline_ms=1_000), metadata=admin.metadata(), timeout=WAIT_S
     )
-    next(stream)
+    stream.initial_metadata()  # waits for the first message, or for the error if the deadline comes before it
     wait_until(lambda: "select" not in admin.running())
     error = refused(lambda: list(stream))
     assert error.sqlstate == "57014"

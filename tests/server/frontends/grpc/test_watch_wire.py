@@ -197,15 +197,8 @@ def test_limits_have_names(busy: Server) -> None:
     assert error.sqlstate == "53400" and "the server has at most 3 watches" in error.message
     for one in (first, second, third):
         one.call.cancel()
-
-    def began() -> bool:
-        try:
-            Watch(user, watch()).call.cancel()
-        except grpc.RpcError:
-            return False
-        return True
-
-    wait_until(began)  # wait until the server has noticed the cancelled call
+    sessions = pb.Request(text=pb.TextCommand(text="SHOW SESSIONS"))
+    wait_until(lambda: not any(row[7] for row in admin.rows(sessions)))  # the server has ended all three watches
     session = user.session()
     for number in (1, 2):
         command = watch()
