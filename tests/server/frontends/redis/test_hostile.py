@@ -69,10 +69,10 @@ async def test_strangers_who_send_commands(door: Door) -> None:
 async def test_a_slow_login(door: Door, monkeypatch: pytest.MonkeyPatch) -> None:
     """A client that waits for the answer to its password is not silent."""
     service, server = door.here.service, door.server
-    server.settings = replace(server.settings, handshake_timeout_s=0.1)
 
     async def check(user: str, *_: str) -> Any:
-        await asyncio.sleep(0.3)  # the pause itself is under test
+        ((connection,),) = server._strangers.values()
+        server._end_if_strange(connection)  # as if the time for the handshake ended now
         return await service.user(user)
 
     monkeypatch.setattr(service, "check_password", check)

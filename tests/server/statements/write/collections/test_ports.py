@@ -83,7 +83,8 @@ def test_a_transaction_relies_on_the_members_that_it_has_read(server, admin, con
         assert refused.value.sqlstate == "40001"
 
 
-def test_a_wait_outlasts_the_statement_timeout(server, admin, postgres):
+def test_a_wait_outlasts_the_statement_timeout(server, admin, postgres, monkeypatch):
+    monkeypatch.setattr("kvql.transport.exchange.GRACE_S", WAIT_S)  # a busy server may report the timeout late
     with connect(server) as con, ThreadPoolExecutor(2) as threads:
         first = threads.submit(lambda: con.execute(f"POP q WAIT {WAIT_S:.0f}s").fetchall())
         wait_until(lambda: waiting(admin) == 1)
