@@ -103,6 +103,8 @@ def _amounts(words: str) -> Iterator[tuple[str, Fraction]]:
         elif field["years"]:
             if int(field["months"]) > 11:
                 raise FieldOverflowError
+            if words.startswith("-", field.end("months")):  # a date, such as 2024-02-29
+                raise ValueError
             yield "month", sign * Fraction(12 * int(field["years"]) + int(field["months"]))
         elif field["number"]:
             if field["unit"] and field["unit"] not in UNITS:

@@ -8,6 +8,7 @@ from datetime import timedelta
 
 import pytest
 
+from kvql.errors import Error
 from kvql.values.interval_spellings import FieldOverflowError, read_parts
 from kvql.values.intervals import (
     DAY,
@@ -46,6 +47,12 @@ def test_a_wrong_text_is_refused(text: str) -> None:
     with pytest.raises(ValueError) as refused:
         read_parts(text)
     assert refused.type is ValueError
+
+
+@pytest.mark.parametrize("text", ["2024-02-29", "2024-02-03", "29-02-2024", "2024-02-29 10:00", "-1-2-3"])
+def test_a_date_is_not_an_interval(text: str) -> None:
+    with pytest.raises(Error, match="invalid input syntax for type interval"):
+        spelt_interval(text)
 
 
 @pytest.mark.parametrize("text", ["1:60", "1-12", "3000000000 days"])
