@@ -18,6 +18,10 @@ CREATE TABLE t (j jsonb[]); INSERT INTO t DEFAULT VALUES; UPDATE t SET j[1] = '"
 CREATE TABLE t (j varchar(2)[]); INSERT INTO t DEFAULT VALUES; UPDATE t SET j[1] = 'abc'
 CREATE TABLE t (j int[]); INSERT INTO t VALUES ('{1}'); UPDATE t SET j[3] = 3; SELECT * FROM t
 CREATE TABLE t (j int[]); INSERT INTO t VALUES ('{{1,2},{3,4}}'); UPDATE t SET j[1][2] = 7.6; SELECT * FROM t
+CREATE TABLE t (j int[]); INSERT INTO t VALUES ('{{1,2},{3,4}}'); UPDATE t SET j[1] = 7
+CREATE TABLE t (j int[]); INSERT INTO t VALUES ('{{1,2},{3,4}}'); UPDATE t SET j[1][3] = 7
+CREATE TABLE t (j int[]); INSERT INTO t VALUES ('{{1,2},{3,4}}'); UPDATE t SET j[1][1][1] = 7
+CREATE TABLE t (i interval); INSERT INTO t VALUES ('2024-02-29')
 CREATE TABLE t (a timestamptz[]); INSERT INTO t VALUES ('{}'); MERGE INTO t USING (SELECT timestamp '2025-01-10 09:00' v) s ON true WHEN MATCHED THEN UPDATE SET a[1] = v; SELECT * FROM t
 CREATE TABLE t (id serial, n int); INSERT INTO t (n) VALUES (1); MERGE INTO t USING (SELECT 1) s ON true WHEN MATCHED THEN UPDATE SET id = DEFAULT; SELECT * FROM t
 CREATE TABLE t (a timestamptz, d date); INSERT INTO t SELECT 'now', 'today'; SELECT a = now(), d = current_date FROM t

@@ -15,8 +15,9 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.names import SCORE
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import VALUE_BYTES_MAX, Json, parse_interval, to_interval_micros, to_micros, type_of
+from kvql.values import VALUE_BYTES_MAX, Json, Type, parse_interval, to_interval_micros, to_micros, type_of
 from kvql.values.json_text import STORED_NULL
+from kvql.values.sql_types import named
 from kvql_server.catalog.records import ALWAYS, Field, Namespace
 from kvql_server.engines.base import Entry
 from kvql_server.engines.errors import Unusual
@@ -49,6 +50,7 @@ if TYPE_CHECKING:
 
 ONLY_DOCUMENTS = "narrow the statement: WHERE key.type = 'JSON'"
 _MANY = 32
+_SUBSCRIPT_ERROR = "2202E"
 _INDEX = re.compile(r"-?[0-9]{1,18}")
 
 
@@ -230,6 +232,8 @@ class Assignments:
                         _forget_json_null(document, path[0])
                     elif target.is_in_json:
                         path = _fitted(document, path)
+                    if target.from_one and target.rest:
+                        _check_dimensions(document, path, target.declared)
                     if target.from_one and len(path) == 2:
                         _pad(document, *path)
                     with_member(document, path, self._member(target.declared, new))
@@ -309,6 +313,22 @@ def path_in(source: Pairs, node: Node) -> tuple[str, ...] | None:
 def _may_slip(target: Target) -> bool:
     """Return whether an assignment can be a slip even if its value is not NULL."""
     return bool(target.rest) or target.in_item is not None or any(map(resembles_path, target.path))
+
+
+def _check_dimensions(row: Any, path: Sequence[Any], item: Field | None) -> None:
+    """Raise 2202E if a path leads into an array of several dimensions, but not to one of its items."""
+    column, *indexes = path
+    sizes = []
+    inner = row.get(column)
+    while type(inner) is list and inner:
+        sizes.append(len(inner))
+        inner = inner[0]
+    if len(sizes) < 2 or item is None or named(item.type).stored is Type.JSON:  # an array of JSON has one dimension
+        return
+    if len(indexes) != len(sizes):
+        raise errors.error(_SUBSCRIPT_ERROR, "wrong number of array subscripts")
+    if any(index >= size for index, size in zip(indexes, sizes, strict=True)):
+        raise errors.error(_SUBSCRIPT_ERROR, "array subscript out of range")
 
 
 def _pad(row: Any, column: Any, index: Any) -> None:

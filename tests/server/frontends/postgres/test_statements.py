@@ -349,3 +349,13 @@ def test_a_repeated_update_checks_a_partly_null_key_again(con):
             con.execute("UPDATE docs SET n = 9 WHERE id = 2")
     finally:
         con.execute("DROP TABLE docs")
+
+
+@pytest.mark.parametrize("assignment", ["a[1] = 7", "a[1] = NULL", "a[3] = 7", "a[1][3] = 7", "a[3][1] = 7"])
+def test_an_assignment_keeps_an_array_rectangular(con, assignment):
+    con.execute("CREATE TEMPORARY TABLE grid (a int[], j jsonb[])")
+    con.execute("INSERT INTO grid VALUES ('{{1,2},{3,4}}', ARRAY['[5]'::jsonb])")
+    with pytest.raises(psycopg.errors.ArraySubscriptError):
+        con.execute(f"UPDATE grid SET {assignment}")
+    changed = con.execute("UPDATE grid SET a[2][1] = 7, j[1] = '6' RETURNING a, j")
+    assert changed.fetchall() == [([[1, 2], [7, 4]], [6])]
