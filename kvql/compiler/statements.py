@@ -135,6 +135,10 @@ def _compile(statement: ast.Statement, bound: Parameters) -> pb.Request:
                 truncate.others.extend(map(name_of, statement.others))
                 truncate.cascade, truncate.restart_identity = statement.cascade, statement.restart_identity
             return commented(request, statement.comment, bound)
+        case ast.Explain(statement=ast.Import()) | ast.CheckAccess(statement=ast.Import()):
+            message = "EXPLAIN and CHECK ACCESS are not supported for IMPORT"
+            hint = "to preview it, write DRY RUN IMPORT"
+            raise errors.error(errors.NOT_SUPPORTED, message, hint=hint, span=statement.span)
         case ast.Explain(statement=inner, analyze=analyze):
             return _in_mode(inner, bound, pb.MODE_EXPLAIN_ANALYZE if analyze else pb.MODE_EXPLAIN)
         case ast.DryRun(statement=inner):

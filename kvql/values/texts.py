@@ -30,4 +30,14 @@ def quote(text: str) -> str:
 
 def shorten(text: str) -> str:
     """Return a piece of the user's input for an error message, in quotes. If it is long, cut it."""
-    return quote(text if len(text) <= 60 else text[:57] + "...")
+    return quote(_cut(text))
+
+
+def in_double_quotes(text: str) -> str:
+    """Do the same as ``shorten``, with the quotes of PostgreSQL's messages unless the text needs escapes."""
+    piece = _cut(text)
+    return f'"{piece}"' if _PLAIN.fullmatch(piece) else quote(piece)
+
+
+def _cut(text: str) -> str:
+    return text if len(text) <= 60 else text[:57] + "..."

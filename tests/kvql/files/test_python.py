@@ -115,3 +115,10 @@ def test_on_a_server(folder: Path, server: Server) -> None:
             con.execute("COUNT")
     with server.connect("a") as con:
         assert con.execute("COUNT").fetchall() == [(2 * ROWS + 2,)]
+
+
+@pytest.mark.parametrize("prefix", ["EXPLAIN", "EXPLAIN ANALYZE", "CHECK ACCESS"])
+def test_only_dry_run_previews_an_import(folder: Path, prefix: str) -> None:
+    with kvql.connect(":memory:", files=folder) as con, pytest.raises(kvql.NotSupportedError) as caught:
+        con.execute(f"{prefix} IMPORT FROM 'few.csv'")
+    assert caught.value.hint == "to preview it, write DRY RUN IMPORT"

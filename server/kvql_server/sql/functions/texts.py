@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.values import Json, Type, display
-from kvql.values.texts import shorten
+from kvql.values.texts import in_double_quotes, shorten
 from kvql_server.sql.expressions import calls, traps
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library import casts
@@ -505,7 +505,7 @@ def parse_ident(text: str, is_strict: bool = True) -> Json:
             if at == len(text) or not is_strict:
                 return Json.dump(parts)
             break
-    raise errors.error(errors.INVALID, f'string is not a valid identifier: "{shorten(text)}"')
+    raise errors.error(errors.INVALID, f"string is not a valid identifier: {in_double_quotes(text)}")
 
 
 define(

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from kvql import errors
 from kvql.full_names import parts_in
-from kvql.values.texts import shorten
+from kvql.values.texts import in_double_quotes
 from kvql_server.catalog.auth import ADMIN, READ, WRITE
 from kvql_server.sql.functions.texts import quote_ident
 from kvql_server.sql.schemas.objects import Relation, Schema
@@ -41,7 +41,7 @@ def items(owner: str, letters: Mapping[str, str]) -> list[str]:
 def privileges_in(item: str) -> Iterator[Privilege]:
     found = re.fullmatch(_ITEM, item) if len(item) <= _ITEM_MAX else None
     if found is None:
-        raise errors.error(errors.BAD_CAST, f'invalid input syntax for type aclitem: "{shorten(item)}"')
+        raise errors.error(errors.BAD_CAST, f"invalid input syntax for type aclitem: {in_double_quotes(item)}")
     grantee = parts_in(found[1], folds=False)[0]
     grantor = parts_in(found[3], folds=False)[0]
     for letter, name in PRIVILEGES.items():

@@ -157,3 +157,27 @@ def test_the_catalog_describes_what_a_view_needs() -> None:
             ("default value for column id of table a", "sequence a_id_seq"),
             ("rule _RETURN on view v", "table b"),
         }
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        "has_function_privilege('nope()', 'execute')",
+        "has_table_privilege('pets', 'nope()')",
+        "has_type_privilege('integer', 'nope()')",
+        "pg_get_serial_sequence('pets', 'nope()')",
+        "pg_size_bytes('nope()')",
+        "parse_ident('nope()')",
+    ],
+)
+def test_an_error_quotes_the_input_once(con: Any, call: str) -> None:
+    with pytest.raises(kvql.Error, match=r' "nope\(\)"'):
+        con.execute(f"SELECT {call}")
+
+
+def test_the_hint_for_put_names_a_statement_that_can_read_the_catalog() -> None:
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.execute("CREATE TABLE t (n int)")
+        with pytest.raises(kvql.NotSupportedError, match="instead of PUT, write INSERT VALUES"):
+            con.execute("PUT z (pg_table_size('t'))")
+        assert con.execute("INSERT VALUES ('z', (SELECT pg_table_size('t')))").rowcount == 1

@@ -25,5 +25,6 @@ NAME_MAX: Final = 1024
 def schema_of(call: Call) -> Schema:
     schema: Schema | None = call.schema
     if schema is None:
-        raise errors.error(errors.NOT_SUPPORTED, "only a query can read the catalog", hint="use a subquery: (SELECT …)")
+        hint = "use a subquery; instead of PUT, write INSERT VALUES ('k', (SELECT …))"
+        raise errors.error(errors.NOT_SUPPORTED, "only a query can read the catalog", hint=hint)
     return schema

@@ -10,7 +10,7 @@ from typing import Any, Final
 from kvql import errors
 from kvql.full_names import DATABASE
 from kvql.values import Json
-from kvql.values.texts import shorten
+from kvql.values.texts import in_double_quotes
 from kvql_server.request.context import Call
 from kvql_server.sql.definitions.spelling import QUALIFIED
 from kvql_server.sql.expressions.library import arrays
@@ -107,7 +107,7 @@ define_reading(
 def serial_sequence(call: Call, name: str, column: str) -> str | None:
     schema, table = schema_of(call), relation_of(call, name)
     if table is None or not table.position(column):
-        message = f'column "{shorten(column)}" of relation "{shorten(name)}" does not exist'
+        message = f"column {in_double_quotes(column)} of relation {in_double_quotes(name)} does not exist"
         raise errors.error(errors.UNKNOWN_COLUMN, message)
     owned = [oid for oid, one in schema.sequences.items() if (one.table, one.column) == (table.full_name, column)]
     return QUALIFIED.name(schema.relations[owned[0]].full_name) if owned else None

@@ -11,7 +11,7 @@ from kvql import errors
 from kvql.full_names import PG_CATALOG, PUBLIC, TEMPORARY, full_name, parts_in
 from kvql.values.enum_types import enum_in
 from kvql.values.sql_types import BY_OID, SQL_TYPES, spelling
-from kvql.values.texts import shorten
+from kvql.values.texts import in_double_quotes
 from kvql_server.request.context import Call
 from kvql_server.sql import describing
 from kvql_server.sql.expressions.library.signatures import INTEGER, TEXT, Signature, or_null
@@ -89,7 +89,7 @@ def _define_casts(
             return int(text)
         oid = oid_of(call, text)
         if oid is None:
-            raise errors.error(code, f'{noun} "{shorten(text)}" does not exist')
+            raise errors.error(code, f"{noun} {in_double_quotes(text)} does not exist")
         return oid
 
     def write(call: Call, oid: int) -> str:

@@ -10,7 +10,7 @@ from kvql.full_names import DATABASE, PUBLIC
 from kvql.functions import Volatility
 from kvql.values import Json
 from kvql.values.sql_types import named
-from kvql.values.texts import shorten
+from kvql.values.texts import in_double_quotes, shorten
 from kvql_server.catalog.auth import ADMIN, READ, WRITE
 from kvql_server.catalog.schemas import no_schema
 from kvql_server.request.context import Call
@@ -86,7 +86,7 @@ def exploded(call: Call, items: Json) -> Iterator[tuple[int, int, str, bool]]:
         for one in access_lists.privileges_in(arrays.text_of(item) or ""):
             for name in (one.grantor, one.grantee):
                 if name not in oids:
-                    raise errors.error(errors.NO_SUCH_OBJECT, f'role "{shorten(name)}" does not exist')
+                    raise errors.error(errors.NO_SUCH_OBJECT, f"role {in_double_quotes(name)} does not exist")
             yield oids[one.grantor], oids[one.grantee], one.name, one.is_grantable
 
 
@@ -123,7 +123,7 @@ def _least_right(call: Call, arguments: tuple[Any, ...]) -> int:
     _check_own_user(call, arguments)
     asked = [one.strip().partition(" WITH GRANT OPTION") for one in str(arguments[-1])[:NAME_MAX].upper().split(",")]
     if any(word not in _RIGHTS for word, _, _ in asked):
-        raise errors.error(errors.INVALID, f'unrecognized privilege type: "{shorten(str(arguments[-1]))}"')
+        raise errors.error(errors.INVALID, f"unrecognized privilege type: {in_double_quotes(str(arguments[-1]))}")
     return min(ADMIN if grants else _RIGHTS[word] for word, grants, _ in asked)
 
 
@@ -161,7 +161,7 @@ def may_use_built_in(call: Call, *arguments: Any) -> bool:
     _check_own_user(call, arguments)
     asked = {one.strip() for one in str(arguments[-1])[:NAME_MAX].upper().split(",")}
     if any(one.partition(" WITH ")[0] not in ("EXECUTE", "USAGE") for one in asked):
-        raise errors.error(errors.INVALID, f'unrecognized privilege type: "{shorten(str(arguments[-1]))}"')
+        raise errors.error(errors.INVALID, f"unrecognized privilege type: {in_double_quotes(str(arguments[-1]))}")
     return schema_of(call).subject.is_admin or bool(asked & {"EXECUTE", "USAGE"})
 
 

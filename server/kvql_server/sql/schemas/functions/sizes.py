@@ -7,7 +7,7 @@ from decimal import ROUND_HALF_UP, Decimal, localcontext
 from typing import Any, Final
 
 from kvql import errors
-from kvql.values.texts import shorten
+from kvql.values.texts import in_double_quotes
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions.library.signatures import NUMBER, TEXT, Signature
 from kvql_server.sql.schemas.functions.base import NAME_MAX, OBJECT, OID, catalog_help, define_reading, schema_of
@@ -113,7 +113,7 @@ def size_in_bytes(call: Call, text: str) -> int:
     found = re.fullmatch(_SIZE, text.lower(), re.ASCII) if len(text) <= NAME_MAX else None
     if found is None or found[2] not in ("", *units):
         hint = f"write a number and one of the units {', '.join(_UNITS)}"
-        raise errors.error(errors.INVALID, f'invalid size: "{shorten(text)}"', hint=hint)
+        raise errors.error(errors.INVALID, f"invalid size: {in_double_quotes(text)}", hint=hint)
     with localcontext(prec=2 * NAME_MAX):  # the product is exact
         exact = Decimal(found[1]) * 1024 ** units.index(found[2] or "bytes")
     count = int(exact.to_integral_value(ROUND_HALF_UP))
