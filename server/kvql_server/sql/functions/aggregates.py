@@ -127,7 +127,7 @@ define_aggregate(
     [Signature([_AMOUNT], _sum)],
     _help(
         "sum(x)",
-        "The sum of numbers or intervals; DECIMAL for integers, to avoid overflow. NULL without values.",
+        "The sum of numbers or intervals; DECIMAL for integers, to avoid overflow. NULL if no row has a value.",
         ["sum(value) FILTER (WHERE key.type = 'INTEGER')", "sum(DISTINCT value) FILTER (WHERE key.type = 'INTEGER')"],
     ),
     accumulator=sums.Sum,
@@ -139,7 +139,7 @@ define_aggregate(
     [Signature([_AMOUNT], _mean)],
     _help(
         "avg(x)",
-        "The mean of numbers or intervals; DECIMAL for integers. NULL without values.",
+        "The mean of numbers or intervals; DECIMAL for integers. NULL if no row has a value.",
         ["avg(value) FILTER (WHERE key.type = 'INTEGER')"],
     ),
     accumulator=sums.Average,
@@ -347,7 +347,7 @@ _define_sorted(
     [Signature([VALUE], _any_of)],
     _help(
         "mode() WITHIN GROUP (ORDER BY x)",
-        "The most frequent value; the first one if several are equally frequent.",
+        "The most frequent value; in a tie, the one that sorts first.",
         ["mode() WITHIN GROUP (ORDER BY value)"],
     ),
     accumulator=statistics.Mode,
@@ -371,8 +371,8 @@ _define_sorted(
     [Signature([FLOAT, _AMOUNT], partial(_percentile, partial(_mapped, _BETWEEN)))],
     _help(
         "percentile_cont(fraction) WITHIN GROUP (ORDER BY x)",
-        "The percentile of numbers or intervals, interpolated between two neighbours. An array of fractions gives "
-        "an array.",
+        "The percentile of numbers or intervals, interpolated between the two nearest values. The fraction 0.5 gives "
+        "the median. An array of fractions gives an array.",
         ["percentile_cont(0.75) WITHIN GROUP (ORDER BY value) FILTER (WHERE key.type = 'INTEGER')"],
     ),
     accumulator=statistics.Continuous,

@@ -290,7 +290,7 @@ define(
 define(
     "array_dims",
     [Signature([ARRAY], Type.TEXT, lambda array: "".join([f"[1:{size}]" for size in _dimensions(array)]) or None)],
-    _help("array_dims(array)", "The first and last positions of each dimension, as text.", ["array_dims([5, 6])"]),
+    _help("array_dims(array)", "The text `[1:n]` for each dimension, where n is its length.", ["array_dims([5, 6])"]),
     postgres=_of_dimensions,
 )
 define(
@@ -302,7 +302,11 @@ define(
             lambda array, first, last: array_of(item_pieces(array)[max(first - 1, 0) : max(last, 0)]),
         )
     ],
-    _help("array_slice(array, first, last)", "`array[first:last]`, counted from 1.", ["array_slice([5, 6, 7], 2, 3)"]),
+    _help(
+        "array_slice(array, first, last)",
+        "The items from `first` through `last`, counted from 1. Also written `array[first:last]`.",
+        ["array_slice([5, 6, 7], 2, 3)"],
+    ),
     postgres=_of_arrays,
 )
 define(

@@ -71,7 +71,7 @@ _TO_JSONB: Final = define(
     [Signature([VALUE], _as_json, to_json)],
     _help(
         "to_jsonb(x)",
-        "Converts a value to JSON: times, intervals and bytes become texts. A text is not read as JSON.",
+        "Converts a value to JSON: times, intervals and bytes become texts. The text `'5'` stays a text.",
         ["jsonb_set({}, '{zip}', to_jsonb('89073'))"],
     ),
     takes_source=True,
@@ -165,7 +165,9 @@ define(
     "row_to_json",
     [Signature([JSON, BOOLEAN], Type.JSON, lambda row, is_pretty=False: row, optional=1)],
     _help(
-        "row_to_json(row)", "A row as a JSON object. The argument can be a table alias.", ["row_to_json(ROW(1, 'a'))"]
+        "row_to_json(row)",
+        "A row as a JSON object. For a table, write `SELECT row_to_json(o) FROM orders o`.",
+        ["row_to_json(ROW(1, 'a'))"],
     ),
     postgres_type="json",
     takes_source=True,
@@ -306,7 +308,7 @@ _JSONB_SET: Final = define(
     _help(
         "jsonb_set(x, path, new [, create])",
         "Replaces the value at a path. Adds a missing field unless `create` is FALSE, but never adds missing parent "
-        "objects. If `new` is a text constant, it is parsed as JSON. NULL becomes `null`.",
+        "objects. If `new` is a text constant, it is parsed as JSON: `'5'` is a number. NULL becomes `null`.",
         ['jsonb_set({"a": {"b": 1}}, \'{a,b}\', \'"new"\')', 'jsonb_set({"a": [1]}, ["a", 0], 2 + 3)'],
     ),
     growth=2,
@@ -334,8 +336,8 @@ define(
     [Signature([DOCUMENT, TEXTS, or_null(DOCUMENT), BOOLEAN, TEXT], JSONB_RESULT, with_value_lax, optional=2)],
     _help(
         "jsonb_set_lax(x, path, new [, create [, treatment]])",
-        "The same as `jsonb_set`, but `treatment` decides what happens if `new` is NULL: "
-        "`'use_json_null'` (the default), `'delete_key'`, `'return_target'` or `'raise_exception'`.",
+        "The same as `jsonb_set`, but `treatment` decides what happens if `new` is NULL: `'use_json_null'` (the "
+        "default), `'delete_key'`, `'return_target'` (x unchanged) or `'raise_exception'`.",
         ["jsonb_set_lax({\"a\": 1, \"b\": 2}, '{a}', NULL, true, 'delete_key')"],
     ),
     growth=2,

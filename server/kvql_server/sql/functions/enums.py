@@ -71,7 +71,8 @@ _define(
     [Signature([_ENUM, _ENUM], "text[]", _without_enum, optional=1)],
     _help(
         "enum_range(x [, y])",
-        "All labels of the type of x in their order, or those from x to y. If x or y is NULL, that end is unbounded.",
+        "All labels of the type of x in their order, or those from x to y. `enum_range('m'::size, NULL)` gives `m` "
+        "and all later labels.",
     ),
     translate=partial(_translate, _range),
 )

@@ -51,7 +51,8 @@ define(
     [Signature([AS_BYTES, TEXT], Type.BYTES, digest)],
     _help(
         "digest(x, algorithm)",
-        "The hash of a text or bytes, by `'md5'`, `'sha1'`, or `'sha224'` to `'sha512'`.",
+        "The hash of a text or bytes. `algorithm` is `'md5'`, `'sha1'`, `'sha224'`, `'sha256'`, `'sha384'` or "
+        "`'sha512'`.",
         ["left(encode(digest('a', 'sha1'), 'hex'), 8)"],
     ),
 )
@@ -86,7 +87,9 @@ def named_uuid(make: Callable[[uuid.UUID, str], uuid.UUID], space: str, name: st
 define(
     "uuid_generate_v1mc",
     [Signature([], "uuid", timed_uuid)],
-    _help("uuid_generate_v1mc()", "A new UUID from the time and a random address.", ["length(uuid_generate_v1mc())"]),
+    _help(
+        "uuid_generate_v1mc()", "A new time-based UUID, with a random MAC address.", ["length(uuid_generate_v1mc())"]
+    ),
     aliases=["uuid_generate_v1"],
     volatility=Volatility.VOLATILE,
 )

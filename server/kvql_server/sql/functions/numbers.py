@@ -262,8 +262,8 @@ define(
     [_whole(round, ROUND_HALF_UP, _ANY_NUMBER), Signature([_AS_DECIMAL, INTEGER], Type.DECIMAL, _rounded)],
     _help(
         "round(x [, digits])",
-        "Rounds to a whole number, or to this many digits after the point. Halves are rounded away from zero. "
-        "The exception is `round(x)` of a FLOAT, which picks the even neighbour: `round(2.5::float)` is 2.",
+        "Rounds to a whole number, or to this many digits after the point. Halves are rounded away from zero. Without "
+        "`digits`, a FLOAT rounds halves to the even number: `round(2.5::float)` is 2.",
         ["round(2.5)", "round(3.14159, 2)"],
     ),
     postgres=_rounding,

@@ -94,7 +94,7 @@ define(
     [Signature([TEXT, PATTERN, TEXT], TEXTS_RESULT, first_match, optional=1)],
     _help(
         "regexp_match(text, pattern [, flags])",
-        "The groups of the first match as an array, or the whole match if there are no groups. NULL if nothing "
+        "The groups of the first match as an array. Without groups, the array holds the whole match. NULL if nothing "
         "matches.",
         ["regexp_match('user:7', '(.+):(.+)')"],
     ),
@@ -155,8 +155,7 @@ define(
     ],
     _help(
         "regexp_replace(text, pattern, new [, start [, n]] [, flags])",
-        "Replaces the first match, or match number n. To replace all matches, pass the flag `g` instead of n, or n = "
-        "0. In `new`, "
+        "Replaces the first match, or match number n. To replace all matches, pass the flag `g` and omit n. In `new`, "
         "`\\1` to `\\9` are the groups, and `\\&` is the match.",
         ["regexp_replace('a1b22', '[0-9]+', '#', 'g')", "regexp_replace('Ann Lee', '(.+) (.+)', '\\2, \\1')"],
     ),
@@ -240,7 +239,7 @@ define(
     [Signature([TEXT, TEXT], Type.TEXT, of_similar, optional=1)],
     _help(
         "similar_to_escape(pattern [, escape])",
-        "The regular expression that SIMILAR TO uses.",
+        "Converts a SIMILAR TO pattern to a regular expression.",
         ["similar_to_escape('a%')"],
     ),
     is_slow=True,

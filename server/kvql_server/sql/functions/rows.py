@@ -355,7 +355,7 @@ define_rows(
     _TO_RECORD,
     _help(
         "jsonb_to_record(object) AS t (column type, …)",
-        "One row with the members of an object.",
+        "One row, whose columns take the object's fields by name.",
         ['jsonb_to_record({"a": 1}) AS t (a integer, b text)'],
     ),
     aliases=["json_to_record"],
@@ -419,7 +419,11 @@ define_rows(
 define_rows(
     "pg_options_to_table",
     _of_document(_options, _ANY_ARRAY),
-    _help("pg_options_to_table(array)", "The names and values of options.", ["pg_options_to_table(ARRAY['a=1'])"]),
+    _help(
+        "pg_options_to_table(array)",
+        "Splits each `name=value` text into two columns.",
+        ["pg_options_to_table(ARRAY['a=1'])"],
+    ),
     columns={"option_name": _TEXT, "option_value": _TEXT},
 )
 define_rows(

@@ -30,8 +30,8 @@ define(
     Help(
         "texts",
         "in_sample(text, percent, seed)",
-        "TRUE for about `percent` of 100 texts. Another `seed` selects other texts. TABLESAMPLE uses this function to "
-        "choose keys.",
+        "Picks a repeatable sample: `in_sample(key, 10, 7)` is true for about 10% of the keys. Another `seed` picks "
+        "other keys.",
         ["in_sample('ann', 100, 7)"],
     ),
 )

@@ -63,7 +63,10 @@ def setval(call: Call, sequence: Any, number: int, is_called: bool = True) -> in
 _define(
     "setval",
     [Signature([_SEQUENCE, BIGINT, BOOLEAN], Type.INTEGER, setval, optional=1)],
-    _help("setval(sequence, n [, is_called])", "Makes `nextval` continue after n, or with n if `is_called` is FALSE."),
+    _help(
+        "setval(sequence, n [, is_called])",
+        "Makes the sequence continue after n. If `is_called` is FALSE, the next `nextval` returns n itself.",
+    ),
     changes_sequence=True,
 )
 
@@ -75,7 +78,7 @@ def currval(call: Call, sequence: Any) -> int:
 _define(
     "currval",
     [Signature([_SEQUENCE], Type.INTEGER, currval)],
-    _help("currval(sequence)", "This session's latest `nextval` or `setval` result for the sequence."),
+    _help("currval(sequence)", "This session's latest `nextval` or `setval(sequence, n)` result for the sequence."),
 )
 
 

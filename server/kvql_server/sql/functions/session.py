@@ -74,7 +74,10 @@ def transaction_id(call: Call) -> int:
 _define(
     "txid_current",
     [Signature([], "bigint", transaction_id)],
-    _help("txid_current()", "A number for the transaction, on the PostgreSQL port. It is not a revision."),
+    _help(
+        "txid_current()",
+        "The current transaction's ID, which is unrelated to revisions. Works only on the PostgreSQL port.",
+    ),
     aliases=["pg_current_xact_id"],
     volatility=Volatility.VOLATILE,
 )
@@ -89,7 +92,7 @@ def unlock_all(call: Call) -> str:
 _define(
     "pg_advisory_unlock_all",
     [Signature([], "void", unlock_all)],
-    _help("pg_advisory_unlock_all()", "Releases the advisory locks of the session."),
+    _help("pg_advisory_unlock_all()", "Releases the session's advisory locks, except those of the `_xact_` functions."),
     volatility=Volatility.VOLATILE,
 )
 
@@ -103,21 +106,24 @@ def _advisory(name: str, call: Call, *key: int) -> Any:
 
 def _define_advisory(name: str, result: str, text: str) -> None:
     """Define a function for exclusive locks, and the same for shared ones."""
-    texts = {
-        name: f"{text} It needs a SELECT on the PostgreSQL port.",
-        f"{name}_shared": f"Like `{name}`, for a lock that several sessions can hold at once.",
-    }
+    texts = {name: text, f"{name}_shared": f"Like `{name}`, for a lock that several sessions can hold at once."}
     for own, own_text in texts.items():
         entry = _help(f"{own}(key [, key])", own_text)
         signature = Signature([BIGINT, BIGINT], result, partial(_advisory, own), optional=1)
         _define(own, [signature], entry, volatility=Volatility.VOLATILE)
 
 
-_define_advisory("pg_advisory_lock", "void", "Takes a session-level lock, and waits if necessary.")
-_define_advisory("pg_advisory_xact_lock", "void", "Takes a transaction-level lock, and waits if necessary.")
-_define_advisory("pg_try_advisory_lock", "boolean", "Takes a session-level lock if it is free.")
-_define_advisory("pg_try_advisory_xact_lock", "boolean", "Takes a transaction-level lock if it is free.")
-_define_advisory("pg_advisory_unlock", "boolean", "Releases a session-level lock.")
+_define_advisory(
+    "pg_advisory_lock", "void", "Waits for an advisory lock, and holds it until you unlock it or disconnect."
+)
+_define_advisory(
+    "pg_advisory_xact_lock", "void", "Waits for an advisory lock, and holds it until the transaction ends."
+)
+_define_advisory("pg_try_advisory_lock", "boolean", "Like `pg_advisory_lock`, but returns FALSE instead of waiting.")
+_define_advisory(
+    "pg_try_advisory_xact_lock", "boolean", "Like `pg_advisory_xact_lock`, but returns FALSE instead of waiting."
+)
+_define_advisory("pg_advisory_unlock", "boolean", "Releases a lock taken with `pg_advisory_lock`.")
 
 
 def notify(call: Call, channel: str | None, payload: str | None) -> str:
@@ -133,7 +139,7 @@ def notify(call: Call, channel: str | None, payload: str | None) -> str:
 _define(
     "pg_notify",
     [Signature([or_null(TEXT), or_null(TEXT)], "void", notify)],
-    _help("pg_notify(channel, text)", "Sends a notification, as NOTIFY does. It needs the PostgreSQL port."),
+    _help("pg_notify(channel, text)", "Sends a notification, as NOTIFY does. Works only on the PostgreSQL port."),
     volatility=Volatility.VOLATILE,
 )
 
@@ -185,7 +191,7 @@ _define(
     _help(
         "set_config(name, text, is_local)",
         "Changes a setting of the session, as SET does. If `is_local` is true, the change ends with the transaction. "
-        "It needs the PostgreSQL port.",
+        "Works only on the PostgreSQL port.",
     ),
     volatility=Volatility.VOLATILE,
 )

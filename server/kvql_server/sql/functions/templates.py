@@ -46,8 +46,8 @@ define(
     [Signature([FLOAT], Type.TIMESTAMP, of_seconds), Signature([TEXT, TEXT], Type.TIMESTAMP, read_time)],
     _help(
         "to_timestamp(seconds), to_timestamp(text, template)",
-        "Converts Unix time to a timestamp, or parses a text with a `to_char` template. `TZH:TZM` reads the offset "
-        "from UTC.",
+        "Converts Unix time to a timestamp, or parses a text with a `to_char` template. In the template, `TZH:TZM` "
+        "reads an offset such as `+02:00`.",
         ["to_timestamp(1767323045)", "to_timestamp('01/02/2026 3:04 PM', 'MM/DD/YYYY HH12:MI AM')"],
     ),
     kernel="TO_TIMESTAMP",
@@ -105,10 +105,10 @@ define(
     ],
     _help(
         "to_char(x, template)",
-        "A time, an interval or a number as text. The template uses PostgreSQL's fields, as in `'YYYY-MM-DD "
-        "HH24:MI:SS'` or `'9,999.00'`. In a number, `9` is a digit, and `0` also shows a leading zero. `FM` before a "
-        "field leaves out the "
-        "padding, and `th` after it gives `1st` or `2nd`. Put literal text in double quotes.",
+        "A time, an interval or a number as text. The template uses PostgreSQL's fields, as in "
+        "`'YYYY-MM-DD HH24:MI:SS'` or `'9,999.00'`. `'999'` pads a number with spaces, and `'000'` with zeros. `FM` "
+        "removes the padding: `DD` gives `02`, `FMDD` gives `2`, and `FMDDth` gives `2nd`. Put literal text in double "
+        "quotes.",
         ["to_char(DATE '2026-01-02', 'Dy, FMDD Mon YYYY')", "to_char(1234.5, 'FM9,990.00')"],
     ),
     growth=2,

@@ -197,8 +197,8 @@ define(
     _help(
         "substring(text FROM start [FOR count])",
         "The same as `substr`. `substring(text FROM regex)` returns the first match, or its first group. "
-        "`substring(text FROM pattern FOR escape)` takes a SIMILAR TO pattern, "
-        'and returns the marked part. With the escape `#`, write `#"` before and after that part.',
+        "`substring('ab12' FROM 'ab#\"%#\"' FOR '#')` matches a SIMILAR TO pattern, and returns the part between the "
+        'two `#"` marks: `12`.',
         ["substring('apples' FROM 2 FOR 3)", "substring('order 66' FROM '[0-9]+')"],
     ),
 )
@@ -440,7 +440,7 @@ define(
     [Signature([TEXT, or_null(VALUE)], Type.TEXT, concat_ws, repeats=True)],
     _help(
         "concat_ws(separator, x, …)",
-        "Joins the arguments with the separator between them. Ignores NULLs after the separator.",
+        "Joins the arguments with the separator between them. Skips each x that is NULL.",
         ["concat_ws(', ', 'Ulm', NULL, 89073)"],
     ),
     translate=_with_texts,
@@ -513,7 +513,8 @@ define(
     [Signature([TEXT, BOOLEAN], "text[]", parse_ident, optional=1)],
     _help(
         "parse_ident(name [, is_strict])",
-        "Splits a qualified name at its dots. If `is_strict` is FALSE, text after the name is ignored.",
+        "Splits a qualified name at its dots. If `is_strict` is FALSE, `'a.b()'` is read as `'a.b'` instead of "
+        "failing.",
         ["parse_ident('Shop.\"Order\"')"],
     ),
     named_parameters={"str": None, "strict": True},
@@ -599,8 +600,8 @@ define(
     [Signature([TEXT, or_null(VALUE)], Type.TEXT, format_, optional=1, repeats=True)],
     _help(
         "format(template, x, …)",
-        "Inserts the arguments: `%s` as text, `%I` as a name, `%L` in single quotes. `%2$s` is the second "
-        "argument, `%5s` and `%-5s` have a width, and `%%` is a percent sign.",
+        "Inserts the arguments: `%s` as text, `%I` as a name, `%L` in single quotes. `%2$s` inserts the second x. "
+        "`%5s` pads to five characters on the left, `%-5s` on the right. `%%` is a percent sign.",
         ["format('%s has %s orders', 'Ann', 3)"],
     ),
     translate=_with_texts,

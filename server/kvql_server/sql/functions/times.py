@@ -149,9 +149,8 @@ define(
     [Signature([TEXT, TIME], _in_other_zone, at_zone), Signature([INTERVAL, TIME], _in_other_zone, at_offset)],
     _help(
         "timezone(zone, time)",
-        "The time that clocks show in a zone. The result still prints with `Z`. The same as `time AT TIME ZONE zone`. "
-        "The zone is a name "
-        "or an interval.",
+        "The time that clocks show in a zone. The result prints with `Z`, although it is local time. The same as "
+        "`time AT TIME ZONE zone`. `zone` is a name, or an offset such as `2h`.",
         ["TIMESTAMP '2026-01-02T03:04:05Z' AT TIME ZONE 'Asia/Tokyo'"],
     ),
     kernel="TIMEZONE",
@@ -519,7 +518,7 @@ define(
     [Signature([TIME, TIME], Type.INTERVAL, age), Signature([TIME], Type.INTERVAL, reads_clock=True)],
     _help(
         "age([time,] earlier)",
-        "The difference in years, months and days. The default for `time` is `current_date`.",
+        "`time` minus `earlier`, in years, months, days and smaller units. The default for `time` is `current_date`.",
         ["age(DATE '2026-03-05', DATE '1990-01-01')::text"],
     ),
     translate=_until_today,
@@ -777,7 +776,8 @@ define(
     [Signature([*[or_null(TIME), or_null(either(INTERVAL, TIME))] * 2], Type.BOOLEAN, overlaps)],
     _help(
         "overlaps(start, end, start, end)",
-        "Whether two periods overlap. An `end` is a time or a duration. NULL if the answer depends on a NULL argument.",
+        "Whether two periods overlap. An `end` is a time or a duration. A NULL `end` is unknown, so the result can be "
+        "NULL.",
         ["overlaps(now(), 2d, now(), 1d)"],
     ),
     postgres=_periods,

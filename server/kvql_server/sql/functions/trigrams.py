@@ -228,7 +228,7 @@ def _define_for_words(name: str, measure: _Measure, signs: str, text: str) -> No
     test, swapped_test, distance, swapped_distance = signs.split()
     setting = f"pg_trgm.{name}_threshold"
     _define_number(name, measure, _help(f"{name}(a, b)", text, [f"{name}('word', 'two words')"]))
-    _define_test(f"{name}_op", test, measure, setting, f"Whether `{name}` reaches the setting `{setting}`.")
+    _define_test(f"{name}_op", test, measure, setting, f"Whether `{name}` is at least the setting `{setting}`.")
     _define_test(f"{name}_commutator_op", swapped_test, _swapped(measure), setting, f"The same as `{name}_op(b, a)`.")
     _define_distance(f"{name}_dist_op", distance, measure, f"1 minus `{name}`.")
     _define_distance(f"{name}_dist_commutator_op", swapped_distance, _swapped(measure), f"1 minus `{name}(b, a)`.")
@@ -250,7 +250,11 @@ _define_number(
     ),
 )
 _define_test(
-    "similarity_op", "%", similarity, _THRESHOLD, f"`a % b`: whether `similarity` reaches the setting `{_THRESHOLD}`."
+    "similarity_op",
+    "%",
+    similarity,
+    _THRESHOLD,
+    f"`a % b`: whether `similarity` is at least the setting `{_THRESHOLD}`.",
 )
 _define_distance("similarity_dist", "<->", similarity, "1 minus `similarity`.")
 _define_for_words(
@@ -285,7 +289,7 @@ define(
 define(
     "set_limit",
     [Signature([FLOAT._replace(sql="float4")], "real", set_limit)],
-    _help("set_limit(x)", "Sets `pg_trgm.similarity_threshold`. It needs the PostgreSQL port."),
+    _help("set_limit(x)", "Sets `pg_trgm.similarity_threshold`. Works only on the PostgreSQL port."),
     takes_call=True,
     volatility=Volatility.VOLATILE,
 )

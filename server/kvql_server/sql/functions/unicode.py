@@ -54,7 +54,7 @@ define(
     Help(
         "texts",
         "is_normalized(text [, 'form'])",
-        "Whether the text is in a Unicode normal form. SQL writes it as `text IS [NOT] [form] NORMALIZED`.",
+        "Whether the text is in a Unicode normal form. Also written `text IS [NOT] [form] NORMALIZED`.",
         ["'ﬁ' IS NFKC NORMALIZED"],
     ),
 )

@@ -39,7 +39,7 @@ def _moment_of(monotonic_s: float) -> datetime:
 _define(
     "pg_postmaster_start_time",
     [Signature([], "timestamptz", lambda call: _moment_of(call.sessions.figures.begun_s))],
-    _help("pg_postmaster_start_time()", "The time at which the server or the program has opened the store."),
+    _help("pg_postmaster_start_time()", "The time when the server, or your program, opened the store."),
 )
 
 
@@ -50,12 +50,12 @@ def _not_in_recovery(call: Call) -> bool:
 _define(
     "pg_is_wal_replay_paused",
     [Signature([], "boolean", _not_in_recovery)],
-    _help("pg_is_wal_replay_paused()", "Fails with 55000, as on a PostgreSQL that is not in recovery."),
+    _help("pg_is_wal_replay_paused()", "Always fails with 55000, as on a primary PostgreSQL server."),
 )
 _define(
     "pg_last_xact_replay_timestamp",
     [Signature([], "timestamptz", lambda _: None)],
-    _help("pg_last_xact_replay_timestamp()", "Always NULL, as on a PostgreSQL that is not in recovery."),
+    _help("pg_last_xact_replay_timestamp()", "Always NULL, as on a primary PostgreSQL server."),
 )
 _define(
     "pg_current_logfile",

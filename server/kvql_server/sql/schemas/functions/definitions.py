@@ -40,7 +40,8 @@ define_reading(
     "pg_get_expr",
     [Signature([TEXT, OID, BOOLEAN], "text", expression, optional=1)],
     catalog_help(
-        "pg_get_expr(expression, table [, pretty])", "An expression of the catalog, such as a default, as text."
+        "pg_get_expr(expression, table [, pretty])",
+        "A stored expression as text. `SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef` lists the column defaults.",
     ),
 )
 
@@ -60,7 +61,7 @@ define_reading(
     [Signature([OID, INTEGER, BOOLEAN], "text", index, optional=2)],
     catalog_help(
         "pg_get_indexdef(oid [, column, pretty])",
-        "The CREATE INDEX statement. With a `column` number, only that column.",
+        "The CREATE INDEX statement. With `column` = 1, only the first indexed column.",
     ),
 )
 
@@ -73,7 +74,10 @@ def constraint(call: Call, oid: int, pretty: bool = False) -> str | None:
 define_reading(
     "pg_get_constraintdef",
     [Signature([OID, BOOLEAN], "text", constraint, optional=1)],
-    catalog_help("pg_get_constraintdef(oid [, pretty])", "The definition of a constraint."),
+    catalog_help(
+        "pg_get_constraintdef(oid [, pretty])",
+        "The definition of a constraint. If `pretty` is TRUE, it has fewer parentheses.",
+    ),
 )
 
 
@@ -100,7 +104,10 @@ def rule(call: Call, oid: int, pretty: bool = False) -> str | None:
 define_reading(
     "pg_get_ruledef",
     [Signature([OID, BOOLEAN], "text", rule, optional=1)],
-    catalog_help("pg_get_ruledef(oid [, pretty])", "A view's definition, as a CREATE RULE statement."),
+    catalog_help(
+        "pg_get_ruledef(oid [, pretty])",
+        "A view's definition, as a CREATE RULE statement. Take `oid` from `pg_rewrite`.",
+    ),
 )
 
 
@@ -133,7 +140,10 @@ def comment(call: Call, oid: int, catalog: str = "") -> str | None:
 define_reading(
     "obj_description",
     [Signature([OID, TEXT._replace(sql="name")], "text", comment, optional=1)],
-    catalog_help("obj_description(oid [, catalog])", "The comment on an object."),
+    catalog_help(
+        "obj_description(oid [, catalog])",
+        "The comment on an object: `obj_description('orders'::regclass, 'pg_class')`.",
+    ),
     aliases=["shobj_description"],
 )
 
@@ -191,7 +201,9 @@ define_reading(
     "pg_describe_object",
     [Signature([OID, OID, INTEGER], "text", object_title)],
     catalog_help(
-        "pg_describe_object(catalog, oid, column)", "The kind and the name of an object in `pg_depend`, or NULL."
+        "pg_describe_object(catalog, oid, column)",
+        "An object's kind and name: `pg_describe_object('pg_class'::regclass, 'orders'::regclass, 0)` is "
+        "`table orders`.",
     ),
 )
 
@@ -230,7 +242,7 @@ def type_names(call: Call, oids: Json) -> str:
 define_reading(
     "oidvectortypes",
     [Signature([ARRAY._replace(sql="oidvector")], "text", type_names)],
-    catalog_help("oidvectortypes(oids)", "The names of types, such as those in `pg_proc.proargtypes`."),
+    catalog_help("oidvectortypes(oids)", "The type names for an array of OIDs, such as `pg_proc.proargtypes`."),
 )
 
 
@@ -246,7 +258,7 @@ define_reading(
 define_reading(
     "pg_get_triggerdef",
     [Signature([VALUE], "text", _of_missing_object, repeats=True)],
-    catalog_help("pg_get_triggerdef(oid, …)", "Always NULL, because KVQL has no triggers."),
+    catalog_help("pg_get_triggerdef(oid, …)", "Always returns NULL."),
     aliases=[
         "pg_get_partkeydef",
         "pg_get_partition_constraintdef",

@@ -76,6 +76,7 @@ def schema_names(call: Call) -> dict[int, str]:
 def _define_casts(
     kind: str,
     noun: str,
+    example: str,
     code: str,
     oid_of: Callable[[Call, str], int | None],
     name_of: Callable[[Call, int], str | None],
@@ -98,10 +99,12 @@ def _define_casts(
     define_reading(
         f"to_{kind}",
         [Signature([TEXT], kind, oid_of)],
-        catalog_help(f"to_{kind}(name)", f"The OID of a {noun}, or NULL."),
+        catalog_help(f"to_{kind}(name)", f"The OID of a {noun} such as `'{example}'`, or NULL."),
     )
     define_reading(
-        f"{kind}in", [Signature([TEXT], kind, read)], catalog_help(f"{kind}in(name)", f"Casts a text to `{kind}`.")
+        f"{kind}in",
+        [Signature([TEXT], kind, read)],
+        catalog_help(f"{kind}in(name)", f"Like `to_{kind}`, but unknown names fail."),
     )
     define_reading(
         f"{kind}out", [Signature([INTEGER], "text", write)], catalog_help(f"{kind}out(oid)", f"The name of a {noun}.")
@@ -109,19 +112,21 @@ def _define_casts(
     return read
 
 
-def _define_listed(kind: str, noun: str, code: str, names: Callable[[Call], Mapping[int, str]]) -> None:
+def _define_listed(kind: str, noun: str, example: str, code: str, names: Callable[[Call], Mapping[int, str]]) -> None:
     def oid_of(call: Call, text: str) -> int | None:
         wanted = _parts(call, text)[-1]
         return next((oid for oid, name in names(call).items() if name == wanted), None)
 
-    _define_casts(kind, noun, code, oid_of, lambda call, oid: (name := names(call).get(oid)) and quote_ident(name))
+    _define_casts(
+        kind, noun, example, code, oid_of, lambda call, oid: (name := names(call).get(oid)) and quote_ident(name)
+    )
 
 
-_read_class: Final = _define_casts("regclass", "relation", errors.UNKNOWN_TABLE, _class_oid, class_name)
-read_type: Final = _define_casts("regtype", "type", errors.NO_SUCH_OBJECT, _type_oid, type_name)
-_define_listed("regproc", "function", errors.UNKNOWN_FUNCTION, lambda _: procedure_names())
-_define_listed("regnamespace", "schema", errors.NO_SUCH_OBJECT, schema_names)
-_define_listed("regrole", "role", errors.NO_SUCH_OBJECT, lambda call: schema_of(call).role_names)
+_read_class: Final = _define_casts("regclass", "relation", "orders", errors.UNKNOWN_TABLE, _class_oid, class_name)
+read_type: Final = _define_casts("regtype", "type", "integer", errors.NO_SUCH_OBJECT, _type_oid, type_name)
+_define_listed("regproc", "function", "lower", errors.UNKNOWN_FUNCTION, lambda _: procedure_names())
+_define_listed("regnamespace", "schema", "public", errors.NO_SUCH_OBJECT, schema_names)
+_define_listed("regrole", "role", "admin", errors.NO_SUCH_OBJECT, lambda call: schema_of(call).role_names)
 
 
 def _procedure_oid(call: Call, text: str) -> int | None:
@@ -139,7 +144,7 @@ def procedure_name(call: Call, oid: int) -> str | None:
 
 
 read_procedure: Final = _define_casts(
-    "regprocedure", "function", errors.UNKNOWN_FUNCTION, _procedure_oid, procedure_name
+    "regprocedure", "function", "lower(text)", errors.UNKNOWN_FUNCTION, _procedure_oid, procedure_name
 )
 
 
@@ -158,7 +163,11 @@ def format_type(call: Call, oid: int, modifier: int | None) -> str:
 define_reading(
     "format_type",
     [Signature([OID, or_null(INTEGER)], "text", format_type)],
-    catalog_help("format_type(oid, modifier)", "The name of a type.", ["format_type(1043, 24)"]),
+    catalog_help(
+        "format_type(oid, modifier)",
+        "The name of a type. `modifier` is NULL or a column's `pg_attribute.atttypmod`.",
+        ["format_type(1043, 24)"],
+    ),
 )
 
 
@@ -199,7 +208,7 @@ def is_visible(call: Call, oid: int) -> bool | None:
 define_reading(
     "pg_table_is_visible",
     [Signature([OID], "boolean", is_visible)],
-    catalog_help("pg_table_is_visible(oid)", "True if the search path finds the table."),
+    catalog_help("pg_table_is_visible(oid)", "True if you can name the table without its schema."),
 )
 
 
@@ -226,7 +235,7 @@ def is_type_visible(call: Call, oid: int) -> bool:
 define_reading(
     "pg_type_is_visible",
     [Signature([OID], "boolean", is_type_visible)],
-    catalog_help("pg_type_is_visible(oid)", "True if the search path finds the type."),
+    catalog_help("pg_type_is_visible(oid)", "True if you can name the type without its schema."),
 )
 
 

@@ -76,7 +76,11 @@ def default_rights(call: Call, kind: str, owner: int) -> Json:
 define_reading(
     "acldefault",
     [Signature([TEXT, OID], "aclitem[]", default_rights)],
-    catalog_help("acldefault(kind, owner)", "The rights that PostgreSQL gives the owner of a new object."),
+    catalog_help(
+        "acldefault(kind, owner)",
+        "The default rights of an owner, given by OID. `kind` is `'r'` (table), `'s'` (sequence), `'n'` (schema) or "
+        "`'f'` (function).",
+    ),
 )
 
 
@@ -136,7 +140,8 @@ define_reading(
     "has_table_privilege",
     [Signature([OBJECT, OBJECT, TEXT], "boolean", may_use_table, optional=1)],
     catalog_help(
-        "has_table_privilege([user,] table, privilege)", "True if you have this right on a table or sequence."
+        "has_table_privilege([user,] table, privilege)",
+        "True if you have a privilege, such as `'SELECT'` or `'UPDATE'`, on a table or sequence.",
     ),
     aliases=["has_any_column_privilege", "has_sequence_privilege"],
 )
@@ -153,7 +158,10 @@ def may_use_column(call: Call, *arguments: Any) -> bool | None:
 define_reading(
     "has_column_privilege",
     [Signature([OBJECT, OBJECT, OBJECT, TEXT], "boolean", may_use_column, optional=1)],
-    catalog_help("has_column_privilege([user,] table, column, privilege)", "True if you have this right on the table."),
+    catalog_help(
+        "has_column_privilege([user,] table, column, privilege)",
+        "Like `has_table_privilege`, because a table's rights cover all its columns.",
+    ),
 )
 
 
@@ -165,7 +173,7 @@ def may_use_built_in(call: Call, *arguments: Any) -> bool:
     return schema_of(call).subject.is_admin or bool(asked & {"EXECUTE", "USAGE"})
 
 
-def _define_for_everybody(kind: str, read: Callable[[Call, str], int]) -> None:
+def _define_for_everybody(kind: str, privilege: str, read: Callable[[Call, str], int]) -> None:
     def may_use(call: Call, *arguments: Any) -> bool:
         if isinstance(arguments[-2], str):
             read(call, arguments[-2])  # it has the error for an unknown name
@@ -175,13 +183,14 @@ def _define_for_everybody(kind: str, read: Callable[[Call, str], int]) -> None:
         f"has_{kind}_privilege",
         [Signature([OBJECT, OBJECT, TEXT], "boolean", may_use, optional=1)],
         catalog_help(
-            f"has_{kind}_privilege([user,] {kind}, privilege)", f"TRUE, because you may use each {kind} that you see."
+            f"has_{kind}_privilege([user,] {kind}, '{privilege}')",
+            f"TRUE, because you may use each {kind} that you see.",
         ),
     )
 
 
-_define_for_everybody("function", read_procedure)
-_define_for_everybody("type", read_type)
+_define_for_everybody("function", "EXECUTE", read_procedure)
+_define_for_everybody("type", "USAGE", read_type)
 
 
 def has_role(call: Call, *arguments: Any) -> bool:
@@ -197,7 +206,11 @@ def has_role(call: Call, *arguments: Any) -> bool:
 define_reading(
     "pg_has_role",
     [Signature([OBJECT, OBJECT, TEXT], "boolean", has_role, optional=1)],
-    catalog_help("pg_has_role([user,] role, privilege)", "True if you have this role, or are an administrator."),
+    catalog_help(
+        "pg_has_role([user,] role, privilege)",
+        "True if you have this role, or are an administrator. `privilege` is `'MEMBER'` or `'USAGE'`; both give the "
+        "same result.",
+    ),
 )
 
 
@@ -215,7 +228,8 @@ define_reading(
     "has_schema_privilege",
     [Signature([OBJECT, OBJECT, TEXT], "boolean", may_use_schema, optional=1)],
     catalog_help(
-        "has_schema_privilege([user,] name, privilege)", "True if you have this right on the schema or the database."
+        "has_schema_privilege([user,] name, privilege)",
+        "True if you have a privilege, such as `'USAGE'` or `'CREATE'`, on the schema or database.",
     ),
     aliases=["has_database_privilege"],
 )

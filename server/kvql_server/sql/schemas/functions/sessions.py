@@ -25,12 +25,17 @@ def _define_for_session(name: str, result: str, function: Callable[[Call, Schema
     )
 
 
-_define_for_session("pg_blocking_pids", "integer[]", activity.blocking, "The sessions that block the session `pid`.")
+_define_for_session(
+    "pg_blocking_pids",
+    "integer[]",
+    activity.blocking,
+    "The `pg_backend_pid()` numbers of the sessions that block session `pid`.",
+)
 _define_for_session(
     "pg_cancel_backend",
     "boolean",
     activity.cancel,
-    "Cancels the statement of a session. FALSE if the session is not visible to you.",
+    "Cancels the statement of a session. FALSE if you cannot see the session in `pg_stat_activity`.",
 )
 _define_for_session("pg_terminate_backend", "boolean", activity.terminate, "Ends a session, and so releases its locks.")
 define_reading(

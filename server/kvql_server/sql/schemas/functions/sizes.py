@@ -34,7 +34,7 @@ define_reading(
     catalog_help(
         "pg_table_size(table [, fork])",
         "The bytes of a table's pairs, without indexes and history. For an index, the bytes of its entries in memory. "
-        "On MongoDB, the result is NULL.",
+        "A `fork` other than `'main'` gives 0. On MongoDB, the size is NULL.",
     ),
     aliases=["pg_relation_size"],
 )
@@ -77,7 +77,7 @@ define_reading(
     [Signature([OID], "bigint", searches)],
     catalog_help(
         "pg_stat_get_numscans(oid)",
-        "The number of searches in an index since the store was opened. Reads by key do not count.",
+        "The number of searches in an index since the store was opened. A GET uses no index, and is not counted.",
     ),
 )
 
@@ -89,7 +89,7 @@ def database_size(call: Call, which: str | int) -> int:
 define_reading(
     "pg_database_size",
     [Signature([OBJECT], "bigint", database_size)],
-    catalog_help("pg_database_size(name)", "The sum of `pg_table_size` for all tables."),
+    catalog_help("pg_database_size(name)", "The sum of `pg_table_size` for all tables and namespaces."),
     aliases=["pg_tablespace_size"],
 )
 
