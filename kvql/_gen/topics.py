@@ -331,7 +331,7 @@ TOPICS: tuple[tuple[str, tuple[str, ...], str, str, tuple[str, ...]], ...] = (
     ('function', ('pg_show_all_settings',), 'pg_show_all_settings()', 'The rows of pg_settings.', ()),
     ('function', ('pg_size_bytes',), 'pg_size_bytes(text)', 'Converts a size to bytes.', ("SELECT pg_size_bytes('1.5 kB') → 1536 INTEGER",)),
     ('function', ('pg_size_pretty',), 'pg_size_pretty(bytes)', 'A size with its unit.', ('SELECT pg_size_pretty(50000) → 49 kB TEXT',)),
-    ('function', ('pg_stat_get_numscans',), 'pg_stat_get_numscans(oid)', 'The number of searches in an index since the store was opened. A GET uses no index, and is not counted.', ()),
+    ('function', ('pg_stat_get_numscans',), 'pg_stat_get_numscans(oid)', 'The number of searches in an index since the store was opened. Reading a row by its key, with GET or SELECT, is not counted.', ()),
     ('function', ('pg_stat_statements_reset',), 'pg_stat_statements_reset()', 'Empties pg_stat_statements. Only for administrators.', ()),
     ('function', ('pg_table_is_visible',), 'pg_table_is_visible(oid)', 'True if you can name the table without its schema.', ()),
     ('function', ('pg_table_size',), 'pg_table_size(table [, fork])', "The bytes of a table's pairs, without indexes and history. For an index, the bytes of its entries in memory. A fork other than 'main' gives 0. On MongoDB, the size is NULL. The function pg_relation_size does the same.", ()),

@@ -77,7 +77,8 @@ define_reading(
     [Signature([OID], "bigint", searches)],
     catalog_help(
         "pg_stat_get_numscans(oid)",
-        "The number of searches in an index since the store was opened. A GET uses no index, and is not counted.",
+        "The number of searches in an index since the store was opened. Reading a row by its key, with GET or SELECT, "
+        "is not counted.",
     ),
 )
 
