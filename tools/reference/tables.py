@@ -255,8 +255,8 @@ def error_codes() -> str:
             "statement and a hint. Some codes differ on the PostgreSQL port. For codes that are not listed here, see "
             "PostgreSQL's manual. In Python, the classes "
             "below derive from `kvql.Error`, whose attribute `sqlstate` has the code. A failed statement changes no "
-            "rows, unless it makes several commits, as `UPDATE … BATCHES` does. After error 40003, the outcome is "
-            "unknown."
+            "rows, unless it makes several commits, as `UPDATE … BATCHES` does. After error 40003, a write may "
+            "have been committed."
         )
         + "\n"
         + "\n".join(rows)
