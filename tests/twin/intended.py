@@ -225,17 +225,17 @@ def _column_of_using(case: Case, difference: Difference) -> bool:
 UNIQUE_AT_END: Final = Entry("11.3", "Uniqueness is checked after the statement", lambda case, difference: False)
 UNCHANGED_KEY: Final = Entry("12.7", "a NOT VALID foreign key only if it changes", lambda case, difference: False)
 OTHER_KEY_ACTS: Final = Entry("12.7", "two foreign keys to the same parent", lambda case, difference: False)
-INSIDE_ITEM: Final = Entry("12.7", "`a[1][0]` reads inside its first item", lambda case, difference: False)
+INSIDE_ITEM: Final = Entry("12.7", "subscript reads inside the JSON item", lambda case, difference: False)
 EXACT_SUM: Final = Entry("12.7", "A sum of floats is rounded only once", lambda case, difference: False)
-RENAMED_ROW: Final = Entry("12.7", "the row `x` has the new names as JSON", lambda case, difference: False)
+RENAMED_ROW: Final = Entry("12.7", "names its keys `a` and `b`", lambda case, difference: False)
 ROW_IN_VIEW: Final = Entry(
     "12.7", "omits the columns that were added after CREATE VIEW", lambda case, difference: False
 )
 EXISTING_ROW: Final = Entry("12.7", "reads `n` from the existing row", lambda case, difference: False)
-OTHER_OVERLOAD: Final = Entry("12.7", "tries other types for a quoted constant", lambda case, difference: False)
+OTHER_OVERLOAD: Final = Entry("12.7", "reads `'1 day'` as an interval", lambda case, difference: False)
 UNNEEDED: Final = Entry("12.7", "skip an expression that cannot affect the result", lambda case, difference: False)
 WIDE_IN_WRITE: Final = Entry(
-    "12.7", "The range is checked in casts, writes and results", lambda case, difference: False
+    "12.7", "stored values and final results must fit their type", lambda case, difference: False
 )
 """The answers alone cannot show these differences, so the runner asks PostgreSQL again."""
 ENTRIES: Final = (
@@ -249,16 +249,16 @@ ENTRIES: Final = (
     EXISTING_ROW,
     UNNEEDED,
     OTHER_OVERLOAD,
-    Entry("12.7", "`array_position` is NULL if its start is", _start_is_null),
+    Entry("12.7", "`array_position(a, 5, NULL)` gives NULL", _start_is_null),
     WIDE_IN_WRITE,
     Entry("4.241", "a plain `id` means the join column", _column_of_using),
     Entry("12.7", "A `json` column drops white space and duplicate keys", _json_text),
     Entry("12.7", "Integers are computed in 64 bits", _wide_integers),
-    Entry("12.7", "The row of a table is a `jsonb` object", _row_as_object),
+    Entry("12.7", "returns each row as a `jsonb` object", _row_as_object),
     Entry("12.7", "`pg_typeof` returns `text`", _name_of_type),
     Entry("12.7", "`-0` is 0 inside an array", _zero_in_array),
-    Entry("12.7", "an array of JSON has one dimension", _one_dimension),
-    Entry("12.7", "No time is before the year 1", _first_year),
+    Entry("12.7", "A `jsonb[]` array has one dimension", _one_dimension),
+    Entry("12.7", "Dates before the year 1", _first_year),
     Entry("12.7", "stay right for huge numbers", _overflow_in_postgres),
     Entry("4.372", "`key.version` still means the pair's version", _metadata),
     Entry("4.370", "the field of the JSON column", _member_of_column),
@@ -277,10 +277,10 @@ class Omission(NamedTuple):
 OMISSIONS: Final = (
     Omission("11.8", "continues above its highest value", "an id above the next number of its sequence"),
     Omission("11.8", "ROLLBACK leaves a gap", "the state of a sequence after an error"),
-    Omission("12.7", "The row of a table is a `jsonb` object", "the row of a source as a text"),
-    Omission("12.7", "No `numeric` is NaN or infinite", "such numbers"),
+    Omission("12.7", "returns each row as a `jsonb` object", "the row of a source as a text"),
+    Omission("12.7", "A `numeric` cannot be NaN or infinite", "such numbers"),
     Omission("12.7", "An interval is at most 292,000 years long", "longer intervals"),
-    Omission("12.7", "No time is before the year 1", "constants with BC"),
+    Omission("12.7", "Dates before the year 1", "constants with BC"),
     Omission("12.7", "Array positions always begin at 1", "constants with bounds, and SET of an item before the first"),
     Omission("12.7", "A `bpchar` column", "such columns"),
     Omission("12.7", "but not `interval hour`", "such types"),
