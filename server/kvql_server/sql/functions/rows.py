@@ -435,6 +435,6 @@ define_rows(
 define_rows(
     "pg_get_keywords",
     [Signature([], "record", lambda: RESERVED.split("|"))],
-    _help("pg_get_keywords()", "The words that `quote_ident` puts in quotes."),
+    _help("pg_get_keywords()", "Keywords of SQL. `quote_ident` quotes these, and some other words."),
     columns={"word": _TEXT},
 )
