@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import islice
 
-from kvql_server.collections.heads import Head, is_summary
+from kvql_server.collections.heads import NOUNS, Head, is_summary
 from kvql_server.collections.member_pairs import PAGE, MemberPairs
 from kvql_server.engines.base import Entry, Put
 from kvql_server.model.rules import head_error, is_head
@@ -69,7 +69,16 @@ async def _follow(transaction: Transaction, members: MemberPairs, storage: str, 
         if is_head(write.value):
             await members.set_expiry(write.expires_at)
             return
-        if old is not None and is_head(old.value) and is_summary(write.value, Head.of(old.value).kind):
+        if await _writes_summary_back(write, members, old):
             raise head_error(transaction.name(storage))
     await members.delete_all()
     await members.set_expiry(None)
+
+
+async def _writes_summary_back(write: Put, members: MemberPairs, old: Entry | None) -> bool:
+    if old is not None and is_head(old.value) and is_summary(write.value, Head.of(old.value).kind):
+        return True
+    # The write has replaced any uncommitted head, with its kind. Only the members show that there was a collection.
+    if not members.is_written or not any(is_summary(write.value, kind) for kind in NOUNS):
+        return False
+    return await anext(members.pages(), None) is not None
