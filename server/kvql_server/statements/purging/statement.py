@@ -11,7 +11,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvql import errors
-from kvql.names import counted, listed, short
+from kvql.names import counted, listed, metadata_meant, short
 from kvql.result import Notice, Result, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import layouts
@@ -23,6 +23,7 @@ from kvql_server.engines.erasures import Erasure
 from kvql_server.engines.journal_records import LATER, Step
 from kvql_server.request.context import Call
 from kvql_server.sql import expressions
+from kvql_server.sql.expressions.generated import absent
 from kvql_server.sql.history import erased, retention
 from kvql_server.sql.reading.explain import Stage, explained, with_totals
 from kvql_server.statements import constraints
@@ -222,9 +223,24 @@ class _Purge:
             notices.append(WarningNotice(message, hint))
         return notices
 
+    def _absent_fields(self) -> list[Notice]:
+        """Report the fields of the condition that neither a present nor a deleted row had."""
+        scope = self._present.builder.scope
+        paths = [*self._former.builder.paths.values(), *self._present.builder.paths.values()]
+        known = {path.steps for path in paths if path.found}
+        known.update((field.name,) for field in scope.fields)
+        missing = {path.steps: path for path in paths if path.asked and path.steps not in known}
+        notices = []
+        for path in list(missing.values())[:_NAMED_MAX]:
+            notice = absent(path, scope)
+            # a warning, or a hint about metadata, would stop strict programs that were written for 0.5.0
+            hint = None if metadata_meant(notice.message, notice.hint) else notice.hint
+            notices.append(Notice(notice.message, hint))
+        return notices
+
     async def _notices(self, plans: list[Plan]) -> list[Notice]:
         transaction, call = self._transaction, self._call
-        notices = expressions.notices(self._present.builder) if not plans[0].rows else []
+        notices = self._absent_fields() if plans[0].rows else expressions.notices(self._present.builder)
         is_dry = call.request.mode == pb.MODE_DRY_RUN
         for plan in plans:
             name = plan.past.name

@@ -235,3 +235,28 @@ def test_an_open_reader_keeps_its_snapshot_but_no_file(folder):
         assert other.execute("SELECT count(*) FROM people").fetchall() == [(2,)]
         assert other.execute("SELECT count(*) FROM people AS OF REVISION 2").fetchall() == [(1,)]
     assert not folder("VACUUM") and not folder.holders("secret")
+
+
+@pytest.mark.filterwarnings("error")
+@pytest.mark.parametrize(
+    ("story", "field", "hint"),
+    [
+        ("SELECT 1", "aeg", "did you mean age?"),
+        ("DELETE bob", "aeg", "did you mean age?"),
+        ("DELETE bob", "version", None),
+    ],
+)
+def test_an_absent_field_gets_a_notice_that_stops_no_strict_program(store, story, field, hint):
+    store('PUT bob {"age": 1}')
+    store(story)
+    notices = store.con.execute(f"PURGE FROM main WHERE key = 'bob' AND {field} IS NULL").notices
+    absent = [(one.message, one.hint) for one in notices if "field" in one.message]
+    assert absent == [(f"no row has a field {field}", hint)]
+
+
+@pytest.mark.parametrize("field", ["age", "city"])
+def test_a_field_of_only_deleted_or_only_present_rows_is_not_absent(store, field):
+    store('PUT bob {"age": 1}; DELETE bob; PUT ann {"city": 1}')
+    store(f"PURGE FROM main WHERE {field} = 1")
+    assert store.count == 1
+    assert not [notice for notice in store.notices if "field" in notice]
