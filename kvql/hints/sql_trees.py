@@ -228,7 +228,10 @@ class Rewriter:
         """Return whether the name before ``.*`` is a field. A very short one is rather a forgotten alias."""
         is_suspect = self._has_failed(star, errors.UNKNOWN_TABLE) and len(self._sources) <= 1
         is_alias = len(name) <= 2 or name.lower() in ("excluded", "old", "new")
-        return is_suspect and not is_alias and self._text.lower().split().count(name.lower()) == 0
+        words = self._text.lower().split()
+        if name.lower() == "value" or "returning" in words:  # only SELECT can make a column of each field
+            return False
+        return is_suspect and not is_alias and name.lower() not in words
 
     def _sum(self, node: Node, left: str, right: str) -> Node:
         if right.startswith("["):

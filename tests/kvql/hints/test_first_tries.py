@@ -163,3 +163,12 @@ def test_json_in_a_text_gets_a_cast(connection: kvql.Connection, field: str) -> 
     (notice,) = connection.execute(f"SELECT key WHERE {field} = 'FAILURE'").notices
     cast = (notice.hint or "").partition("write ")[2]
     assert connection.execute(f"SELECT key WHERE {cast} = 'FAILURE'").fetchall() == [("task",)]
+
+
+@pytest.mark.parametrize("name", ["value", "site"])
+def test_a_star_in_returning_gets_the_name_of_the_table(name):
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.execute("CREATE TABLE t (n int, site jsonb)")
+        with pytest.raises(kvql.Error) as caught:
+            con.execute(f"UPDATE t SET n = n RETURNING {name}.*")
+    assert caught.value.hint == "write t.*"

@@ -41,7 +41,14 @@ async def create(transaction: Transaction, call: Call) -> Result:
     command = call.request.create_namespace
     name = command.namespace
     given = {option: value for option, value in options.read(command, _READERS).items() if value is not None}
-    record, new = await call.access.writable(transaction, call.principal, name, READ, is_table=command.table)
+    try:
+        record, new = await call.access.writable(transaction, call.principal, name, READ, is_table=command.table)
+    except errors.Error as e:
+        if e.sqlstate != errors.NO_SUCH_NAMESPACE or command.table or "." not in name:
+            raise
+        message = f"cannot create namespace {name} in a schema"
+        hint = "use CREATE TABLE, or a name without a dot"
+        raise errors.error(e.sqlstate, message, hint=hint, part=pb.PART_NAMESPACE) from None
     if not new:
         if command.if_not_exists:
             return Result(notices=[Notice(f"{record.noun} {name} already exists, skipping")])

@@ -181,3 +181,11 @@ def test_the_hint_for_put_names_a_statement_that_can_read_the_catalog() -> None:
         with pytest.raises(kvql.NotSupportedError, match="instead of PUT, write INSERT VALUES"):
             con.execute("PUT z (pg_table_size('t'))")
         assert con.execute("INSERT VALUES ('z', (SELECT pg_table_size('t')))").rowcount == 1
+
+
+def test_create_namespace_in_a_schema_names_the_rule():
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.execute("CREATE SCHEMA s")
+        with pytest.raises(kvql.Error, match=r"cannot create namespace s\.n in a schema") as caught:
+            con.execute("CREATE NAMESPACE s.n")
+    assert caught.value.sqlstate == "3F000"
