@@ -316,14 +316,16 @@ def _may_slip(target: Target) -> bool:
 
 
 def _check_dimensions(row: Any, path: Sequence[Any], item: Field | None) -> None:
-    """Raise 2202E if a path leads into an array of several dimensions, but not to one of its items."""
+    """Raise 2202E if a path does not fit the dimensions of an array. Only an array of one dimension can grow."""
     column, *indexes = path
     sizes = []
     inner = row.get(column)
     while type(inner) is list and inner:
         sizes.append(len(inner))
         inner = inner[0]
-    if len(sizes) < 2 or item is None or named(item.type).stored is Type.JSON:  # an array of JSON has one dimension
+    if not sizes or len(sizes) == len(indexes) == 1:
+        return
+    if item is None or named(item.type).stored is Type.JSON:  # an array of JSON has one dimension
         return
     if len(indexes) != len(sizes):
         raise errors.error(_SUBSCRIPT_ERROR, "wrong number of array subscripts")

@@ -359,3 +359,12 @@ def test_an_assignment_keeps_an_array_rectangular(con, assignment):
         con.execute(f"UPDATE grid SET {assignment}")
     changed = con.execute("UPDATE grid SET a[2][1] = 7, j[1] = '6' RETURNING a, j")
     assert changed.fetchall() == [([[1, 2], [7, 4]], [6])]
+
+
+@pytest.mark.parametrize("item", ["a[1][1]", "a[2][1]", "a[3][1]"])
+def test_an_assignment_adds_no_dimension_to_an_array(con, item):
+    con.execute("CREATE TEMPORARY TABLE flat (a int[])")
+    con.execute("INSERT INTO flat VALUES ('{1,NULL}')")
+    with pytest.raises(psycopg.errors.ArraySubscriptError, match="wrong number of array subscripts"):
+        con.execute(f"UPDATE flat SET {item} = 7")
+    assert con.execute("UPDATE flat SET a[4] = 7 RETURNING a").fetchall() == [([1, None, None, 7],)]
