@@ -260,9 +260,9 @@ ENTRIES: Final = (
     Entry("12.7", "A `jsonb[]` array has one dimension", _one_dimension),
     Entry("12.7", "Dates before the year 1", _first_year),
     Entry("12.7", "stay right for huge numbers", _overflow_in_postgres),
-    Entry("4.372", "`key.version` still means the pair's version", _metadata),
+    Entry("4.372", "it returns the pair's version", _metadata),
     Entry("4.370", "the field of the JSON column", _member_of_column),
-    Entry("4.73", "Names of declared fields can be written in any case", _any_case),
+    Entry("4.73", "You can write column names in any case", _any_case),
 )
 
 
