@@ -155,7 +155,8 @@ define(
     ],
     _help(
         "regexp_replace(text, pattern, new [, start [, n]] [, flags])",
-        "Replaces the first match, or match number n. To replace all matches, pass the flag `g` and omit n. In `new`, "
+        "Replaces the first match, or match number n. To replace all matches, pass n = 0, or the flag `g` directly "
+        "after `new`. Flags cannot directly follow `start`. In `new`, "
         "`\\1` to `\\9` are the groups, and `\\&` is the match.",
         ["regexp_replace('a1b22', '[0-9]+', '#', 'g')", "regexp_replace('Ann Lee', '(.+) (.+)', '\\2, \\1')"],
     ),

@@ -150,7 +150,8 @@ define(
     _help(
         "timezone(zone, time)",
         "The time that clocks show in a zone. The result prints with `Z`, although it is local time. The same as "
-        "`time AT TIME ZONE zone`. `zone` is a name, or an offset such as `2h`.",
+        "`time AT TIME ZONE zone`. `zone` is a name, or an offset such as `2h`. On the PostgreSQL port, a "
+        "`timestamp` is instead read as local time in `zone`.",
         ["TIMESTAMP '2026-01-02T03:04:05Z' AT TIME ZONE 'Asia/Tokyo'"],
     ),
     kernel="TIMEZONE",
@@ -173,7 +174,7 @@ def _date_in_zone(builder: Builder, name: str, operands: list[Item], plain: Plai
 define(
     "date",
     [Signature([TIME], DATE_RESULT, _to_day)],
-    _help("date(time)", "The start of the day in UTC; the same as `time::date`.", ["date('2026-01-02T03:04:05Z')"]),
+    _help("date(time)", "The start of the day; the same as `time::date`.", ["date('2026-01-02T03:04:05Z')"]),
     kernel="DATE",
     postgres=_date_in_zone,
 )
@@ -676,7 +677,7 @@ define(
     "make_interval",
     [Signature([*[INTEGER] * 6, FLOAT], Type.INTERVAL, lambda *parts: folded(make_interval(*parts)), optional=7)],
     _help(
-        "make_interval(years, months, weeks, days, hours, minutes, seconds)",
+        "make_interval(years, months, weeks, days, hours, mins, secs)",
         "An interval. Arguments at the end can be left out.",
         ["make_interval(0, 0, 1, 2)"],
     ),
