@@ -458,8 +458,7 @@ define(
     [Signature([ARRAY, ITEM, INTEGER], Type.INTEGER, array_position, optional=1)],
     _help(
         "array_position(array, x [, start])",
-        "The position of the first item that equals x, or NULL. It counts from 1, although `array[0]` is the first "
-        "item.",
+        "The position of the first item that equals x, or NULL. It counts from 1, unlike `index_of`.",
         ['array_position(["a", "b"], \'b\')'],
     ),
     translate=_fitting_items,
@@ -486,7 +485,7 @@ define(
     [Signature([ARRAY, ITEM], Type.INTEGER, index_of)],
     _help(
         "index_of(array, x)",
-        "The index of the first item that equals x, or NULL. It counts from 0, as `array[0]` does.",
+        "The index of the first item that equals x, or NULL. It counts from 0.",
         ['index_of(["a", "b"], \'b\')'],
     ),
     translate=_fitting_items,

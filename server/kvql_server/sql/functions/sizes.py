@@ -113,8 +113,8 @@ define(
     Help(
         "any type",
         "pg_column_size(x)",
-        "The bytes that PostgreSQL needs for the value, without compression. A whole row has the size of "
-        "`to_jsonb(row)`. For a pair's size in KVQL, use `key.size`.",
+        "The bytes that PostgreSQL needs for the value, without compression. Outside the PostgreSQL port, it is an "
+        "estimate. A whole row has the size of `to_jsonb(row)`. For a pair's size in KVQL, use `key.size`.",
         ["pg_column_size(TRUE)"],
     ),
     volatility=Volatility.STABLE,

@@ -189,7 +189,9 @@ def encoding_name(call: Call, number: int) -> str:
 define_reading(
     "pg_encoding_to_char",
     [Signature([INTEGER], "name", encoding_name)],
-    catalog_help("pg_encoding_to_char(n)", "The name of an encoding.", ["pg_encoding_to_char(6)"]),
+    catalog_help(
+        "pg_encoding_to_char(n)", "`UTF8` for the encoding number 6, else an empty text.", ["pg_encoding_to_char(6)"]
+    ),
 )
 
 

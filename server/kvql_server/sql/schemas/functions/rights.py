@@ -60,7 +60,7 @@ define_reading(
     [Signature([OBJECT, INTEGER, BOOLEAN], "boolean", is_column_writable)],
     catalog_help(
         "pg_column_is_updatable(table, number, with_triggers)",
-        "Whether UPDATE can change the column with this number, in a table or through a view.",
+        "True for a table's column, and for a view's column that UPDATE can set. `number` counts from 1.",
     ),
 )
 

@@ -90,7 +90,7 @@ def database_size(call: Call, which: str | int) -> int:
 define_reading(
     "pg_database_size",
     [Signature([OBJECT], "bigint", database_size)],
-    catalog_help("pg_database_size(name)", "The sum of `pg_table_size` for all tables and namespaces."),
+    catalog_help("pg_database_size(name)", "The sum of `pg_table_size` for the tables and namespaces that you see."),
     aliases=["pg_tablespace_size"],
 )
 
