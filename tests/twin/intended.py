@@ -279,7 +279,7 @@ OMISSIONS: Final = (
     Omission("11.8", "ROLLBACK leaves a gap", "the state of a sequence after an error"),
     Omission("12.7", "returns each row as a `jsonb` object", "the row of a source as a text"),
     Omission("12.7", "A `numeric` cannot be NaN or infinite", "such numbers"),
-    Omission("12.7", "An interval is at most 292,000 years long", "longer intervals"),
+    Omission("12.7", "An interval is limited to about 292,000 years", "longer intervals"),
     Omission("12.7", "Dates before the year 1", "constants with BC"),
     Omission("12.7", "Array positions always begin at 1", "constants with bounds, and SET of an item before the first"),
     Omission("12.7", "A `bpchar` column", "such columns"),
