@@ -102,10 +102,9 @@ class _Purge:
         transaction, call = self._transaction, self._call
         plan = await self._plan(self._name)
         deleted = await self._deleted_rows(plan.past)
-        if deleted:  # they may have had the only fields with these names
-            await self._present.write()
-        else:
-            await self._present.write_checked()
+        if deleted:
+            self._accept_former_fields()
+        await self._present.write_checked()
         if transaction.has_checks:
             await constraints.finish(transaction, call)
         await self._follow(deleted)
@@ -156,6 +155,13 @@ class _Purge:
         await past.load(keys)
         lives = [life for key in keys for life in past.lives(key)]
         return [life for life in lives if life.end != NOW and (life.key, life.last.revision) in matches]
+
+    def _accept_former_fields(self) -> None:
+        """Tell the check for misspelt names which fields the search among the deleted rows has found."""
+        known = {path.steps for path in self._former.builder.paths.values() if path.found}
+        for path in self._present.builder.paths.values():
+            if path.steps in known:
+                path.found = True
 
     async def _follow(self, deleted: list[Life]) -> None:
         """Erase these lives, the rows that the statement has deleted, and all references to them."""
