@@ -106,7 +106,7 @@ AVOIDED: Final = (
     Avoided("values as texts", _makes_text),
     Avoided("integers", _labelled(r"(to_hex|<<|>>)\(int[24]|pg_typeof")),
     Avoided("values as texts", lambda node: node.type == "bytea[]"),
-    Avoided("floats beside other numbers", _mixes_floats),
+    Avoided("floats and other numbers in one result column", _mixes_floats),
     Avoided("NaN", _stores_nan),
     Avoided("precedence of `~`", _inverts_bits),
     Avoided("one statement deletes a referenced row and inserts it again", _replaces_rows),

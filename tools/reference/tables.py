@@ -110,7 +110,7 @@ def functions() -> str:
             "Functions that return rows",
             paragraph(
                 "Use these functions in FROM: `FROM orders, unnest(items) AS item`. A function that returns one "
-                "column also works after SELECT. A NULL array or object gives no rows."
+                "column also works after SELECT. Most give no rows for NULL."
             ),
             rows,
         )

@@ -127,7 +127,7 @@ define_aggregate(
     [Signature([_AMOUNT], _sum)],
     _help(
         "sum(x)",
-        "The sum of numbers or intervals; DECIMAL for integers, to avoid overflow. NULL if no row has a value.",
+        "The sum of numbers or intervals. A sum of integers is DECIMAL, to avoid overflow. NULL if no row has a value.",
         ["sum(value) FILTER (WHERE key.type = 'INTEGER')", "sum(DISTINCT value) FILTER (WHERE key.type = 'INTEGER')"],
     ),
     accumulator=sums.Sum,
@@ -139,7 +139,7 @@ define_aggregate(
     [Signature([_AMOUNT], _mean)],
     _help(
         "avg(x)",
-        "The mean of numbers or intervals; DECIMAL for integers. NULL if no row has a value.",
+        "The mean of numbers or intervals. Integers give a DECIMAL. NULL if no row has a value.",
         ["avg(value) FILTER (WHERE key.type = 'INTEGER')"],
     ),
     accumulator=sums.Average,
@@ -244,7 +244,7 @@ _OBJECT_AGG: Final = define_aggregate(
     [Signature([VALUE, or_null(VALUE)], _JSONB)],
     _help(
         "jsonb_object_agg(name, x)",
-        "An object with a member for each row, even if x is NULL. If a name is repeated, the last value counts.",
+        "An object with a field for each row, even if x is NULL. If a name is repeated, the last value counts.",
         ["jsonb_object_agg(key, value) FILTER (WHERE key < 'c')"],
     ),
     accumulator=accumulators.Members,
@@ -329,8 +329,8 @@ for _name, _text in {
     "regr_intercept": "The y-intercept of the least-squares line.",
     "regr_r2": "The square of the correlation coefficient.",
     "regr_count": "The number of rows in which neither value is NULL. All `regr_` functions use only these rows.",
-    "regr_avgx": "The mean of x.",
-    "regr_avgy": "The mean of y.",
+    "regr_avgx": "The mean of x, in rows where neither value is NULL.",
+    "regr_avgy": "The mean of y, in rows where neither value is NULL.",
     "regr_sxx": "The sum of the squared distances of x from its mean.",
     "regr_syy": "The sum of the squared distances of y from its mean.",
     "regr_sxy": "The sum of `(x - avg(x)) * (y - avg(y))`.",

@@ -458,7 +458,8 @@ define(
     [Signature([ARRAY, ITEM, INTEGER], Type.INTEGER, array_position, optional=1)],
     _help(
         "array_position(array, x [, start])",
-        "The position of the first item that equals x, or NULL. It counts from 1, unlike `index_of`.",
+        "The position of the first item from `start` on that equals x; NULL if none does. It counts from 1, unlike "
+        "`index_of`.",
         ['array_position(["a", "b"], \'b\')'],
     ),
     translate=_fitting_items,

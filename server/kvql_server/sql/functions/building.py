@@ -206,7 +206,8 @@ _JSONB_OBJECT: Final = define(
     [Signature([TEXTS, TEXTS], JSONB_RESULT, object_of_texts, optional=1)],
     _help(
         "jsonb_object(names [, texts])",
-        "Builds an object from an array of names and an array of texts, or from one array in which they alternate.",
+        "Builds an object from an array of field names and an array of their values (texts), or from one array in "
+        "which they alternate.",
         ["jsonb_object('{a,1}')"],
     ),
     growth=2,
@@ -238,7 +239,7 @@ _JSONB_STRIP_NULLS: Final = define(
     [Signature([DOCUMENT], _same_json, strip_nulls)],
     _help(
         "jsonb_strip_nulls(x)",
-        "Removes the members that are `null` from all objects.",
+        "Removes the fields that are `null` from all objects.",
         ['jsonb_strip_nulls({"a": null, "b": [null]})'],
     ),
     postgres=_giving_jsonb,
@@ -308,7 +309,8 @@ _JSONB_SET: Final = define(
     _help(
         "jsonb_set(x, path, new [, create])",
         "Replaces the value at a path. Adds a missing field unless `create` is FALSE, but never adds missing parent "
-        "objects. If `new` is a text constant, it is parsed as JSON: `'5'` is a number. NULL becomes `null`.",
+        "objects. If `new` is a text constant, it is parsed as JSON: `'5'` is a number. If `new` is NULL, it becomes "
+        "`null`.",
         ['jsonb_set({"a": {"b": 1}}, \'{a,b}\', \'"new"\')', 'jsonb_set({"a": [1]}, ["a", 0], 2 + 3)'],
     ),
     growth=2,
@@ -366,8 +368,8 @@ _JSONB_INSERT: Final = define(
     [Signature([DOCUMENT, TEXTS, or_null(DOCUMENT), BOOLEAN], JSONB_RESULT, with_inserted, optional=1)],
     _help(
         "jsonb_insert(x, path, new [, after])",
-        "Inserts an item before the one at the path, or after it if `after` is TRUE. In an object, adds a field, and "
-        "fails if the field exists.",
+        "In an array, inserts `new` before the item at the path, or after it if `after` is TRUE. In an object, adds a "
+        "field, and fails if the field exists.",
         ["jsonb_insert({\"a\": [1, 3]}, '{a,1}', 2)"],
     ),
     growth=2,

@@ -102,8 +102,8 @@ define(
     [Signature([DOCUMENT], Type.TEXT, json_scalars.kind_of)],
     _help(
         "jsonb_typeof(x)",
-        "`object`, `array`, `string`, `number` or `boolean`. A JSON `null` gives the text `null`; an absent field "
-        "gives NULL.",
+        "The JSON type of x: `object`, `array`, `string`, `number` or `boolean`. A JSON `null` gives the text `null`; "
+        "an absent field gives NULL.",
         ["jsonb_typeof([1])"],
     ),
     aliases=["json_typeof"],
@@ -381,7 +381,7 @@ define(
     [Signature(PATH, Type.BOOLEAN, path_exists, optional=2)],
     _help(
         "jsonb_path_exists(json, path [, vars, silent])",
-        "True if a JSON path finds something.",
+        "True if a [JSON path](#json) finds something.",
         ["jsonb_path_exists([1, 5], '$[*] ? (@ > 2)')"],
     ),
     is_slow=True,
@@ -403,7 +403,7 @@ define(
     [Signature(PATH, Type.BOOLEAN, path_match, optional=2)],
     _help(
         "jsonb_path_match(json, path [, vars, silent])",
-        "The result of a JSON path that is a condition.",
+        "The result of a condition, written as a [JSON path](#json).",
         ["jsonb_path_match([1, 5], '$[0] > 2')"],
     ),
     is_slow=True,
@@ -428,7 +428,7 @@ define(
     ],
     _help(
         "jsonb_path_query_array(json, path [, vars, silent])",
-        "All values that a JSON path finds.",
+        "An array of all values that a [JSON path](#json) finds.",
         ["jsonb_path_query_array([1, 5], '$[*] ? (@ > 2)')"],
     ),
     postgres=jsons.items_of_path,
@@ -440,7 +440,7 @@ define(
     [Signature(PATH, MEMBER_TYPE, lambda *arguments: (path_items(*arguments) or [None])[0], optional=2)],
     _help(
         "jsonb_path_query_first(json, path [, vars, silent])",
-        "The first value that a JSON path finds.",
+        "The first value that a [JSON path](#json) finds.",
         ["jsonb_path_query_first([1, 5], '$[*] ? (@ > 2)')"],
     ),
     is_slow=True,

@@ -112,7 +112,7 @@ def get_byte(data: bytes, at: int) -> int:
 define(
     "get_byte",
     [Signature([BYTES, INTEGER], Type.INTEGER, get_byte)],
-    _help("get_byte(bytes, n)", "One byte, counted from 0.", ["get_byte(x'1fff', 1)"]),
+    _help("get_byte(bytes, n)", "The byte at position n, counted from 0.", ["get_byte(x'1fff', 1)"]),
 )
 
 

@@ -228,7 +228,7 @@ define(
     _help(
         "grouping(x, …)",
         "With ROLLUP, CUBE or GROUPING SETS: shows which columns a row is grouped by. "
-        "`grouping(a, b)` is 0 in a row grouped by both, 1 if only by a, and 3 in the total.",
+        "`grouping(a, b)` is 0 in a row grouped by both, 1 if only by a, and 3 if by neither (the total).",
     ),
     translate=_outside_groups,
 )

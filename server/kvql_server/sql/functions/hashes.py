@@ -59,7 +59,11 @@ define(
 define(
     "hmac",
     [Signature([AS_BYTES, AS_BYTES, TEXT], Type.BYTES, keyed_digest)],
-    _help("hmac(x, key, algorithm)", "The HMAC of x with a secret key.", ["length(hmac('a', 'secret', 'sha256'))"]),
+    _help(
+        "hmac(x, key, algorithm)",
+        "The HMAC of x with a secret key. `algorithm` is as in `digest`.",
+        ["length(hmac('a', 'secret', 'sha256'))"],
+    ),
 )
 define(
     "gen_random_bytes",

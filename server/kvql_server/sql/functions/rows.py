@@ -140,7 +140,7 @@ define_rows(
     [Signature([TEXT, or_null(TEXT), or_null(TEXT)], Type.TEXT, parts, optional=1)],
     _help(
         "string_to_table(text, separator [, null])",
-        "The parts that `string_to_array` gives.",
+        "Like [`string_to_array`](#arrays), but gives a row for each part.",
         ["string_to_table('a,b', ',')"],
     ),
 )
@@ -219,7 +219,7 @@ define_rows(
     ],
     _help(
         "jsonb_path_query(json, path [, vars, silent])",
-        "All values that a JSON path finds.",
+        "A row for each value that a [JSON path](#json) finds.",
         ["jsonb_path_query([5, 6], '$[last]')"],
     ),
     named_parameters=PATH_NAMES,
@@ -246,7 +246,7 @@ define_rows(
     [Signature([ARRAY, INTEGER, BOOLEAN], "int4", _subscripts, optional=1)],
     _help(
         "generate_subscripts(array, dimension)",
-        "The positions of the array's items, from 1.",
+        "The positions of the array's items, from 1. `dimension` is 1 for the outermost array.",
         ["generate_subscripts([5, 6], 1)"],
     ),
     postgres=_from_zero,
@@ -320,7 +320,11 @@ define_rows(
 define_rows(
     "jsonb_each",
     _of_document(_each),
-    _help("jsonb_each(object)", "The members, in the columns `key` and `value`.", ['jsonb_each({"a": 1, "b": [2]})']),
+    _help(
+        "jsonb_each(object)",
+        "A row for each field, with the columns `key` and `value`.",
+        ['jsonb_each({"a": 1, "b": [2]})'],
+    ),
     aliases=["json_each"],
     named_parameters={"from_json": None},
     columns={"key": _TEXT, "value": _JSON_ITEM},
@@ -355,7 +359,7 @@ define_rows(
     _TO_RECORD,
     _help(
         "jsonb_to_record(object) AS t (column type, …)",
-        "One row, whose columns take the object's fields by name.",
+        "One row. Each column gets the object's field of the same name.",
         ['jsonb_to_record({"a": 1}) AS t (a integer, b text)'],
     ),
     aliases=["json_to_record"],

@@ -78,7 +78,10 @@ def currval(call: Call, sequence: Any) -> int:
 _define(
     "currval",
     [Signature([_SEQUENCE], Type.INTEGER, currval)],
-    _help("currval(sequence)", "This session's latest `nextval` or `setval(sequence, n)` result for the sequence."),
+    _help(
+        "currval(sequence)",
+        "The number that `nextval(sequence)` or `setval(sequence, n)` last returned in this session.",
+    ),
 )
 
 

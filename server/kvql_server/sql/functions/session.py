@@ -114,10 +114,12 @@ def _define_advisory(name: str, result: str, text: str) -> None:
 
 
 _define_advisory(
-    "pg_advisory_lock", "void", "Waits for an advisory lock, and holds it until you unlock it or disconnect."
+    "pg_advisory_lock",
+    "void",
+    "Waits for an [advisory lock](#session), and holds it until you unlock it or disconnect.",
 )
 _define_advisory(
-    "pg_advisory_xact_lock", "void", "Waits for an advisory lock, and holds it until the transaction ends."
+    "pg_advisory_xact_lock", "void", "Waits for an [advisory lock](#session), and holds it until the transaction ends."
 )
 _define_advisory("pg_try_advisory_lock", "boolean", "Like `pg_advisory_lock`, but returns FALSE instead of waiting.")
 _define_advisory(

@@ -114,7 +114,7 @@ define(
         "any type",
         "pg_column_size(x)",
         "The bytes that PostgreSQL needs for the value, without compression. Outside the PostgreSQL port, it is an "
-        "estimate. A whole row has the size of `to_jsonb(row)`. For a pair's size in KVQL, use `key.size`.",
+        "estimate. If x is a whole row, it measures `to_jsonb(x)`. For a pair's size in KVQL, use `key.size`.",
         ["pg_column_size(TRUE)"],
     ),
     volatility=Volatility.STABLE,

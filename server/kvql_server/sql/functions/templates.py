@@ -122,7 +122,7 @@ define(
     Help(
         "numbers",
         "to_number(text, template)",
-        "Parses a number, using a `to_char` template without `RN` or `EEEE`.",
+        "Parses a number, using a `to_char` template without `RN` (Roman numerals) or `EEEE` (exponent).",
         ["to_number('1,234.5', '9,999.9')"],
     ),
     postgres=_read_number,

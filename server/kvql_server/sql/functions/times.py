@@ -150,8 +150,8 @@ define(
     _help(
         "timezone(zone, time)",
         "The time that clocks show in a zone. The result prints with `Z`, although it is local time. The same as "
-        "`time AT TIME ZONE zone`. `zone` is a name, or an offset such as `2h`. On the PostgreSQL port, a "
-        "`timestamp` is instead read as local time in `zone`.",
+        "`time AT TIME ZONE zone`. `zone` is a name, or an offset such as `2h`. On the PostgreSQL port, a `timestamp` "
+        "without time zone is instead read as local time in `zone`.",
         ["TIMESTAMP '2026-01-02T03:04:05Z' AT TIME ZONE 'Asia/Tokyo'"],
     ),
     kernel="TIMEZONE",
@@ -465,9 +465,8 @@ define(
         "extract(field FROM x)",
         "A field of a time or an interval: `year`, `quarter`, `month`, `day`, `hour`, `minute`, `second`, "
         "`milliseconds`, `microseconds`, `decade`, `century`, `millennium`, or `epoch` (seconds since 1970, or of "
-        "the whole interval). Times also have `week` and `isoyear` (ISO 8601), `julian`, `doy`, `dow` (Sunday is 0) "
-        "and "
-        "`isodow` (Sunday is 7).",
+        "the whole interval). Times also have `week` and `isoyear` (ISO 8601), `julian`, `doy` (day of the year), "
+        "`dow` (weekday; Sunday is 0) and `isodow` (Sunday is 7).",
         ["extract(year FROM DATE '2026-01-02')", "extract(epoch FROM 90m)"],
     ),
     kernel="EXTRACT",

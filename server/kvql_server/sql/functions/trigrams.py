@@ -228,10 +228,23 @@ def _define_for_words(name: str, measure: _Measure, signs: str, text: str) -> No
     test, swapped_test, distance, swapped_distance = signs.split()
     setting = f"pg_trgm.{name}_threshold"
     _define_number(name, measure, _help(f"{name}(a, b)", text, [f"{name}('word', 'two words')"]))
-    _define_test(f"{name}_op", test, measure, setting, f"Whether `{name}` is at least the setting `{setting}`.")
-    _define_test(f"{name}_commutator_op", swapped_test, _swapped(measure), setting, f"The same as `{name}_op(b, a)`.")
-    _define_distance(f"{name}_dist_op", distance, measure, f"1 minus `{name}`.")
-    _define_distance(f"{name}_dist_commutator_op", swapped_distance, _swapped(measure), f"1 minus `{name}(b, a)`.")
+    _define_test(
+        f"{name}_op", test, measure, setting, f"`a {test} b`: whether `{name}` is at least the setting `{setting}`."
+    )
+    _define_test(
+        f"{name}_commutator_op",
+        swapped_test,
+        _swapped(measure),
+        setting,
+        f"`a {swapped_test} b`: the same as `{name}_op(b, a)`.",
+    )
+    _define_distance(f"{name}_dist_op", distance, measure, f"`a {distance} b`: 1 minus `{name}`.")
+    _define_distance(
+        f"{name}_dist_commutator_op",
+        swapped_distance,
+        _swapped(measure),
+        f"`a {swapped_distance} b`: 1 minus `{name}(b, a)`.",
+    )
 
 
 define(
@@ -256,7 +269,7 @@ _define_test(
     _THRESHOLD,
     f"`a % b`: whether `similarity` is at least the setting `{_THRESHOLD}`.",
 )
-_define_distance("similarity_dist", "<->", similarity, "1 minus `similarity`.")
+_define_distance("similarity_dist", "<->", similarity, "`a <-> b`: 1 minus `similarity`.")
 _define_for_words(
     "word_similarity", word_similarity, "<% %> <<-> <->>", "The greatest similarity between `a` and a part of `b`."
 )
@@ -264,7 +277,7 @@ _define_for_words(
     "strict_word_similarity",
     partial(word_similarity, is_strict=True),
     "<<% %>> <<<-> <->>>",
-    "Like `word_similarity`, but the part of `b` must be whole words.",
+    "Like `word_similarity`, but compares `a` only with runs of whole words in `b`.",
 )
 
 
@@ -289,7 +302,10 @@ define(
 define(
     "set_limit",
     [Signature([FLOAT._replace(sql="float4")], "real", set_limit)],
-    _help("set_limit(x)", "Sets `pg_trgm.similarity_threshold`. Works only on the PostgreSQL port."),
+    _help(
+        "set_limit(x)",
+        "Sets `pg_trgm.similarity_threshold`, the least similarity for `a % b`. Works only on the PostgreSQL port.",
+    ),
     takes_call=True,
     volatility=Volatility.VOLATILE,
 )

@@ -54,7 +54,8 @@ define(
     Help(
         "texts",
         "is_normalized(text [, 'form'])",
-        "Whether the text is in a Unicode normal form. Also written `text IS [NOT] [form] NORMALIZED`.",
+        "Whether the text is in a Unicode normal form. In the example, `ﬁ` is one character. Also written `text IS "
+        "[NOT] [form] NORMALIZED`.",
         ["'ﬁ' IS NFKC NORMALIZED"],
     ),
 )

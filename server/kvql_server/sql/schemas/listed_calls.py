@@ -26,7 +26,7 @@ def _define_for(view: str, name: str, without: Sequence[str] = ()) -> None:
     define_rows(
         name,
         [Signature([], "record", rows)],
-        Help("catalog", f"{name}()", f"The rows of `{view}`."),
+        Help("catalog", f"{name}()", f"The rows of the catalog view `{view}`."),
         columns={field.name: type_of_field(field) for field in fields.values()},
         takes_call=True,
         reads_catalog=True,

@@ -61,7 +61,7 @@ define_reading(
     [Signature([OID, INTEGER, BOOLEAN], "text", index, optional=2)],
     catalog_help(
         "pg_get_indexdef(oid [, column, pretty])",
-        "The CREATE INDEX statement. With `column` = 1, only the first indexed column.",
+        "The index's CREATE INDEX statement. With `column` = 1, returns only the first indexed column.",
     ),
 )
 
@@ -88,7 +88,7 @@ def view(call: Call, which: str | int, pretty: Any = False) -> str | None:
 define_reading(
     "pg_get_viewdef",
     [Signature([OBJECT, VALUE], "text", view, optional=1)],
-    catalog_help("pg_get_viewdef(view [, pretty])", "The query of a view."),
+    catalog_help("pg_get_viewdef(view [, pretty])", "The query of a view. `pretty` has no effect."),
 )
 
 
@@ -156,7 +156,7 @@ def column_comment(call: Call, oid: int, at: int) -> str | None:
 define_reading(
     "col_description",
     [Signature([OID, INTEGER], "text", column_comment)],
-    catalog_help("col_description(oid, n)", "The comment on column n of a table."),
+    catalog_help("col_description(oid, n)", "The comment on column number n of the table `oid`."),
 )
 
 
@@ -203,7 +203,7 @@ define_reading(
     catalog_help(
         "pg_describe_object(catalog, oid, column)",
         "An object's kind and name: `pg_describe_object('pg_class'::regclass, 'orders'::regclass, 0)` is "
-        "`table orders`.",
+        "`table orders`. `column` is a column's number, or 0 for the whole object.",
     ),
 )
 

@@ -99,12 +99,12 @@ def _define_casts(
     define_reading(
         f"to_{kind}",
         [Signature([TEXT], kind, oid_of)],
-        catalog_help(f"to_{kind}(name)", f"The OID of a {noun} such as `'{example}'`, or NULL."),
+        catalog_help(f"to_{kind}(name)", f"The OID of a {noun} such as `'{example}'`, or NULL for an unknown name."),
     )
     define_reading(
         f"{kind}in",
         [Signature([TEXT], kind, read)],
-        catalog_help(f"{kind}in(name)", f"Like `to_{kind}`, but unknown names fail."),
+        catalog_help(f"{kind}in(name)", f"The OID of a {noun}. Unlike `to_{kind}`, it fails for unknown names."),
     )
     define_reading(
         f"{kind}out", [Signature([INTEGER], "text", write)], catalog_help(f"{kind}out(oid)", f"The name of a {noun}.")

@@ -60,7 +60,8 @@ define_reading(
     [Signature([OBJECT, INTEGER, BOOLEAN], "boolean", is_column_writable)],
     catalog_help(
         "pg_column_is_updatable(table, number, with_triggers)",
-        "True for a table's column, and for a view's column that UPDATE can set. `number` counts from 1.",
+        "True for a table's column, and for a view's column that UPDATE can set. `number` is the column's position, "
+        "counted from 1.",
     ),
 )
 
@@ -78,8 +79,8 @@ define_reading(
     [Signature([TEXT, OID], "aclitem[]", default_rights)],
     catalog_help(
         "acldefault(kind, owner)",
-        "The default rights of an owner, given by OID. `kind` is `'r'` (table), `'s'` (sequence), `'n'` (schema) or "
-        "`'f'` (function).",
+        "An owner's default rights on an object. `owner` is an OID. `kind` is `'r'` (table), `'s'` (sequence), `'n'` "
+        "(schema) or `'f'` (function).",
     ),
 )
 

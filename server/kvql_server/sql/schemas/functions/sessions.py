@@ -37,7 +37,12 @@ _define_for_session(
     activity.cancel,
     "Cancels the statement of a session. FALSE if you cannot see the session in `pg_stat_activity`.",
 )
-_define_for_session("pg_terminate_backend", "boolean", activity.terminate, "Ends a session, and so releases its locks.")
+_define_for_session(
+    "pg_terminate_backend",
+    "boolean",
+    activity.terminate,
+    "Ends the session whose `pg_backend_pid()` is `pid`, and so releases its locks.",
+)
 define_reading(
     "pg_stat_statements_reset",
     [Signature([], "void", lambda call: call.work.in_loop(activity.reset_statements, call, schema_of(call)))],
