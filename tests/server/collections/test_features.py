@@ -11,7 +11,7 @@ from kvql_server.catalog import users
 from kvql_server.catalog.auth import LOCAL, Principal
 from kvql_server.collections import expiring
 from kvql_server.collections.member_pairs import PAGE, MemberPairs
-from kvql_server.engines.base import Delete, Put, Unchanged
+from kvql_server.engines.base import Delete, Put, Unchanged, members_storage
 from kvql_server.engines.hashtable.upkeep import rules
 from kvql_server.engines.mongodb.engine import MongoEngine
 from kvql_server.executor import Lane
@@ -244,5 +244,22 @@ async def test_the_removal_of_expired_members_waits_for_a_save(rig: Rig, monkeyp
     await rig.tick()
     assert len(await rig.member_keys()) >= PAGE
     rest(rig.engine)
+    await rig.tick()
+    assert await rig.member_keys() == []
+
+
+async def test_members_are_not_loaded_only_to_be_removed(rig: Rig) -> None:
+    await rig.push("q", *range(16 * PAGE))
+    await rig.run("EXPIRE q 10s")
+    rig.engine.checkpoint()
+    resident = rig.engine._store.resident
+    table = rig.engine._store.tables[members_storage("t")]
+    resident._unload(table)
+    rig.clock.advance(11)
+    await rig.expire_heads()
+    while table.live > 6 * PAGE:
+        assert await rig.executor.tick()
+    rest(rig.engine)
+    assert table.in_layers is not None
     await rig.tick()
     assert await rig.member_keys() == []

@@ -200,6 +200,12 @@ class Store:
         if table.in_layers is not None and self.resident is not None:
             self.resident.want(table, whole=whole)
 
+    def discount_reads(self, namespace: str, removed: int) -> None:
+        """Say that so many pairs were read only to be removed. Such reads are no reason to load their table."""
+        table = self.tables.get(namespace)
+        if table is not None and table.in_layers is not None:
+            table.in_layers.read = max(0, table.in_layers.read - removed * WAIT_PAIRS)
+
     async def fetch(self, table: Table, keys: Sequence[str]) -> dict[str, Entry]:
         """Read those of these pairs that are only in layers, while other requests run. Return their entries, which the
         cache has too. The entries of ``table`` come first."""

@@ -422,6 +422,8 @@ class WriteAheadLog:
             found = [pair for pair in pairs if self.store.guards.broken((pair,)) is None]
             if found:
                 self._commit_expiry([base.Delete(pair.namespace, pair.key) for pair in found], self.clock.now())
+            if found and found[0].namespace.endswith(base.MEMBERS):
+                self.store.discount_reads(found[0].namespace, len(found))
         return found
 
     def _commit_expiry(self, due: list[base.Delete], now: int) -> None:
