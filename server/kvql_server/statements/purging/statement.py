@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack
 from copy import copy
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
@@ -23,6 +24,7 @@ from kvql_server.engines.erasures import Erasure
 from kvql_server.engines.journal_records import LATER, Step
 from kvql_server.request.context import Call
 from kvql_server.sql import expressions
+from kvql_server.sql.expressions.access_path import FULL, Path
 from kvql_server.sql.expressions.generated import absent
 from kvql_server.sql.history import erased, retention
 from kvql_server.sql.reading.explain import Stage, explained, with_totals
@@ -102,9 +104,9 @@ class _Purge:
         transaction, call = self._transaction, self._call
         plan = await self._plan(self._name)
         deleted = await self._deleted_rows(plan.past)
-        if deleted:
-            self._accept_former_fields()
-        await self._present.write_checked()
+        # the deleted rows may have had the only fields with the names in the condition
+        earlier = partial(self._last_states, plan.past) if deleted else None
+        await self._present.write_checked(earlier=earlier)
         if transaction.has_checks:
             await constraints.finish(transaction, call)
         await self._follow(deleted)
@@ -143,25 +145,23 @@ class _Purge:
     async def _deleted_rows(self, past: Past) -> list[Life]:
         """Return the lives that have ended, and whose last state matches."""
         plan = self._former.plan
-        keep_us, _ = retention.of(past.record, self._call.engine.history_defaults)
-        conversion = past.layouts.conversion_of_history(self._transaction.time - keep_us)
         matches: set[tuple[str, int]] = set()
-        async for page in past.former(plan.scan.path):
-            states = [(step.key, conversion.state(step.previous)) for step in _maybe_last(list(page.entries))]
-            async for piece in past.work.pieces(states):
-                async for found in self._former.found(Page.of(piece)):
-                    matches.update([(key, entry.revision) for key, entry in found.rows(plan.target.slots)])
+        async for page in self._last_states(past, plan.scan.path):
+            async for found in self._former.found(page):
+                matches.update([(key, entry.revision) for key, entry in found.rows(plan.target.slots)])
         keys = sorted({key for key, _ in matches})
         await past.load(keys)
         lives = [life for key in keys for life in past.lives(key)]
         return [life for life in lives if life.end != NOW and (life.key, life.last.revision) in matches]
 
-    def _accept_former_fields(self) -> None:
-        """Tell the check for misspelt names which fields the search among the deleted rows has found."""
-        known = {path.steps for path in self._former.builder.paths.values() if path.found}
-        for path in self._present.builder.paths.values():
-            if path.steps in known:
-                path.found = True
+    async def _last_states(self, past: Past, path: Path = FULL) -> AsyncIterator[Page]:
+        """Yield the states in which rows may have been deleted."""
+        keep_us, _ = retention.of(past.record, self._call.engine.history_defaults)
+        conversion = past.layouts.conversion_of_history(self._transaction.time - keep_us)
+        async for page in past.former(path):
+            states = [(step.key, conversion.state(step.previous)) for step in _maybe_last(list(page.entries))]
+            async for piece in past.work.pieces(states):
+                yield Page.of(piece)
 
     async def _follow(self, deleted: list[Life]) -> None:
         """Erase these lives, the rows that the statement has deleted, and all references to them."""

@@ -32,7 +32,7 @@ from kvql_server.statements.write.assignments import Assignments, time_of
 from kvql_server.statements.write.batches import Batches
 from kvql_server.statements.write.planning import freeze_for, plan_write
 from kvql_server.statements.write.returning import Returning
-from kvql_server.statements.write.wrong_names import PlannedNames
+from kvql_server.statements.write.wrong_names import Earlier, PlannedNames
 from kvql_server.transaction import Transaction
 
 
@@ -131,12 +131,12 @@ class Change:
     def result(self) -> Result:
         return self.applier.result()
 
-    async def write_checked(self, some: Batches | None = None) -> None:
+    async def write_checked(self, some: Batches | None = None, *, earlier: Earlier | None = None) -> None:
         """Change the pairs. Raise 42703 if the statement depends on a field that no pair has."""
         if some is not None and some.pairs:  # an earlier commit of the same statement has checked the names
             await some.write(self)
             return
-        names = PlannedNames(self.planner, self.plan, is_alone=self._is_alone)
+        names = PlannedNames(self.planner, self.plan, is_alone=self._is_alone, earlier=earlier)
         try:
             await (self.write() if some is None else some.write(self))
         except Error as e:

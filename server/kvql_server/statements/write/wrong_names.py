@@ -8,10 +8,10 @@ searches the whole namespace until one pair has it. This search never makes the 
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from kvql import errors
 from kvql.errors import Error
@@ -39,6 +39,8 @@ if TYPE_CHECKING:
 _PAGE: Final = 4096
 _LOOKED_AROUND: Final = 1_000
 """The maximum number of values in which the check looks for similar field names, to suggest one in the error."""
+Earlier: TypeAlias = Callable[[], AsyncIterator[Page]]
+"""Yields former pairs of a statement's target. A field that one of them has is not misspelt."""
 
 
 class Suspect(NamedTuple):
@@ -152,11 +154,12 @@ class WrongNames:
 class PlannedNames:
     """Finds misspelt field names in all sources of an UPDATE or DELETE. Create it before the first write."""
 
-    def __init__(self, planner: Planner, plan: ChangePlan, *, is_alone: bool) -> None:
+    def __init__(self, planner: Planner, plan: ChangePlan, *, is_alone: bool, earlier: Earlier | None = None) -> None:
         context = planner.context
         self._planner = planner
         self._plan = plan
         self._is_alone = is_alone
+        self._earlier = earlier
         self._of_members = {
             one.table: WrongNames(context.transaction, context.call, one.table.namespace, context.builder, one.table)
             for one in planner.pairs
@@ -170,6 +173,11 @@ class PlannedNames:
     def _of(self, table: Table) -> WrongNames:
         return self._of_members.get(table) or self._tables[table.namespace]
 
+    def _earlier_pairs(self, table: Table) -> AsyncIterator[Page] | None:
+        if self._earlier is None or table.namespace != self._plan.target.table.namespace:
+            return None
+        return self._earlier()
+
     async def check_target(self, changed: int) -> None:
         """Check the target's fields in SET, and in WHERE if the statement reads nothing else."""
         plan = self._plan
@@ -180,7 +188,7 @@ class PlannedNames:
         ]
         # a statement that names a key is excused, because it changes one pair; but a collection has many members
         path = FULL if plan.target.table.of_members and changed else plan.scan.path
-        await self._of(plan.target.table).check(programs, changed, path)
+        await self._of(plan.target.table).check(programs, changed, path, self._earlier_pairs(plan.target.table))
 
     async def check_others(self, command: pb.UpdateRowsCommand | pb.DeleteRowsCommand) -> None:
         """Raise 42703 if the statement depends on another field that no pair of its namespace has."""
@@ -195,7 +203,8 @@ class PlannedNames:
             names_keys = self._plan.scan.path.keys is not None and not table.of_members
             if source is self._plan.target and names_keys and not is_metadata:
                 continue  # a statement that names its keys can use new fields
-            await self._of(table).refuse(suspect, None if table.is_current else table.read(FULL, "key"))
+            earlier = self._earlier_pairs(table) if table.is_current else table.read(FULL, "key")
+            await self._of(table).refuse(suspect, earlier)
 
     def _suspects(
         self, command: pb.UpdateRowsCommand | pb.DeleteRowsCommand

@@ -262,15 +262,25 @@ def test_a_field_of_only_deleted_or_only_present_rows_is_not_absent(store, field
     assert not [notice for notice in store.notices if "field" in notice]
 
 
-@pytest.mark.parametrize("condition", ["aeg IS NULL", "key IN (SELECT key FROM main WHERE aeg IS NULL) OR age = 2"])
+@pytest.mark.parametrize(
+    "condition",
+    [
+        "aeg IS NULL",
+        "key IN (SELECT key FROM main WHERE aeg IS NULL) OR age = 2",
+        "NOT EXISTS (SELECT 1 FROM other o WHERE o.id = main.id)",
+        "NOT EXISTS (SELECT 1 FROM other o WHERE o.age = main.age)",
+    ],
+)
 def test_a_misspelt_field_is_refused_although_a_deleted_row_matches(store, condition):
     store('PUT ann {"age": 1}, bob {"age": 2}; DELETE bob')
+    store("""INSERT INTO other VALUES ('z', {"id": 1})""")
     assert refusal(store, f"PURGE FROM main WHERE {condition}").sqlstate == "42703"
     assert store("SELECT key FROM main") == [("ann",)]
     assert store("SELECT DISTINCT key FROM HISTORY OF main ORDER BY key") == [("ann",), ("bob",)]
 
 
-def test_a_field_of_only_deleted_rows_is_not_misspelt(store):
-    store('PUT ann {"age": 1}, bob {"age": 2}, cy {"keep": true}; DELETE bob, cy')
-    store("PURGE FROM main WHERE keep IS NULL")
+@pytest.mark.parametrize("first", ["TRUE", "age < 3", "key < 'c'", "age < (SELECT 3)"])
+def test_a_field_of_only_deleted_rows_is_not_misspelt(store, first):
+    store('PUT ann {"age": 1}, bob {"age": 2}, cy {"age": 3, "keep": true}; DELETE bob, cy')
+    store(f"PURGE FROM main WHERE {first} AND keep IS NULL")
     assert store("SELECT DISTINCT key FROM HISTORY OF main") == [("cy",)]
