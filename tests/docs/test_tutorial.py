@@ -5,6 +5,7 @@ from __future__ import annotations
 import faulthandler
 import os
 import re
+import shlex
 from collections.abc import Callable
 from pathlib import Path
 
@@ -17,6 +18,8 @@ from tests.shell.terminal import Terminal
 from tools.processes import free_ports
 
 PAGE = (ROOT / "docs" / "tutorial.md").read_text(encoding="utf-8")
+# what pip installs: the checkout, or the wheel or git URL of a release
+PACKAGE = os.environ.get("TUTORIAL_PACKAGE", ".")
 
 
 def steps(text: str, prompt: str) -> list[tuple[str, str]]:
@@ -58,7 +61,8 @@ def test_the_tutorial_works_as_printed(open_terminal: Callable[[], pexpect.spawn
             assert shell.leave() == 0
             shell = None
         if label == "sh install":
-            for command in text.splitlines():
+            assert "pip install .\n" in text
+            for command in text.replace("pip install .", f"pip install {shlex.quote(PACKAGE)}").splitlines():
                 printed = run(first, command)
                 assert run(first, "echo $?") == "0\n", printed
         elif label == "sh server":
@@ -71,7 +75,8 @@ def test_the_tutorial_works_as_printed(open_terminal: Callable[[], pexpect.spawn
             if shell is None:
                 environment = {"HOME": str(tmp_path), "PATH": os.environ["PATH"], "TERM": "xterm", "LANG": "C.UTF-8"}
                 environment["LOGNAME"] = "reader"
-                shell = Terminal(re.findall(r"Run `kvql (\S+)`", PAGE), environment, desk, 160, 120)
+                arguments = re.findall(r"Run `kvql (\S+)`", PAGE)
+                shell = Terminal(arguments, environment, desk, 160, 120, kvql=[str(desk / "bin" / "kvql")])
                 shell.wait_for("reader@main >")
             for statement, shown in steps(text, "> "):
                 # the shell adds the time if a statement took more than a second

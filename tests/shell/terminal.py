@@ -8,6 +8,7 @@ import signal
 import sys
 import termios
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
 import pexpect
@@ -30,12 +31,13 @@ class Terminal:
         lines: int = LINES,
         *,
         bash: bool = False,
+        kvql: Sequence[str] = (sys.executable, "-m", "kvql_shell.main"),
     ) -> None:
         """Start ``kvql`` with ``arguments``. With ``bash``, type this command in a bash, which can suspend it."""
         self.screen = pyte.Screen(columns, lines)
         self._stream = pyte.ByteStream(self.screen)
         self.raw = b""
-        command = [sys.executable, "-m", "kvql_shell.main", *arguments]
+        command = [*kvql, *arguments]
         program = ["bash", "--norc", "--noprofile", "-i"] if bash else command
         self.child = pexpect.spawn(
             program[0], program[1:], env=env, cwd=str(cwd), dimensions=(lines, columns),
