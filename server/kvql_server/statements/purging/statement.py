@@ -106,6 +106,9 @@ class _Purge:
         deleted = await self._deleted_rows(plan.past)
         # the deleted rows may have had the only fields with the names in the condition
         earlier = partial(self._last_states, plan.past) if deleted else None
+        if earlier is not None:
+            # absence alone proves nothing: an earlier PURGE may have erased the last row with the field
+            await self._former.check_typos(len(deleted), earlier)
         await self._present.write_checked(earlier=earlier)
         if transaction.has_checks:
             await constraints.finish(transaction, call)

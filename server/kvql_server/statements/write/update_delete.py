@@ -151,6 +151,12 @@ class Change:
         if count:
             await names.check_others(self.command)
 
+    async def check_typos(self, matches: int, earlier: Earlier) -> None:
+        """Raise 42703 if the rows that ``found`` has yielded depend on a field with a typing error."""
+        names = PlannedNames(self.planner, self.plan, is_alone=self._is_alone, earlier=earlier, only_typos=True)
+        await names.check_target(matches)
+        await names.check_others(self.command)
+
 
 def _class_for(command: batches.Command) -> type[Change]:
     if not command.members:

@@ -11,7 +11,7 @@ import json
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from kvql import errors
 from kvql.errors import Error
@@ -60,11 +60,22 @@ class Suspect(NamedTuple):
 
 
 class WrongNames:
-    """Finds misspelt field names in one statement. Create it before the statement writes anything."""
+    """Finds misspelt field names in one statement. Create it before the statement writes anything.
+
+    With ``only_typos``, an absent field is refused only if a pair has one that differs by one typing error."""
 
     def __init__(
-        self, transaction: Transaction, call: Call, namespace: str, builder: Builder, members: Table | None = None
+        self,
+        transaction: Transaction,
+        call: Call,
+        namespace: str,
+        builder: Builder,
+        members: Table | None = None,
+        *,
+        only_typos: bool = False,
     ) -> None:
+        self._only_typos = only_typos
+        self._mistyped: set[Suspect] = set()
         self._members = members
         self._absence = f"no {'pair' if members is None else 'member'} of {namespace} has it"
         self._transaction = transaction
@@ -93,14 +104,19 @@ class WrongNames:
             suspect.field.found = suspect not in missing
             # if the statement has changed no pair, the user gets a notice about the missing field instead of an error
             suspect.field.asked = True
-        if missing and changed:
-            raise _refusal(self._builder, missing[0], self._absence)
+        if changed:
+            self._refuse_first(missing)
 
     async def refuse(self, suspect: Suspect, earlier: AsyncIterator[Page] | None) -> None:
         """Raise 42703 unless a pair had the field before the statement, has got it now, or is among ``earlier``."""
-        if await self._nowhere([suspect], earlier):
-            raise _refusal(self._builder, suspect, self._absence)
-        suspect.field.found = True
+        missing = await self._nowhere([suspect], earlier)
+        self._refuse_first(missing)
+        suspect.field.found = not missing
+
+    def _refuse_first(self, missing: list[Suspect]) -> None:
+        for suspect in missing:
+            if not self._only_typos or suspect in self._mistyped:
+                raise _refusal(self._builder, suspect, self._absence)
 
     # ── the search ────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -141,6 +157,9 @@ class WrongNames:
                 self._looked_around += 1
                 for suspect in missing:
                     suspect.field.look_around(value)
+            if self._only_typos:  # the similar name decides, so the first values are not enough
+                document = value.load()
+                self._mistyped.update([one for one in missing if _find_typo(one.field, document)])
             text = value.text
             # search the text of the value for the name first: this takes only a tenth of the time of decoding the JSON
             found = [s for s in missing if s.name in text and s.field.is_name_in(value)]
@@ -154,21 +173,27 @@ class WrongNames:
 class PlannedNames:
     """Finds misspelt field names in all sources of an UPDATE or DELETE. Create it before the first write."""
 
-    def __init__(self, planner: Planner, plan: ChangePlan, *, is_alone: bool, earlier: Earlier | None = None) -> None:
+    def __init__(
+        self,
+        planner: Planner,
+        plan: ChangePlan,
+        *,
+        is_alone: bool,
+        earlier: Earlier | None = None,
+        only_typos: bool = False,
+    ) -> None:
         context = planner.context
         self._planner = planner
         self._plan = plan
         self._is_alone = is_alone
         self._earlier = earlier
+        names = partial(WrongNames, context.transaction, context.call, only_typos=only_typos)
         self._of_members = {
-            one.table: WrongNames(context.transaction, context.call, one.table.namespace, context.builder, one.table)
+            one.table: names(one.table.namespace, context.builder, one.table)
             for one in planner.pairs
             if one.table.of_members
         }
-        self._tables = {
-            name: WrongNames(context.transaction, context.call, name, context.builder)
-            for name in {one.table.namespace for one in planner.pairs}
-        }
+        self._tables = {name: names(name, context.builder) for name in {one.table.namespace for one in planner.pairs}}
 
     def _of(self, table: Table) -> WrongNames:
         return self._of_members.get(table) or self._tables[table.namespace]
@@ -256,6 +281,23 @@ def check_item(suspect: Suspect, source: Sequence[str]) -> None:
                 item=suspect.step,
                 part=pb.PART_STEP,
             )
+
+
+def _find_typo(field: FieldPath, document: Any) -> bool:
+    """Return whether decoded JSON has a name that differs from the field's only by case and one typing error. Record
+    that name for the hint."""
+    reached = [document]
+    for depth, step in enumerate(field.steps):
+        if isinstance(step, int):
+            reached = [item for one in reached if type(one) is list for item in one]
+            continue
+        objects = [one for one in reached if type(one) is dict]
+        similar = [name for one in objects if step not in one for name in one if is_slip(step.lower(), name.lower())]
+        if similar:
+            field.names.setdefault(depth, {})[similar[0]] = None
+            return True
+        reached = [one[step] for one in objects if step in one]
+    return False
 
 
 def _suspects(

@@ -284,3 +284,43 @@ def test_a_field_of_only_deleted_rows_is_not_misspelt(store, first):
     store('PUT ann {"age": 1}, bob {"age": 2}, cy {"age": 3, "keep": true}; DELETE bob, cy')
     store(f"PURGE FROM main WHERE {first} AND keep IS NULL")
     assert store("SELECT DISTINCT key FROM HISTORY OF main") == [("cy",)]
+
+
+@pytest.mark.parametrize(
+    "condition",
+    [
+        "emial IS NULL",
+        "EMAIL IS NULL",
+        "key < 'c' AND coalesce(emial, 0) = 0",
+        "site.ctiy IS NULL",
+        "stie.city IS NULL",
+        "tags[0].nmae IS NULL",
+        "emial IS NULL AND key > (SELECT '')",
+        "NOT EXISTS (SELECT 1 FROM other o WHERE o.onwer = main.key)",
+    ],
+)
+def test_a_misspelt_field_is_refused_if_only_deleted_rows_match(store, condition):
+    store('PUT bob {"email": 1, "site": {"city": 1}, "tags": [{"name": 1}]}; DELETE bob')
+    store("""INSERT INTO other VALUES ('z', {"owner": "bob"})""")
+    before = history(store, "main")
+    for prefix in ("DRY RUN", ""):
+        assert refusal(store, f"{prefix} PURGE FROM main WHERE {condition}").sqlstate == "42703"
+    assert history(store, "main") == before
+
+
+def test_the_meant_field_is_found_in_the_last_of_many_deleted_rows(store):
+    store("""INSERT INTO main SELECT 'k' || g, {"n": 1} FROM generate_series(1, 1100) g""")
+    store('PUT z {"email": 1}; DELETE FROM main')
+    error = refusal(store, "PURGE FROM main WHERE emial IS NULL")
+    assert error.hint == "did you mean email? if not, write value.emial"
+    store("PURGE FROM main WHERE value.emial IS NULL")
+    assert store.count == 1101
+
+
+def test_a_purge_can_be_repeated_after_it_has_erased_the_last_row_with_its_field(store):
+    statement = "PURGE FROM main WHERE deleted_at IS NULL OR deleted_at < 5"
+    for document in ('{"created_at": 1, "deleted_at": 2}', '{"created_at": 1}'):
+        store(f"PUT bob {document}; DELETE bob")
+        for count in (1, 0):
+            store(statement)
+            assert store.count == count
