@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import islice
 
+from kvql_server.collections import layout
 from kvql_server.collections.heads import NOUNS, Head, is_summary
 from kvql_server.collections.member_pairs import PAGE, MemberPairs
 from kvql_server.engines.base import Entry, Put
@@ -76,9 +77,11 @@ async def _follow(transaction: Transaction, members: MemberPairs, storage: str, 
 
 
 async def _writes_summary_back(write: Put, members: MemberPairs, old: Entry | None) -> bool:
-    if old is not None and is_head(old.value) and is_summary(write.value, Head.of(old.value).kind):
-        return True
-    # The write has replaced any uncommitted head, with its kind. Only the members show that there was a collection.
-    if not members.is_written or not any(is_summary(write.value, kind) for kind in NOUNS):
+    if not members.is_written:
+        return old is not None and is_head(old.value) and is_summary(write.value, Head.of(old.value).kind)
+    # The committed head may be outdated, and the write has replaced any newer one. Only the members show its kind.
+    named = next((kind for kind in NOUNS if is_summary(write.value, kind)), None)
+    if named is None:
         return False
-    return await anext(members.pages(), None) is not None
+    tag = layout.TAGS[named]
+    return await anext(members.pages(tag, tag + layout.AFTER), None) is not None

@@ -42,3 +42,33 @@ def test_a_removed_collection_frees_its_key_and_leaves_no_members(con, removal):
     con.execute("DELETE m")
     con.execute("PUSH m b")
     assert con.execute("SELECT value FROM MEMBERS OF main").fetchall() == [("b",)]
+
+
+@pytest.mark.parametrize("removal", ["DELETE m", "UPSERT m 1", "POP m", "TRUNCATE main"])
+def test_a_document_like_the_summary_can_follow_a_committed_collection(con, removal):
+    con.execute("PUSH m a")
+    con.commit()
+    con.execute(removal)
+    con.execute(f"UPSERT m {SUMMARY}")
+    con.commit()
+    assert con.execute("SELECT key.type, size FROM main").fetchall() == [("JSON", 2)]
+
+
+@pytest.mark.parametrize("is_committed", [False, True])
+def test_a_document_that_names_another_kind_replaces_the_collection(con, is_committed):
+    con.execute("PUSH m a")
+    if is_committed:
+        con.commit()
+    con.execute('UPSERT m {"collection": "set", "size": 7}')
+    con.commit()
+    assert con.execute("SELECT key.type, size FROM main").fetchall() == [("JSON", 7)]
+    assert con.execute("SELECT * FROM MEMBERS OF main").fetchall() == []
+
+
+def test_the_summary_is_refused_after_a_removal_was_rolled_back(con):
+    con.execute("PUSH m a")
+    con.commit()
+    for statement in ("SAVEPOINT s", "DELETE m", "ROLLBACK TO s"):
+        con.execute(statement)
+    with pytest.raises(kvql.Error, match="only a summary"):
+        con.execute(f"UPSERT m {SUMMARY}")
