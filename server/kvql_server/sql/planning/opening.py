@@ -8,16 +8,18 @@ from itertools import accumulate
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from kvql import errors
+from kvql import ast, errors
 from kvql.dialects import Dialect, dialect_of
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
+from kvql.values import literal
 from kvql.values.sql_types import SQL_TYPES, spelling
 from kvql_server.catalog import layouts, view_names
 from kvql_server.catalog.records import Field, Namespace
 from kvql_server.catalog.view_names import Sight
 from kvql_server.engines.base import members_storage
 from kvql_server.engines.errors import Unusual
+from kvql_server.model.rules import is_head
 from kvql_server.request.context import SOURCES_MAX, SUBQUERIES_MAX, Call
 from kvql_server.sql.costing import count_steps, expressions_of, steps_of
 from kvql_server.sql.expressions import encoding
@@ -239,7 +241,26 @@ async def _sequence(transaction: Transaction, call: Call, name: str) -> Computed
     exists = await call.access.catalog.sequence(transaction, name) is not None
     if exists and (found := await _schemas(call).of_sequence(transaction, call, name)):
         return Computed(*found)
-    raise await call.access.no_such(transaction, call.principal, name)
+    error = await call.access.no_such(transaction, call.principal, name)
+    error.hint = await _members_hint(transaction, call, name) or error.hint
+    raise error
+
+
+async def _members_hint(transaction: Transaction, call: Call, key: str) -> str | None:
+    """Return how to read a collection of the current namespace, if the user may read one with this key."""
+    current = call.request.namespace or call.lane.namespace
+    record = await call.access.find(transaction, call.principal, current) if current else None
+    if record is None or not record.has_collections:
+        return None
+    if await anext(call.access.dropped(transaction, call.principal, key), None) is not None:
+        return None  # the way to restore a namespace matters more
+    values = [entry.value async for page in transaction.look(current, key, key + "\0") for entry in page.entries]
+    if not any(map(is_head, values)):
+        return None
+    from kvql.printer.words import members_of
+
+    source = members_of(ast.Name(current))
+    return f"it is the key of a collection; write SELECT * FROM {source} WHERE key = {literal(key)}"
 
 
 def _schemas(call: Call) -> ModuleType:

@@ -49,6 +49,25 @@ def waiting(admin):
     return len([row for row in admin.execute("SHOW SESSIONS") if "POP" in str(row).upper()])
 
 
+def test_a_readable_collection_in_the_place_of_a_table_gets_a_hint(server, admin):
+    admin.execute("GRANT READ ON NAMESPACE shop WHERE KEY LIKE 'b%' TO user")
+    admin.execute("PUSH 'big_jobs' 1, 2")
+    admin.execute("PUSH hidden 1")
+    admin.execute("PUT bob 1")
+    with connect(server, "user") as con:
+
+        def hint(name):
+            with pytest.raises(kvql.Error) as caught:
+                con.execute(f'SELECT * FROM "{name}"')
+            return caught.value.hint
+
+        for key in ("b", "big_jobs"):
+            query = hint(key).removeprefix("it is the key of a collection; write ")
+            assert query == f"SELECT * FROM MEMBERS OF shop WHERE key = '{key}'"
+            assert [row[0] for row in con.execute(query)] == [key, key]
+        assert hint("hidden") == hint("bob") == hint("absent")
+
+
 def test_rights_by_prefix_cover_members(server, admin):
     admin.execute("GRANT READ ON NAMESPACE shop WHERE KEY LIKE 'b%' TO user")
     admin.execute("GRANT WRITE ON NAMESPACE shop WHERE KEY LIKE 'c%' TO user")
