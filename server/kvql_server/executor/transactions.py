@@ -190,6 +190,7 @@ async def _commit(call: Call) -> Result:
             if (known := await key.outcome_by_now(transaction)) is not None:
                 call.work.saw(known.revision)
                 return known
+            transaction.read_only = False  # it may have written temporary tables, and must store the outcome
             key.remember(transaction, Result())
         is_writing = True
         outcome = await transaction.commit(admit=call.admitted, work=call.work)

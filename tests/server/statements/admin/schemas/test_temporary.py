@@ -56,6 +56,21 @@ def test_a_connection_over_grpc_reads_it_beside_other_statements(port):
         wait_until(lambda: is_gone(later))
 
 
+@pytest.mark.parametrize(("on_commit", "kept"), [("PRESERVE", [(1,)]), ("DELETE", [])])
+@pytest.mark.parametrize("is_served", [True, False])
+def test_a_read_only_transaction_commits_its_rows(port, tmp_path, is_served, on_commit, kept):
+    with port.connect() if is_served else kvql.connect(tmp_path / "store", autocommit=True) as own:
+        own.execute(f"CREATE TEMP TABLE t (id serial PRIMARY KEY, n int UNIQUE) ON COMMIT {on_commit} ROWS")
+        own.execute("CREATE TABLE lasting (n int)")
+        with own.transaction(read_only=True):
+            own.execute("INSERT INTO t (n) VALUES (1)")
+        assert own.execute("SELECT n FROM t").fetchall() == kept
+        own.execute("BEGIN READ ONLY")
+        with pytest.raises(kvql.Error, match="read-only"):
+            own.execute("INSERT INTO lasting VALUES (1)")
+        own.rollback()
+
+
 def test_it_ends_with_a_connection_to_a_folder(tmp_path):
     with kvql.connect(str(tmp_path), autocommit=True) as other:
         other.execute("CREATE TABLE t (id int)")
