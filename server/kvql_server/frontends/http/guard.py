@@ -55,11 +55,11 @@ class Guard:
             app = refusal(errors.error(errors.INVALID, "the request must have exactly one header Host"))
         elif host is not None and not self._is_own(host):
             hint = "add it to the certificate, or to the setting http_hosts"
-            message = f"{shorten(host)!r} is not a name of this server"
+            message = f"{shorten(host)} is not a name of this server"
             app = refusal(errors.error(errors.PERMISSION_DENIED, message, hint=hint), 421)
         elif origin is not None and origin.partition("://")[2] != host and origin not in self._origins:
             hint = "add the origin to the setting http_origins"
-            message = f"pages of {shorten(origin)!r} may not use this server"
+            message = f"pages of {shorten(origin)} may not use this server"
             app = refusal(errors.error(errors.PERMISSION_DENIED, message, hint=hint))
         await app(scope, receive, with_headers)
 

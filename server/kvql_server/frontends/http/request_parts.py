@@ -91,7 +91,7 @@ def options(request: Request, kind: type[T]) -> T:
         try:
             name, value = [one.encode("latin-1").decode() for one in pair]
         except UnicodeDecodeError:
-            message = f"the option {shorten(pair[0])!r} in the URL is not UTF-8"
+            message = f"the option {shorten(pair[0])} in the URL is not UTF-8"
             raise errors.error(errors.INVALID, message, hint="escape the bytes of UTF-8: ü is %C3%BC") from None
         given[name] = value
     params = given.pop("params", None) if issubclass(kind, Query) else None

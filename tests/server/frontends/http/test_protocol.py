@@ -80,6 +80,18 @@ def test_only_http_1_0_needs_no_host(admin, head, status):
     assert int(rest(connect(admin, f"GET /health {head}\r\nConnection: close\r\n\r\n"))[9:12]) == status
 
 
+@pytest.mark.parametrize(
+    ("path", "headers", "message"),
+    [
+        ("/v1/query", {"host": "other.example"}, "'other.example' is not a name of this server"),
+        ("/v1/query", {"origin": "null"}, "pages of 'null' may not use this server"),
+        ("/v1/query?namespace=%FC", {}, "the option 'namespace' in the URL is not UTF-8"),
+    ],
+)
+def test_a_refusal_quotes_the_input_once(admin, path, headers, message):
+    assert admin.send("POST", path, "SELECT 1", headers).json["error"]["message"] == message
+
+
 def test_http_1_0_gets_no_chunks_and_still_sees_a_late_error(client):
     def ask(text, form):
         return rest(
