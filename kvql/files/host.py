@@ -74,11 +74,14 @@ class Folder(NamedTuple):
     """The subject of error messages."""
     readable: Sequence[str] = ()
     """Further folders whose files may be read."""
+    write_hint: str = ""
+    """The hint for a refused write, if ``hint`` helps only with reads."""
 
     def check(self, path: str, name: str, *, writes: bool = False) -> None:
         """Raise 42501 if the file ``path``, which a statement calls ``name``, may not be used."""
         if not any(_is_inside(path, folder) for folder in (self.path, *(() if writes else self.readable))):
-            raise errors.error(errors.PERMISSION_DENIED, f"{self.rule}, not {name}", hint=self.hint)
+            hint = self.write_hint if writes and self.write_hint else self.hint
+            raise errors.error(errors.PERMISSION_DENIED, f"{self.rule}, not {name}", hint=hint)
 
 
 def _is_inside(path: str, folder: str) -> bool:

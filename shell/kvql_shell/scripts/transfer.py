@@ -94,4 +94,6 @@ def _folder(script: str | None, readable: Sequence[str]) -> Folder | None:
     if script is None:
         return None
     hint = "to let it read another folder, add --files FOLDER; or run the statement with kvql -c"
-    return Folder(os.path.dirname(script), "a script uses only files in its own folder", hint, readable=readable)
+    write_hint = "to write to another folder, run the statement with kvql -c"
+    rule = "a script uses only files in its own folder"
+    return Folder(os.path.dirname(script), rule, hint, readable=readable, write_hint=write_hint)

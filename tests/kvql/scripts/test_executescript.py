@@ -167,5 +167,6 @@ def test_the_shell_reads_further_folders(tmp_path: Path) -> None:
     assert "add --files FOLDER" in in_process(arguments, "")
     printed = in_process([*arguments, "--files", str(tmp_path / "data")], "")
     assert "11\nERROR 42501" in printed
+    assert "HINT: to write to another folder, run the statement with kvql -c\n" in printed
     assert not (tmp_path / "data" / "out.csv").exists()
     assert "is not a folder" in in_process([*arguments, "--files", str(script)], "")
