@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from kvql import errors
 from kvql.commands import COMMANDS, properties_of
-from kvql.result import Result, ResultColumn
+from kvql.result import Notice, Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog import view_names
@@ -36,6 +36,11 @@ COLUMNS: Final = (
 
 _SHOWN_MAX: Final = 10
 """The maximum number of grants in an answer."""
+_PURGE_MAY_NEED_MORE: Final = Notice(
+    "PURGE also needs ADMIN on each table that it reaches through a foreign key",
+    "to check these rights, run DRY RUN PURGE … as this user",
+)
+"""The answer cannot list these tables, because they depend on the rows and their history."""
 
 
 class Needs(NamedTuple):
@@ -65,6 +70,7 @@ async def check(transaction: Transaction, call: Call) -> Result:
     sequences = await sequence_access.changed_by(call, command.statement)
     listed = {(needs.right, needs.namespace) for needs in all_needs}
     rows: list[tuple[Any, ...]] = []
+    notices: list[Notice] = []
     for needs in all_needs:  # the list grows
         await call.work.turn()
         is_listed = needs.is_source and is_of_catalog(needs.namespace) and schemas.exists(needs.namespace)
@@ -77,6 +83,9 @@ async def check(transaction: Transaction, call: Call) -> Result:
         rows.append(row)
         if record is None or not row[0]:  # the answer must not reveal the definition of a forbidden namespace
             continue
+        is_purged = command.statement.HasField("purge_rows") and not needs.is_source
+        if is_purged and record.children and not subject.is_admin:
+            notices.append(_PURGE_MAY_NEED_MORE)
         sequences += [one.sequence for one in record.fields if one.sequence and one.name.lower() in needs.defaults]
         for further in _implied(call, needs, record):
             if (further.right, further.namespace) not in listed:
@@ -87,7 +96,7 @@ async def check(transaction: Transaction, call: Call) -> Result:
         allowed, because = await _decide_sequence(transaction, call, subject, name, WRITE)
         rows.append((allowed, NAMES[WRITE], name, because))
     rows = rows or [(True, None, None, "everybody may run it")]
-    return Result(COLUMNS, rows, len(rows))
+    return Result(COLUMNS, rows, len(rows), notices=notices)
 
 
 async def _rows_of_undo(

@@ -79,6 +79,20 @@ def test_it_needs_admin_on_each_table_that_it_reaches(server, con):
         assert clerk.execute("PURGE FROM people WHERE id = 'doomed-secret-key'").rowcount == 1
 
 
+def test_check_access_reports_that_referencing_tables_are_not_checked(con):
+    con.executescript("""
+        CREATE TABLE orders (id int PRIMARY KEY, buyer text REFERENCES people ON DELETE CASCADE);
+        CREATE USER clerk PASSWORD 'four words, not a name';
+        GRANT ADMIN ON NAMESPACE people TO clerk;
+    """)
+    answer = con.execute("CHECK ACCESS AS clerk PURGE FROM people WHERE id = 'bob'")
+    assert [row[:3] for row in answer] == [(True, "ADMIN", "people")]
+    [notice] = answer.notices
+    assert notice.message == "PURGE also needs ADMIN on each table that it reaches through a foreign key"
+    for other in ("PURGE FROM people", "AS clerk DELETE FROM people"):
+        assert not con.execute(f"CHECK ACCESS {other} WHERE id = 'bob'").notices
+
+
 @pytest.mark.parametrize("where", ["", "WHERE name > 'c'"])
 def test_a_running_watch_gets_the_deletion_without_the_value(server, con, where):
     with server.connect() as other, other.watch(f"WATCH people {where}", timeout=30) as watch:
