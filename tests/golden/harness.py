@@ -35,6 +35,7 @@ from kvql.values import Json
 
 HERE = Path(__file__).parent
 REVISIONS = 40
+WAIT_S = 120
 PASSWORD = "four words, not a name"
 KVQL = Path(sys.executable).parent / "kvql"
 
@@ -230,14 +231,18 @@ WATCH = tuple(map(ResultColumn, ("event", "revision", "key", "old_value", "value
 
 
 def _events(connection: Any, text: str, parameters: dict[str, Any] | None) -> list[tuple[Any, ...]]:
-    """Return the events that a watch delivers at once. It would not end by itself."""
+    """Return the events of a watch up to the present. It would not end by itself."""
     if connection.transaction_state != "none":
         connection.execute(text, parameters)  # fails: WATCH is not allowed in a transaction
-    watch = connection.watch(text, parameters, timeout=0.3)
-    try:
-        return [_as_stored(event) for event in watch]
-    finally:
-        watch.close()
+    events: list[tuple[Any, ...]] = []
+    with connection.watch(text, parameters, timeout=WAIT_S, progress=0.1) as watch:
+        (now,) = connection.execute("SELECT now()").fetchone()
+        for event in watch:
+            if event.event == "PROGRESS" and event.value >= now:
+                return events
+            if event.event not in ("PROGRESS", "COMMIT"):
+                events.append(_as_stored(event))
+    raise AssertionError(f"the watch has not reached the present: {text}")
 
 
 def _as_stored(row: tuple[Any, ...]) -> tuple[Any, ...]:
@@ -288,7 +293,7 @@ def as_process(arguments: list[str], stdin: str, environment: dict[str, str] | N
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         env=environment,
-        timeout=120,
+        timeout=WAIT_S,
         check=False,
     )
     return done.stdout.decode("utf-8")
