@@ -22,8 +22,11 @@ FIELDS: Final = (
     *[Field(name, "bigint") for name in TOTALS],
 )  # fmt: skip
 """The names that WHERE can use: the columns, and the sums of the counts of all tables."""
+ERASED: Final = Field("erased", "bigint")
+"""One more sum. Unlike the others, it is hidden by a column of the primary key with this name."""
 KEY: Final = Field("key", "text")
 """WHERE can also use each key that a commit has changed, and with OF the columns of the primary key."""
+_ONE: Final = (ast.Item(ast.Literal(1)),)
 
 
 def columns(*, verbose: bool) -> tuple[ResultColumn, ...]:
@@ -32,13 +35,16 @@ def columns(*, verbose: bool) -> tuple[ResultColumn, ...]:
 
 def as_select(statement: ast.ShowHistory) -> ast.Select:
     """Return a query with the same condition, whose plan shows the types of the parameters."""
-    items = [
-        ast.Item(ast.Cast(ast.Literal(None), ast.TypeName(one.type)), ast.Name(one.name)) for one in (*FIELDS, KEY)
-    ]
-    source = ast.Derived(ast.Select(tuple(items)), alias=ast.Name("history"))
-    one = (ast.Item(ast.Literal(1)),)
-    query = ast.Select(one, source=source, where=statement.where)
+    query = ast.Select(_ONE, source=_row_of((*FIELDS, KEY)), where=statement.where)
     own = {field.name for field in (*FIELDS, KEY)}
-    if statement.namespace is None or all(column.parts[0].lower() in own for column in found(query, ast.Column)):
-        return query
-    return ast.Select(one, source=ast.Source(statement.namespace), where=ast.Exists(query))  # for its primary key
+    has_others = any(column.parts[0].lower() not in own for column in found(query, ast.Column))
+    if statement.namespace is not None and has_others:
+        query = ast.Select(_ONE, source=ast.Source(statement.namespace), where=ast.Exists(query))  # for its primary key
+    if has_others:
+        query = ast.Select(_ONE, source=_row_of((ERASED,)), where=ast.Exists(query))
+    return query
+
+
+def _row_of(fields: tuple[Field, ...]) -> ast.Derived:
+    items = [ast.Item(ast.Cast(ast.Literal(None), ast.TypeName(one.type)), ast.Name(one.name)) for one in fields]
+    return ast.Derived(ast.Select(tuple(items)), alias=ast.Name("history"))

@@ -33,7 +33,7 @@ from kvql_server.sql.expressions.items import NEGATED
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import STARS, Node, terms_of
 from kvql_server.sql.reading.row_keys import key_of
-from kvql_server.statements.read.history_columns import FIELDS, KEY, TOTALS
+from kvql_server.statements.read.history_columns import ERASED, FIELDS, KEY, TOTALS
 from kvql_server.statements.timeline.commits import Commit
 from kvql_server.statements.timeline.keys import Changed, Keys, PrimaryKey
 
@@ -51,7 +51,10 @@ class Condition:
         self._work = call.work
         own = {field.name for field in (*FIELDS, KEY)}
         columns = [field for field in primary_key.fields if field.name.lower() not in own] if primary_key else []
-        self.builder = Builder.of(call, Scope("history", (*FIELDS, KEY, *columns)), now)
+        hides_erased = any(field.name.lower() == ERASED.name for field in columns)
+        fields = FIELDS if hides_erased else (*FIELDS, ERASED)
+        self._totals = TOTALS if hides_erased else (*TOTALS, ERASED.name)
+        self.builder = Builder.of(call, Scope("history", (*fields, KEY, *columns)), now)
         self.builder.clause = "WHERE"
         self._test = expressions.test_function(self.builder, self.builder.program(where, 0).truth)
         terms = terms_of(tree_of(where))
@@ -65,7 +68,7 @@ class Condition:
         used = {path[0] for _, path in self.builder.paths if path}
         has_columns = any(field.name in used for field in columns)
         if has_columns or KEY.name in used or "key" in self.builder.columns:
-            path = _path(call, where, now, (*FIELDS, *columns))
+            path = _path(call, where, now, (*fields, *columns))
             if primary_key is not None and primary_key.gives_keys:
                 self.notices = _unpadded(path, primary_key.fields)
                 if len(columns) == len(primary_key.fields):
@@ -79,11 +82,11 @@ class Condition:
     async def chosen(self, commits: list[Commit]) -> list[Commit]:
         if self.keys is not None:
             return [commit for commit in commits if await self._holds_for_a_key(commit, self.keys)]
-        entries = [Entry(Json.dump(_row(one)), one.revision, one.meta) for one in commits]
+        entries = [Entry(Json.dump(_row(one, self._totals)), one.revision, one.meta) for one in commits]
         return list(compress(commits, await self._tested(Page([""] * len(commits), entries))))
 
     async def _holds_for_a_key(self, commit: Commit, keys: Keys) -> bool:
-        row = Json.dump(_row(commit))
+        row = Json.dump(_row(commit, self._totals))
         has_keys = False
         try:
             async for changed in keys.changed_by(commit):
@@ -104,7 +107,7 @@ class Condition:
         return passed
 
 
-def _row(commit: Commit) -> dict[str, Any]:
+def _row(commit: Commit, kinds: Sequence[str]) -> dict[str, Any]:
     row = {
         "revision": commit.revision,
         "time": from_micros(commit.meta.time),
@@ -114,7 +117,7 @@ def _row(commit: Commit) -> dict[str, Any]:
         "statements": commit.statements or None,
         **parts_of(commit.meta.origin)._asdict(),
     }
-    totals = {kind: sum([counts.get(kind, 0) for counts in commit.changes.values()]) for kind in TOTALS}
+    totals = {kind: sum([counts.get(kind, 0) for counts in commit.changes.values()]) for kind in kinds}
     return row | totals
 
 

@@ -24,7 +24,7 @@ from kvql_server.request.context import Call
 from kvql_server.request.origin import parts_of
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions.execution import placed
-from kvql_server.statements.read.history_columns import ORIGIN, TOTALS
+from kvql_server.statements.read.history_columns import ERASED, ORIGIN, TOTALS
 from kvql_server.statements.timeline.commits import Commit, described, fullest
 from kvql_server.statements.timeline.condition import Condition, inputs_of
 from kvql_server.statements.timeline.sight import Sight
@@ -35,7 +35,7 @@ _WINDOW: Final = 16_384
 _REVISION_BYTES: Final = 80
 _ORIGINS_NAMED: Final = 10
 _OF_META: Final = frozenset({"user", "comment", *ORIGIN})
-_OF_CONTENT: Final = frozenset({"changes", "statements", *TOTALS})
+_OF_CONTENT: Final = frozenset({"changes", "statements", *TOTALS, ERASED.name})
 """Commits that agree in these columns and in those above give the same result, unless a condition has other inputs."""
 _Parts = dict[str, Summary]
 

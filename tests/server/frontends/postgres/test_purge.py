@@ -17,3 +17,20 @@ def test_a_transaction_block_refuses_it(con):
     with pytest.raises(psycopg.errors.ActiveSqlTransaction), con.transaction():
         con.execute("PURGE FROM t WHERE id = 1")
     assert con.execute("SELECT count(*) FROM t").fetchone() == (3,)
+
+
+def test_show_history_finds_the_commits_with_erased_rows(con):
+    con.execute("CREATE TABLE people (id int PRIMARY KEY); CREATE NAMESPACE notes")
+    con.execute("INSERT INTO people VALUES (1), (2), (3); INSERT INTO notes VALUES ('a', 1)")
+    con.execute("INSERT INTO people VALUES (4)")
+    con.execute("PURGE FROM people WHERE id < 3")
+    for of in ("", "OF people", "OF notes"):
+        found = con.execute(f"SHOW HISTORY {of} WHERE erased > %s AND inserted > 0", ["1"])
+        assert [row[3]["people"] for row in found if "people" in row[3]] == [{"inserted": 1, "erased": 2}]
+
+
+def test_a_primary_key_named_erased_hides_the_count(con):
+    con.execute("CREATE TABLE requests (erased text PRIMARY KEY)")
+    con.execute("INSERT INTO requests VALUES ('a')")
+    found = con.execute("SHOW HISTORY OF requests WHERE erased = %s", ["a"])
+    assert [row[3] for row in found] == [{"requests": {"inserted": 1}}]
