@@ -19,6 +19,7 @@ from kvql.pool import ConnectionPool
 from kvql.transport.target import MEMORY, parse_target
 from kvql.values import literal
 from kvql.values.limits import LARGE_VALUE_BYTES_MAX
+from kvql.values.sizes import parse_size
 
 F = TypeVar("F", bound=Callable[..., Any])
 MAX_BYTES: Final = 1 << 30
@@ -46,10 +47,11 @@ class Cache(Store[V]):
         **options: Any,
     ) -> None:
         check_coders(encoder, decoder)
-        if not (max_bytes is None or type(max_bytes) is str or (type(max_bytes) is int and max_bytes > 0)):
+        limit = parse_size(max_bytes) if type(max_bytes) is str else max_bytes
+        if max_bytes is not None and (type(limit) is not int or limit <= 0):
             hint = 'pass a whole number above 0, or a text such as "100MB"'
             raise errors.error(errors.INVALID, f"invalid max_bytes={max_bytes!r}", hint=hint)
-        self._max_bytes = max_bytes
+        self._max_bytes = limit
         namespace = namespace or parse_target(target).namespace or "cache"
         if os.fspath(target) == MEMORY:
             options.setdefault("max_size", 1)

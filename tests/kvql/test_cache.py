@@ -45,6 +45,14 @@ def test_a_cache_keeps_its_limit_until_another_is_passed(tmp_path):
             assert list(cache) == list("abcdef")[-kept:]
 
 
+def test_opening_a_cache_with_its_present_limit_writes_nothing(tmp_path):
+    revisions = set()
+    for limit in (5120, "5kB", "5 KB", 5120):
+        with kvql.Cache(tmp_path, limit) as cache:
+            revisions.add(cache.revision)
+    assert len(revisions) == 1
+
+
 def test_a_namespace_that_does_not_evict_is_refused(tmp_path):
     with kvql.open(tmp_path, namespace="cache") as store:
         store["order"] = 1

@@ -13,13 +13,12 @@ from kvql.errors import Error
 from kvql.names import nearest
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import parse_interval, quote, to_interval_micros
+from kvql.values.sizes import parse_size
 from kvql_server.model import rules
 from kvql_server.request.errors import about
 
 Reader = Callable[[Any], Any]
 """Checks the value of an option, and returns it in the form in which it is stored."""
-_SIZE: Final = re.compile(r"([0-9]{1,15})\s*(B|kB|MB|GB|TB)", re.IGNORECASE)
-_UNITS: Final = ("b", "kb", "mb", "gb", "tb")
 _TUNING_MAX: Final = 64
 
 
@@ -122,13 +121,11 @@ def count(name: str, least: int = 0) -> Reader:
 
 
 def size(name: str, least: int = 0, most: int | None = None) -> Reader:
-    """Return a function that reads a number of bytes, such as ``'256MB'`` or 268435456. As in PostgreSQL's settings, a
-    kB has 1,024 bytes."""
+    """Return a function that reads a number of bytes, such as ``'256MB'`` or 268435456."""
 
     def read(value: Any) -> int:
-        found = _SIZE.fullmatch(value) if type(value) is str else None
-        if found is not None:
-            value = int(found[1]) * 1024 ** _UNITS.index(found[2].lower())
+        if type(value) is str:
+            value = parse_size(value)
         if type(value) is not int:
             raise errors.error(errors.INVALID, f"option {name} must be a size", hint=f"write {name} = '256MB'")
         if most is not None and value > most:
