@@ -163,7 +163,8 @@ def query_of(call: Call) -> tuple[pb.Request, list[str]]:
     if call.request.inputs or any(query.HasField("write") for query in queries_of(call.request)):
         raise errors.error(errors.NOT_SUPPORTED, "a view cannot read a file or change data")
     if call.request.ByteSize() > _BYTES_MAX:
-        raise errors.error(errors.TOO_COMPLEX, f"a view has at most {_BYTES_MAX:,} bytes")
+        hint = "its text and its compiled form both count"
+        raise errors.error(errors.TOO_COMPLEX, f"a view has at most {_BYTES_MAX:,} bytes", hint=hint)
     request, names = request_for(call, call.request.create_view.select), set[str]()
     request.namespace = request.time_zone = ""
     request.day_first = request.iso_intervals = request.escapes_bytes = False
