@@ -162,6 +162,6 @@ def is_data_file(name: str) -> bool:
 
 def resembles_summary(value: object) -> bool:
     """Return whether decoded JSON has the form of a collection's summary. Only ``key.type`` can tell for certain."""
-    if type(value) is not dict or value.keys() - {"last_id"} != {"collection", "size"}:
+    if type(value) is not dict or "collection" not in value or value.keys() - {"last_id"} != {"collection", "size"}:
         return False
     return value["collection"] in ("list", "set", "zset", "hash", "stream")

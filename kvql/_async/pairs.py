@@ -309,7 +309,9 @@ class AsyncPairs(ABC, Generic[V]):
 
         if isinstance(other, AsyncPairs):
             other = {item[0]: item[1] async for item in other._items()}
-        rows = [(checked_key(key), self._encode(value)) for key, value in dict(other, **more).items()]
+        given = dict(other, **more)
+        rows = [(checked_key(key), self._encode(value)) for key, value in given.items()]
+        _warn_of_summaries(given)
         await self._call(upsert_all, rows)
 
     async def clear(self) -> None:
@@ -363,6 +365,15 @@ async def _fetch(connection: AsyncConnection, statement: str | ast.Statement, pa
 
 async def _is_plain_namespace(connection: AsyncConnection, name: str) -> bool:
     return connection._client.is_plain_namespace(name)
+
+
+def _warn_of_summaries(pairs: dict[str, Any]) -> None:
+    """Whoever copies one store to another would otherwise lose the items of its queues unnoticed."""
+    if keys := [key for key, value in pairs.items() if resembles_summary(value)]:
+        from kvql.client.doubts import emit
+
+        message = f"update() stores only the summary of the collection {shorten(keys[0])}"
+        emit(errors.ResultWarning(f"{message}; the command `kvql copy` copies the members too"))
 
 
 def _not_a_number(key: str) -> errors.Error:

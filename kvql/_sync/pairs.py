@@ -310,7 +310,9 @@ class Pairs(ABC, Generic[V]):
 
         if isinstance(other, Pairs):
             other = {item[0]: item[1] for item in other._items()}
-        rows = [(checked_key(key), self._encode(value)) for key, value in dict(other, **more).items()]
+        given = dict(other, **more)
+        rows = [(checked_key(key), self._encode(value)) for key, value in given.items()]
+        _warn_of_summaries(given)
         self._call(upsert_all, rows)
 
     def clear(self) -> None:
@@ -364,6 +366,15 @@ def _fetch(connection: Connection, statement: str | ast.Statement, parameters: G
 
 def _is_plain_namespace(connection: Connection, name: str) -> bool:
     return connection._client.is_plain_namespace(name)
+
+
+def _warn_of_summaries(pairs: dict[str, Any]) -> None:
+    """Whoever copies one store to another would otherwise lose the items of its queues unnoticed."""
+    if keys := [key for key, value in pairs.items() if resembles_summary(value)]:
+        from kvql.client.doubts import emit
+
+        message = f"update() stores only the summary of the collection {shorten(keys[0])}"
+        emit(errors.ResultWarning(f"{message}; the command `kvql copy` copies the members too"))
 
 
 def _not_a_number(key: str) -> errors.Error:

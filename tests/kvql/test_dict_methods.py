@@ -195,3 +195,23 @@ def test_undo_warns_of_a_pair_that_it_cannot_merge():
             store.incr("n", by)
         with pytest.warns(kvql.ResultWarning, match="1 pair may still be wrong"):
             assert store.undo(store.history("n")[1].revision, on_conflict="merge") == 0
+
+
+@pytest.mark.parametrize("coders", [{}, {"encoder": pickle.dumps, "decoder": pickle.loads}])
+def test_a_new_counter_gets_the_default_ttl_only_with_a_codec(tmp_path, coders):
+    with kvql.connect(tmp_path) as con:
+        con.execute("CREATE NAMESPACE main WITH (values = 'any', default_ttl = '1h')")
+    with kvql.open(tmp_path, **coders) as store:
+        assert store.incr("lasting") == store.incr("brief", ttl=600) == 1
+        assert (store.ttl("lasting") is not None) == bool(coders)
+        assert store.ttl("brief") <= timedelta(seconds=600)
+
+
+@pytest.mark.parametrize("pairs_of", [lambda store: store, dict])
+def test_update_warns_that_it_does_not_copy_the_items_of_a_queue(store, pairs_of):
+    store["a"] = 1
+    store.push("jobs", 1, 2)
+    with kvql.open(":memory:") as copy:
+        with pytest.warns(kvql.ResultWarning, match="only the summary of the collection .?jobs"):
+            copy.update(pairs_of(store))
+        assert copy["a"] == 1
