@@ -11,10 +11,11 @@ import asyncio
 import re
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvql import errors
 from kvql.errors import Error
+from kvql_server.engines.base import Entry
 from kvql_server.executor import Work
 from kvql_server.frontends.redis.client import database_of, namespace_of
 from kvql_server.frontends.redis.glob import TOGETHER, matcher
@@ -23,6 +24,7 @@ from kvql_server.frontends.redis.pairs import Pairs
 from kvql_server.frontends.redis.replies import Push, Refusal, Several, encode
 from kvql_server.frontends.redis.values import key_of, type_of
 from kvql_server.model.key_ranges import denied
+from kvql_server.model.redis_texts import bytes_of_key
 from kvql_server.statements.watching.watcher import Watching
 
 if TYPE_CHECKING:
@@ -180,10 +182,10 @@ class Channels:
         try:
             async for rows in watching:
                 out: list[bytes] = []
-                for event, _, key, _, value, _ in rows:
+                for event, _, key, *_, entry in rows:
                     for one in [one for one in self._notified.values() if one.namespace == namespace]:
                         await work.turn()
-                        for message in _messages(one, event, key, value):
+                        for message in _messages(one, event, key, entry):
                             encode(message, out, connection.version == 3)
                         if len(out) > _PIECES_MAX:
                             await connection.push(b"".join(out))
@@ -194,12 +196,14 @@ class Channels:
             connection.close(e)
 
 
-def _messages(one: _Notified, event: str, key: str, value: Any) -> list[Push]:
+def _messages(one: _Notified, event: str, key: str, entry: Entry) -> list[Push]:
     """Return the notifications of one change for a subscription."""
-    name = _EVENTS.get(event) or _WRITES[type_of(value)]
+    name = _EVENTS.get(event) or _WRITES[type_of(entry.value)]
     channels = (f"__keyspace@{one.database}__:{key}", name), (f"__keyevent@{one.database}__:{name}", key)
-    first = ("pmessage", one.name) if one.is_pattern else ("message",)
-    return [Push((*first, channel, payload)) for channel, payload in channels if one.matches(channel)]
+    matching = [(channel, bytes_of_key(payload)) for channel, payload in channels if one.matches(channel)]
+    if one.is_pattern:
+        return [Push(("pmessage", one.name, bytes_of_key(channel), payload)) for channel, payload in matching]
+    return [Push(("message", one.name, payload)) for _, payload in matching]
 
 
 # ── commands ──────────────────────────────────────────────────────────────────────────────────────────────────────────

@@ -444,7 +444,8 @@ class Session(LaneSession):
         work.share(self.backend.scheduler, self.account)
         self._watches.add(work)
         try:
-            request = pb.Request(namespace=namespace, watch=pb.WatchCommand(from_revision=since))
+            # ask for the stored entries, because the summary of a collection looks like a hash
+            request = pb.Request(namespace=namespace, watch=pb.WatchCommand(from_revision=since, whole=True))
             result = await self.executor.execute(request, Lane(group=self), self.principal, work)
         except BaseException:
             self.watched(work)

@@ -199,3 +199,37 @@ async def test_a_slow_subscriber_is_cut_off(door: Door) -> None:
     await fast.reply()
     fast.close()
     await until(lambda: not door.here.service.executor.sessions.account("ann").used)
+
+
+async def test_the_event_follows_the_type_of_the_key(door: Door) -> None:
+    wire, writer = await door.log_in(), await door.log_in()
+    await writer("SET a 1")
+    await wire("PSUBSCRIBE __keyspace@0__:*")
+    for command, event in [
+        (("RPUSH l a b",), b"rpush"),
+        (("LPOP l",), b"rpush"),
+        (("LPOP l",), b"del"),
+        (("SADD s a",), b"sadd"),
+        (("ZADD z 1 a",), b"zadd"),
+        (("XADD x * f v",), b"xadd"),
+        (("HSET", "binary", b"\xff", "v"), b"hset"),
+        (("HSET like_a_summary collection list size 2",), b"hset"),
+    ]:
+        await writer(*command)
+        assert (await wire.reply())[-1] == event, command
+
+
+async def test_notifications_keep_the_separator_of_celery(door: Door) -> None:
+    wire, writer = await door.log_in(), await door.log_in()
+    key = b"q\x06\x163"
+    channel = b"__keyspace@0__:" + key
+    shown = "__keyspace@0__:q␆␖3".encode()
+    await writer("SET a 1")
+    await wire("SUBSCRIBE", channel)
+    await wire("SUBSCRIBE", shown)
+    await wire("PSUBSCRIBE __key*__:*")
+    await writer("SET", key, 1)
+    assert await wire.reply() == [b"message", channel, b"set"]
+    assert await wire.reply() == [b"message", shown, b"set"]
+    assert (await wire.reply())[2:] == [channel, b"set"]
+    assert (await wire.reply())[2:] == [b"__keyevent@0__:set", key]
