@@ -13,7 +13,8 @@ from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 from kvql_server.frontends.gateway.answers import Answers
 
 _HEAD_BYTES_MAX: Final = 32_768
-"""The maximum size of the first line and the headers of a request. nginx accepts as much by default."""
+"""The most bytes that may wait for the end of a request's headers. nginx accepts as much by default. Larger headers
+pass if the read that exceeds the limit also completes them."""
 _HEAD_S: Final = 10.0
 """The time in which a request must arrive."""
 _IDLE_S: Final = 65
