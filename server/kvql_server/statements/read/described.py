@@ -122,8 +122,9 @@ async def _described(
 ) -> Description:
     weight = 0 if statement.span is None else statement.span.end - statement.span.start
     parameters = Parameters(given)
+    history_key = await _history_key(transaction, call, statement)
     inner, request = await time_slices.aside(
-        call.work, weight, lambda: _compiled(statement, parameters, call, shortens=shortens)
+        call.work, weight, lambda: _compiled(statement, parameters, call, history_key, shortens=shortens)
     )
     if request.resolves or call.lane.path.is_active:
         await (await Resolver.of(transaction, call)).request(request)
@@ -140,6 +141,16 @@ async def _described(
             types, columns, await time_slices.aside(call.work, weight, lambda: _cast(statement, types)), seen
         )
     return Description(types, columns, statement, seen)
+
+
+async def _history_key(transaction: Transaction, call: Call, statement: ast.Statement) -> tuple[str, ...]:
+    """Return the columns of the primary key that the condition of SHOW HISTORY OF can use."""
+    if not isinstance(statement, ast.ShowHistory) or statement.namespace is None or not found(statement, ast.Param):
+        return ()
+    resolver = await Resolver.of(transaction, call)
+    name = await resolver.name(with_public(statement.namespace.text))
+    record = await call.access.catalog.namespace(transaction, name)
+    return record.primary_key.columns if record is not None and record.primary_key else ()
 
 
 async def _with_types(transaction: Transaction, call: Call, request: pb.Request, parameters: Parameters) -> _Columns:
@@ -161,7 +172,7 @@ async def _with_types(transaction: Transaction, call: Call, request: pb.Request,
 
 
 def _compiled(
-    statement: ast.Statement, parameters: Parameters, call: Call, *, shortens: bool
+    statement: ast.Statement, parameters: Parameters, call: Call, history_key: tuple[str, ...], *, shortens: bool
 ) -> tuple[Any, pb.Request]:
     """Return the part of a statement that can be planned, and its request with a mark for each parameter."""
     count = max([one.name + 1 for one in found(statement, ast.Param) if isinstance(one.name, int)], default=0)
@@ -177,7 +188,7 @@ def _compiled(
     if isinstance(plain, ast.RestoreRevision) and plain.where is not None and count:
         plain = ast.ShowHistory(where=plain.where)
     if isinstance(plain, ast.ShowHistory) and count:
-        inner, plain = None, history_columns.as_select(plain)
+        inner, plain = None, history_columns.as_select(plain, history_key)
     if not isinstance(plain, ast.Select) and not hasattr(plain, "returning"):
         inner, plain = None, getattr(plain, "select", None) if count else None
     if call.lane.path.is_active:

@@ -33,16 +33,16 @@ def columns(*, verbose: bool) -> tuple[ResultColumn, ...]:
     return (*COLUMNS, *[ResultColumn(name, Type.TEXT) for name in ORIGIN]) if verbose else COLUMNS
 
 
-def as_select(statement: ast.ShowHistory) -> ast.Select:
-    """Return a query with the same condition, whose plan shows the types of the parameters."""
-    query = ast.Select(_ONE, source=_row_of((*FIELDS, KEY)), where=statement.where)
-    own = {field.name for field in (*FIELDS, KEY)}
-    has_others = any(column.parts[0].lower() not in own for column in found(query, ast.Column))
-    if statement.namespace is not None and has_others:
-        query = ast.Select(_ONE, source=ast.Source(statement.namespace), where=ast.Exists(query))  # for its primary key
-    if has_others:
-        query = ast.Select(_ONE, source=_row_of((ERASED,)), where=ast.Exists(query))
-    return query
+def as_select(statement: ast.ShowHistory, primary_key: tuple[str, ...]) -> ast.Select:
+    """Return a query with the same condition, whose plan shows the types of the parameters. ``primary_key`` is that
+    of the table after OF."""
+    hides_erased = ERASED.name in map(str.lower, primary_key)
+    fields = (*FIELDS, KEY) if hides_erased else (*FIELDS, ERASED, KEY)
+    query = ast.Select(_ONE, source=_row_of(fields), where=statement.where)
+    own = {field.name for field in fields}
+    if statement.namespace is None or all(column.parts[0].lower() in own for column in found(query, ast.Column)):
+        return query
+    return ast.Select(_ONE, source=ast.Source(statement.namespace), where=ast.Exists(query))  # for its primary key
 
 
 def _row_of(fields: tuple[Field, ...]) -> ast.Derived:

@@ -34,3 +34,22 @@ def test_a_primary_key_named_erased_hides_the_count(con):
     con.execute("INSERT INTO requests VALUES ('a')")
     found = con.execute("SHOW HISTORY OF requests WHERE erased = %s", ["a"])
     assert [row[3] for row in found] == [{"requests": {"inserted": 1}}]
+
+
+def test_another_column_named_erased_does_not_hide_the_count(con):
+    con.execute("CREATE TABLE guests (id int PRIMARY KEY, erased boolean)")
+    con.execute("INSERT INTO guests (id) VALUES (1), (2), (3), (4)")
+    con.execute("PURGE FROM guests WHERE id < 4")
+    found = con.execute("SHOW HISTORY OF guests WHERE erased > %s AND id = %s", ["2", "4"])
+    assert [row[3] for row in found] == [{"guests": {"inserted": 1, "erased": 3}}]
+    con.execute("DROP TABLE guests")
+
+
+def test_the_search_path_decides_whose_primary_key_hides_the_count(con):
+    con.execute("CREATE SCHEMA wishing; CREATE TABLE wishing.wishes (erased text PRIMARY KEY)")
+    con.execute("CREATE TABLE wishes (id int PRIMARY KEY, erased boolean)")
+    con.execute("SET search_path = wishing")
+    con.execute("INSERT INTO wishes VALUES ('a')")
+    assert len(con.execute("SHOW HISTORY OF wishes WHERE erased = %s", ["a"]).fetchall()) == 1
+    assert con.execute("SHOW HISTORY OF public.wishes WHERE erased = %s", ["2"]).fetchall() == []
+    con.execute("DROP TABLE wishes, public.wishes; DROP SCHEMA wishing")
