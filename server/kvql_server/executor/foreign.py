@@ -65,6 +65,10 @@ _NAMES: Final = {
     "rotate_key": "ALTER SYSTEM", "purge_rows": "PURGE FROM", "show_create": "SHOW CREATE TABLE",
     "refresh_view": "REFRESH MATERIALIZED VIEW", "members": "MEMBERS OF",
     "as_of": "AS OF", "history": "HISTORY OF", "idempotency_key": "an idempotency key", "repeat_key": "a repeat key",
+    "locks_rows": "FOR UPDATE or FOR SHARE", "locks": "FOR UPDATE or FOR SHARE", "grant_schema": "GRANT ON SCHEMA",
+    "writing_select": "a write in WITH", "write": "a write in WITH", "resolution": "INSERT OR …",
+    "limit_expression": "an expression in LIMIT", "offset_expression": "an expression in OFFSET",
+    "resolves": "a temporary table or an enum",
 }  # fmt: skip
 
 

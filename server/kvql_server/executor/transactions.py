@@ -22,7 +22,7 @@ from kvql_server.request.idempotency import Key, fence, refused_inside
 from kvql_server.sql.history import retention
 from kvql_server.system.accounts import Held
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.conflicts import changed_error, conflict_error
+from kvql_server.transaction.conflicts import changed_error, conflict_error, row_title
 from kvql_server.transaction.expired import Expired
 
 NONE_OPEN: Final = Notice("there is no transaction in progress", sqlstate=errors.NO_TRANSACTION)
@@ -223,14 +223,7 @@ async def _conflict(conflict: Conflict, transaction: Transaction, call: Call) ->
         return conflict_error(conflict, transaction)
     if not isinstance(conflict.guard, Absent | Unchanged):
         return changed_error(f"rows of table {name} changed", transaction)
-    return changed_error(f"row {_row_title(record, conflict.guard.key)} of table {name} changed", transaction)
-
-
-def _row_title(record: Namespace, key: str) -> str:
-    """Return the primary key of a row if it is one integer, and otherwise the key of its pair."""
-    columns = record.primary_key.columns if record.primary_key and record.keyed else ()
-    is_integer = any(field.type == "integer" and (field.name,) == tuple(columns) for field in record.fields)
-    return f"({columns[0]})=({int(key)})" if is_integer and key.isdecimal() else repr(key)
+    return changed_error(f"row {row_title(record, conflict.guard.key)} of table {name} changed", transaction)
 
 
 async def _prefer_conflict(transaction: Transaction, call: Call) -> None:

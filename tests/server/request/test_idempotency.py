@@ -133,7 +133,7 @@ def test_texts_of_several_statements(pair: Wire, key: bytes) -> None:
     assert [*again[:2], *again[4:]] == [*first[:2], *first[4:]]
     assert pair.refusal(text("UPSERT a 3; PUT b 1;", idempotency_key=key)).sqlstate == "22023"
     error = pair.refusal(text("BEGIN; UPSERT a 3; COMMIT;", idempotency_key=key))
-    assert error.sqlstate == "0A000" and "COMMIT alone" in (error.hint or "")
+    assert error.sqlstate == "0A000" and "PUT a unique key" in (error.hint or "")
 
 
 def test_requests_that_take_no_key(pair: Wire, key: bytes) -> None:

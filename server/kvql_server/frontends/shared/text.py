@@ -105,7 +105,7 @@ def requests(request: pb.Request, work: Work | None = None, *, alone: bool = Fal
         parameters.finish(statement.span if out else None)
         if not out:
             raise errors.error(errors.SYNTAX, "the text contains no statement")
-        _give_keys(request, out)
+        _give_keys(request, out, alone=alone or request.standalone)
         if alone or request.standalone:
             _check_alone(out, request)
     except Error as e:
@@ -117,7 +117,7 @@ def requests(request: pb.Request, work: Work | None = None, *, alone: bool = Fal
     return out
 
 
-def _give_keys(request: pb.Request, statements: list[TextStatement]) -> None:
+def _give_keys(request: pb.Request, statements: list[TextStatement], *, alone: bool) -> None:
     """Give the repeat key of a text to its only statement. Give an idempotency key to each statement that writes; it is
     made from the idempotency key of the whole text. Raises error 0A000 if that is impossible."""
     key, first = request.idempotency_key, statements[0]
@@ -134,6 +134,8 @@ def _give_keys(request: pb.Request, statements: list[TextStatement]) -> None:
         assert command is not None
         if command == "transaction" and len(statements) > 1:
             hint = "send COMMIT alone, with the key"
+            if alone:  # no later request can end the transaction
+                hint = "leave it out; to repeat the transaction safely, let it PUT a unique key, which works only once"
             raise one.refuse("a text that contains a transaction accepts no idempotency key", hint)
         if COMMANDS[command].writes or command == "transaction":
             one.request.idempotency_key = idempotency.of_text(key, number, len(statements))

@@ -259,3 +259,17 @@ def test_a_repeated_select_by_key_is_planned_only_at_first(store: Redis, monkeyp
             rows = con.execute("SELECT value, key.ttl IS NOT NULL WHERE key = ?", [f"k{number}"]).fetchall()
             assert rows == [(f"text{number}", number % 2 == 1)]
     assert len(plans) == 3
+
+
+@pytest.mark.parametrize(
+    ("statement", "name"),
+    [
+        ("SELECT key FROM db0 FOR UPDATE", "FOR UPDATE or FOR SHARE"),
+        ("WITH gone AS (DELETE FROM db0 RETURNING key) SELECT * FROM gone", "a write in WITH"),
+        ("SELECT key FROM db0 LIMIT (SELECT 1)", "an expression in LIMIT"),
+        ("SELECT key FROM db0 OFFSET (SELECT 1)", "an expression in OFFSET"),
+    ],
+)
+def test_a_refusal_names_the_clause(store: Redis, statement: str, name: str) -> None:
+    with store.connect() as connection, pytest.raises(kvql.NotSupportedError, match=f"{name} is not supported"):
+        connection.execute(statement)

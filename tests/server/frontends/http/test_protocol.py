@@ -145,3 +145,9 @@ def test_a_passing_limit_has_retry_after_and_a_killed_server_resets(tmp_path, mo
         server.kill()
     with pytest.raises(ConnectionResetError):
         rest(watch)
+
+
+def test_a_transaction_with_an_idempotency_key_gets_a_hint_that_needs_no_session(client):
+    reply = client.send("POST", "/v1/query", "BEGIN; PUT a 1; COMMIT", {"idempotency-key": "once"}, namespace="shop")
+    assert reply.failure == (400, "0A000")
+    assert reply.json["error"]["hint"].startswith("leave it out; to repeat the transaction safely")
