@@ -20,13 +20,14 @@ def test_a_transaction_block_refuses_it(con):
 
 
 def test_show_history_finds_the_commits_with_erased_rows(con):
-    con.execute("CREATE TABLE people (id int PRIMARY KEY); CREATE NAMESPACE notes")
-    con.execute("INSERT INTO people VALUES (1), (2), (3); INSERT INTO notes VALUES ('a', 1)")
-    con.execute("INSERT INTO people VALUES (4)")
-    con.execute("PURGE FROM people WHERE id < 3")
-    for of in ("", "OF people", "OF notes"):
+    con.execute("CREATE TABLE visitors (id int PRIMARY KEY); CREATE NAMESPACE remarks")
+    con.execute("INSERT INTO visitors VALUES (1), (2), (3); INSERT INTO remarks VALUES ('a', 1)")
+    con.execute("INSERT INTO visitors VALUES (4)")
+    con.execute("PURGE FROM visitors WHERE id < 3")
+    for of in ("", "OF visitors", "OF remarks"):
         found = con.execute(f"SHOW HISTORY {of} WHERE erased > %s AND inserted > 0", ["1"])
-        assert [row[3]["people"] for row in found if "people" in row[3]] == [{"inserted": 1, "erased": 2}]
+        assert [row[3]["visitors"] for row in found if "visitors" in row[3]] == [{"inserted": 1, "erased": 2}]
+    con.execute("DROP TABLE visitors; DROP NAMESPACE remarks")
 
 
 def test_a_primary_key_named_erased_hides_the_count(con):
@@ -34,6 +35,7 @@ def test_a_primary_key_named_erased_hides_the_count(con):
     con.execute("INSERT INTO requests VALUES ('a')")
     found = con.execute("SHOW HISTORY OF requests WHERE erased = %s", ["a"])
     assert [row[3] for row in found] == [{"requests": {"inserted": 1}}]
+    con.execute("DROP TABLE requests")
 
 
 def test_another_column_named_erased_does_not_hide_the_count(con):
