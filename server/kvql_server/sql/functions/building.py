@@ -310,7 +310,7 @@ _JSONB_SET: Final = define(
         "jsonb_set(x, path, new [, create])",
         "Replaces the value at a path. Adds a missing field unless `create` is FALSE, but never adds missing parent "
         "objects. If `new` is a text constant, it is parsed as JSON: `'5'` is a number. If `new` is NULL, it becomes "
-        "`null`.",
+        "`null`; on the PostgreSQL port, the whole result is NULL.",
         ['jsonb_set({"a": {"b": 1}}, \'{a,b}\', \'"new"\')', 'jsonb_set({"a": [1]}, ["a", 0], 2 + 3)'],
     ),
     growth=2,

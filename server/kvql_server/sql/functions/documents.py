@@ -66,7 +66,7 @@ def to_json(value: Any) -> Any:
 define(
     "json_length",
     [Signature([JSON], Type.INTEGER, arrays.size_of)],
-    _help("json_length(x)", "The number of members of an object, or of items of an array.", ["json_length([5, 6, 7])"]),
+    _help("json_length(x)", "Counts an object's fields or an array's items.", ["json_length([5, 6, 7])"]),
 )
 
 
@@ -102,8 +102,8 @@ define(
     [Signature([DOCUMENT], Type.TEXT, json_scalars.kind_of)],
     _help(
         "jsonb_typeof(x)",
-        "The JSON type of x: `object`, `array`, `string`, `number` or `boolean`. A JSON `null` gives the text `null`; "
-        "an absent field gives NULL.",
+        "The JSON type of x: `object`, `array`, `string`, `number` or `boolean`. A stored `null` gives the text "
+        "`null`; an absent field gives NULL.",
         ["jsonb_typeof([1])"],
     ),
     aliases=["json_typeof"],
@@ -285,7 +285,7 @@ define(
     [Signature([DOCUMENT], Type.TEXT, pretty)],
     _help(
         "jsonb_pretty(x)",
-        "JSON as text, with an indented line for each member and item.",
+        "JSON as text, with an indented line for each field and item.",
         ["split_part(jsonb_pretty({\"a\": 1}), e'\\n', 2)"],
     ),
     growth=math.inf,

@@ -157,7 +157,7 @@ def random_uuid() -> str:
 define(
     "gen_random_uuid",
     [Signature([], Type.TEXT, random_uuid)],
-    _help("gen_random_uuid()", "A new random UUID, as text.", ["length(gen_random_uuid())"]),
+    _help("gen_random_uuid()", "A new random UUID.", ["length(gen_random_uuid())"]),
     aliases=["uuid_generate_v4"],
     volatility=Volatility.VOLATILE,
     postgres_type="uuid",

@@ -154,9 +154,9 @@ define(
         Signature([TEXT, PATTERN, TEXT, INTEGER, INTEGER, TEXT], Type.TEXT, replace_from, optional=2),
     ],
     _help(
-        "regexp_replace(text, pattern, new [, start [, n]] [, flags])",
-        "Replaces the first match, or match number n. To replace all matches, pass n = 0, or the flag `g` directly "
-        "after `new`. Flags cannot directly follow `start`. In `new`, "
+        "regexp_replace(text, pattern, new [, start [, n [, flags]]])",
+        "Replaces the first match, or match number n. n = 0 replaces all. Flags can also directly follow `new`; there, "
+        "`g` replaces all. In `new`, "
         "`\\1` to `\\9` are the groups, and `\\&` is the match.",
         ["regexp_replace('a1b22', '[0-9]+', '#', 'g')", "regexp_replace('Ann Lee', '(.+) (.+)', '\\2, \\1')"],
     ),

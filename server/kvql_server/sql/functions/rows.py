@@ -130,7 +130,7 @@ define_rows(
     ],
     _help(
         "generate_series(start, stop [, step])",
-        "Numbers or times from `start` to `stop`, both included. For times, the step is an interval.",
+        "Integers, decimals or times from `start` to at most `stop`. For times, the step is an interval.",
         ["generate_series(1, 7, 3)", "generate_series(DATE '2026-01-01', '2026-02-01', '1 month')"],
     ),
     postgres=_typed_series,
@@ -162,7 +162,7 @@ define_rows(
     [Signature([TEXT, PATTERN, TEXT], regexps.TEXTS_RESULT, _matches, optional=1)],
     _help(
         "regexp_matches(text, pattern [, flags])",
-        "The result of `regexp_match`; with the flag `g`, a row for each match.",
+        "Like `regexp_match`, but gives a row for the first match, or with the flag `g` for each.",
         ["regexp_matches('a1b2', '(.)([0-9])', 'g')"],
     ),
     postgres=_with_marked_pattern,
@@ -346,7 +346,7 @@ define_rows(
 define_rows(
     "jsonb_object_keys",
     [Signature([_DOCUMENT], Type.TEXT, _member_names)],
-    _help("jsonb_object_keys(object)", "The names of the members.", ['jsonb_object_keys({"a": 1, "b": 2})']),
+    _help("jsonb_object_keys(object)", "The field names.", ['jsonb_object_keys({"a": 1, "b": 2})']),
     aliases=["json_object_keys"],
     postgres=_with_json_null,
 )

@@ -125,7 +125,9 @@ _define_advisory("pg_try_advisory_lock", "boolean", "Like `pg_advisory_lock`, bu
 _define_advisory(
     "pg_try_advisory_xact_lock", "boolean", "Like `pg_advisory_xact_lock`, but returns FALSE instead of waiting."
 )
-_define_advisory("pg_advisory_unlock", "boolean", "Releases a lock taken with `pg_advisory_lock`.")
+_define_advisory(
+    "pg_advisory_unlock", "boolean", "Undoes one call of `pg_advisory_lock`: a lock taken twice must be unlocked twice."
+)
 
 
 def notify(call: Call, channel: str | None, payload: str | None) -> str:
@@ -141,7 +143,7 @@ def notify(call: Call, channel: str | None, payload: str | None) -> str:
 _define(
     "pg_notify",
     [Signature([or_null(TEXT), or_null(TEXT)], "void", notify)],
-    _help("pg_notify(channel, text)", "Sends a notification, as NOTIFY does. Works only on the PostgreSQL port."),
+    _help("pg_notify(channel, text)", "Like NOTIFY. Works only on the PostgreSQL port, in a SELECT or after BEGIN."),
     volatility=Volatility.VOLATILE,
 )
 

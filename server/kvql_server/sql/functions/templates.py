@@ -46,7 +46,8 @@ define(
     [Signature([FLOAT], Type.TIMESTAMP, of_seconds), Signature([TEXT, TEXT], Type.TIMESTAMP, read_time)],
     _help(
         "to_timestamp(seconds), to_timestamp(text, template)",
-        "Converts Unix time to a timestamp, or parses a text with a `to_char` template. In the template, `TZH:TZM` "
+        "Converts Unix time to a timestamp, or parses a text with a `to_char` template without `TZ` or `OF`. In the "
+        "template, `TZH:TZM` "
         "reads an offset such as `+02:00`.",
         ["to_timestamp(1767323045)", "to_timestamp('01/02/2026 3:04 PM', 'MM/DD/YYYY HH12:MI AM')"],
     ),
@@ -57,7 +58,9 @@ define(
     "to_date",
     [Signature([TEXT, TEXT], DATE_RESULT, read_date)],
     _help(
-        "to_date(text, template)", "Parses a date, using a `to_char` template.", ["to_date('2.1.2026', 'DD.MM.YYYY')"]
+        "to_date(text, template)",
+        "Parses a date, using a `to_char` template without `TZ` or `OF`.",
+        ["to_date('2.1.2026', 'DD.MM.YYYY')"],
     ),
     postgres=_read_in_zone,
 )
@@ -106,8 +109,9 @@ define(
     _help(
         "to_char(x, template)",
         "A time, an interval or a number as text. The template uses PostgreSQL's fields, as in "
-        "`'YYYY-MM-DD HH24:MI:SS'` or `'9,999.00'`. `'999'` pads a number with spaces, and `'000'` with zeros. `FM` "
-        "removes the padding: `DD` gives `02`, `FMDD` gives `2`, and `FMDDth` gives `2nd`. Put literal text in double "
+        "`'YYYY-MM-DD HH24:MI:SS'` or `'9,999.00'`. `'999'` pads a number with spaces, and `'000'` with zeros; "
+        "`'FM999'` does not pad. For a "
+        "date, `DD` gives `02`, `FMDD` gives `2`, and `FMDDth` gives `2nd`. Put literal text in double "
         "quotes.",
         ["to_char(DATE '2026-01-02', 'Dy, FMDD Mon YYYY')", "to_char(1234.5, 'FM9,990.00')"],
     ),
@@ -122,7 +126,7 @@ define(
     Help(
         "numbers",
         "to_number(text, template)",
-        "Parses a number, using a `to_char` template without `RN` (Roman numerals) or `EEEE` (exponent).",
+        "Parses a number, using a `to_char` template without `RN`, `EEEE` or `V`.",
         ["to_number('1,234.5', '9,999.9')"],
     ),
     postgres=_read_number,

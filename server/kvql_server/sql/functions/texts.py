@@ -182,7 +182,7 @@ define(
     ],
     _help(
         "substr(text, start [, count])",
-        "A piece of the text; the first character is number 1.",
+        "The characters from position `start` on, at most `count`.",
         ["substr('apples', 2, 3)"],
     ),
 )
@@ -377,7 +377,7 @@ define(
     [Signature([TEXT, INTEGER, TEXT], Type.TEXT, lpad, optional=1)],
     _help(
         "lpad(text, length [, fill])",
-        "The text filled up to this length on the left, with spaces by default. A longer text is cut.",
+        "Pads the text on the left to `length`, with `fill` or spaces. A longer text is cut.",
         ["lpad('7', 3, '0')"],
     ),
     growth=_growth_by_padding,
@@ -393,7 +393,7 @@ define(
     [Signature([TEXT, INTEGER, TEXT], Type.TEXT, rpad, optional=1)],
     _help(
         "rpad(text, length [, fill])",
-        "The text filled up to this length on the right, with spaces by default. A longer text is cut.",
+        "Pads the text on the right to `length`, with `fill` or spaces. A longer text is cut.",
         ["rpad('Ulm', 6, '.')"],
     ),
     growth=_growth_by_padding,
@@ -530,7 +530,7 @@ def quote_ident(name: str) -> str:
 define(
     "quote_ident",
     [Signature([TEXT], Type.TEXT, quote_ident)],
-    _help("quote_ident(name)", "The name, in double quotes if a statement needs them.", ["quote_ident('Order')"]),
+    _help("quote_ident(name)", "The name, in double quotes if PostgreSQL would quote it.", ["quote_ident('Order')"]),
     growth=2,
 )
 

@@ -149,8 +149,8 @@ define(
     [Signature([TEXT, TIME], _in_other_zone, at_zone), Signature([INTERVAL, TIME], _in_other_zone, at_offset)],
     _help(
         "timezone(zone, time)",
-        "The time that clocks show in a zone. The result prints with `Z`, although it is local time. The same as "
-        "`time AT TIME ZONE zone`. `zone` is a name, or an offset such as `2h`. On the PostgreSQL port, a `timestamp` "
+        "The local time in `zone`, although the shell prints it with `Z`. The same as "
+        "`time AT TIME ZONE zone`. `zone` is a name, or a duration such as `2h`. On the PostgreSQL port, a `timestamp` "
         "without time zone is instead read as local time in `zone`.",
         ["TIMESTAMP '2026-01-02T03:04:05Z' AT TIME ZONE 'Asia/Tokyo'"],
     ),
@@ -645,7 +645,7 @@ define(
     [Signature([*[INTEGER] * 5, FLOAT], _LOCAL, make_time)],
     _help(
         "make_timestamp(year, month, day, hour, minute, seconds)",
-        "This time in UTC.",
+        "Builds a timestamp.",
         ["make_timestamp(2026, 1, 2, 3, 4, 5.5)"],
     ),
     named_parameters=dict.fromkeys(("year", "month", "mday", "hour", "min", "sec")),
@@ -653,7 +653,7 @@ define(
 define(
     "make_date",
     [Signature([INTEGER, INTEGER, INTEGER], DATE_RESULT, make_time)],
-    _help("make_date(year, month, day)", "The midnight of this day in UTC.", ["make_date(2026, 1, 2)"]),
+    _help("make_date(year, month, day)", "Builds a date.", ["make_date(2026, 1, 2)"]),
     named_parameters=dict.fromkeys(("year", "month", "day")),
 )
 
@@ -677,7 +677,7 @@ define(
     [Signature([*[INTEGER] * 6, FLOAT], Type.INTERVAL, lambda *parts: folded(make_interval(*parts)), optional=7)],
     _help(
         "make_interval(years, months, weeks, days, hours, mins, secs)",
-        "An interval. Arguments at the end can be left out.",
+        "Builds an interval. Omitted arguments are 0.",
         ["make_interval(0, 0, 1, 2)"],
     ),
     postgres=partial(_of_parts, make_interval),

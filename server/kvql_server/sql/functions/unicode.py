@@ -54,8 +54,7 @@ define(
     Help(
         "texts",
         "is_normalized(text [, 'form'])",
-        "Whether the text is in a Unicode normal form. In the example, `ﬁ` is one character. Also written `text IS "
-        "[NOT] [form] NORMALIZED`.",
+        "True if `normalize` would leave the text unchanged. Also written `text IS [NOT] [form] NORMALIZED`.",
         ["'ﬁ' IS NFKC NORMALIZED"],
     ),
 )

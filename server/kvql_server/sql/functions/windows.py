@@ -129,7 +129,7 @@ define_window(
     _SHIFT,
     _help(
         "lag(x [, distance [, default]])",
-        "The value one row earlier, or `distance` rows earlier. Before the first row, returns `default` or NULL.",
+        "The value one row earlier, or `distance` rows earlier. Without such a row, returns `default` or NULL.",
         ["lag(n) OVER (ORDER BY n)"],
     ),
     of_partition=partial(_shifted, -1),
@@ -140,7 +140,7 @@ define_window(
     _SHIFT,
     _help(
         "lead(x [, distance [, default]])",
-        "The value one row later, or `distance` rows later. Beyond the last row, returns `default` or NULL.",
+        "The value one row later, or `distance` rows later. Without such a row, returns `default` or NULL.",
         ["lead(n, 2, 0) OVER (ORDER BY n)"],
     ),
     of_partition=partial(_shifted, 1),

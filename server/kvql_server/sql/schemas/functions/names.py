@@ -254,6 +254,6 @@ def is_built_in_visible(call: Call, oid: int) -> bool:
 define_reading(
     "pg_function_is_visible",
     [Signature([OID], "boolean", is_built_in_visible)],
-    catalog_help("pg_function_is_visible(oid)", "Always TRUE, because all functions are in `pg_catalog`."),
+    catalog_help("pg_function_is_visible(oid)", "TRUE for any OID."),
     aliases=[f"pg_{kind}_is_visible" for kind in _BUILT_IN_KINDS],
 )

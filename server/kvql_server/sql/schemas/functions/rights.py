@@ -142,7 +142,8 @@ define_reading(
     [Signature([OBJECT, OBJECT, TEXT], "boolean", may_use_table, optional=1)],
     catalog_help(
         "has_table_privilege([user,] table, privilege)",
-        "True if you have a privilege, such as `'SELECT'` or `'UPDATE'`, on a table or sequence.",
+        "True if you have a privilege, such as `'SELECT'` or `'UPDATE'`, on a table or sequence. `'USAGE'` tests only "
+        "the right to read.",
     ),
     aliases=["has_any_column_privilege", "has_sequence_privilege"],
 )

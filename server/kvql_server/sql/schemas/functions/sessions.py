@@ -41,7 +41,7 @@ _define_for_session(
     "pg_terminate_backend",
     "boolean",
     activity.terminate,
-    "Ends the session whose `pg_backend_pid()` is `pid`, and so releases its locks.",
+    "Ends the session whose `pg_backend_pid()` is `pid`, and releases its locks. FALSE if you cannot see the session.",
 )
 define_reading(
     "pg_stat_statements_reset",

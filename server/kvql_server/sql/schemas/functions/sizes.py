@@ -77,8 +77,8 @@ define_reading(
     [Signature([OID], "bigint", searches)],
     catalog_help(
         "pg_stat_get_numscans(oid)",
-        "The number of searches in an index since the store was opened. Reading a row by its key, with GET or SELECT, "
-        "is not counted.",
+        "The number of searches in an index since the store was opened. Most lookups by primary key use no index, and "
+        "are not counted.",
     ),
 )
 
@@ -90,7 +90,10 @@ def database_size(call: Call, which: str | int) -> int:
 define_reading(
     "pg_database_size",
     [Signature([OBJECT], "bigint", database_size)],
-    catalog_help("pg_database_size(name)", "The sum of `pg_table_size` for the tables and namespaces that you see."),
+    catalog_help(
+        "pg_database_size(name)",
+        "The sum of `pg_table_size` for the tables, namespaces and materialized views that you may read completely.",
+    ),
     aliases=["pg_tablespace_size"],
 )
 
