@@ -369,7 +369,7 @@ def _is_plain_namespace(connection: Connection, name: str) -> bool:
 
 
 def _warn_of_summaries(pairs: dict[str, Any]) -> None:
-    """Whoever copies one store to another would otherwise lose the items of its queues unnoticed."""
+    """Warn if a value looks like the summary of a collection, because a copy of it has no members."""
     if keys := [key for key, value in pairs.items() if resembles_summary(value)]:
         from kvql.client.doubts import emit
 
