@@ -334,7 +334,7 @@ TOPICS: tuple[tuple[str, tuple[str, ...], str, str, tuple[str, ...]], ...] = (
     ('function', ('pg_stat_get_numscans',), 'pg_stat_get_numscans(oid)', 'The number of searches in an index since the store was opened. Most lookups by primary key use no index, and are not counted.', ()),
     ('function', ('pg_stat_statements_reset',), 'pg_stat_statements_reset()', 'Empties pg_stat_statements. Only for administrators.', ()),
     ('function', ('pg_table_is_visible',), 'pg_table_is_visible(oid)', 'True if you can name the table without its schema.', ()),
-    ('function', ('pg_table_size',), 'pg_table_size(table [, fork])', "The bytes of a table's pairs, without indexes and history. For an index, the bytes of its entries in memory. A fork other than 'main' gives 0. On MongoDB, the size is NULL. The function pg_relation_size does the same.", ()),
+    ('function', ('pg_table_size',), 'pg_table_size(table [, fork])', "The bytes of a table's pairs, without indexes and history. For an index, the bytes of its entries in memory. A fork other than 'main' gives 0. On MongoDB, the size of a table includes its indexes. The function pg_relation_size does the same.", ()),
     ('function', ('pg_relation_size',), 'pg_relation_size(table [, fork])', 'Another name for pg_table_size.', ()),
     ('function', ('pg_tablespace_location',), 'pg_tablespace_location(oid)', 'Always NULL.', ()),
     ('function', ('pg_terminate_backend',), 'pg_terminate_backend(pid)', 'Ends the session whose pg_backend_pid() is pid, and releases its locks. FALSE if you cannot see the session.', ()),

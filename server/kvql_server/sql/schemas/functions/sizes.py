@@ -34,7 +34,7 @@ define_reading(
     catalog_help(
         "pg_table_size(table [, fork])",
         "The bytes of a table's pairs, without indexes and history. For an index, the bytes of its entries in memory. "
-        "A `fork` other than `'main'` gives 0. On MongoDB, the size is NULL.",
+        "A `fork` other than `'main'` gives 0. On MongoDB, the size of a table includes its indexes.",
     ),
     aliases=["pg_relation_size"],
 )
