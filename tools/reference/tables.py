@@ -170,8 +170,8 @@ def types() -> str:
         HEAD
         + "# Types and columns\n\n"
         + paragraph(
-            "Each value has a type of its own; a namespace may hold values of several types. You can write the other "
-            "names of a type in casts and column definitions. [On the PostgreSQL port](differences.md), `smallint`, "
+            "A namespace may hold values of several types. The other names of a type, such as `bool`, work "
+            "in casts and column definitions. [On the PostgreSQL port](differences.md), `smallint`, "
             "`date` and others are separate types."
         )
         + "\n"
