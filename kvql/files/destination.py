@@ -27,6 +27,16 @@ _OTHER_DATA: Final = (".md", ".markdown", ".table", ".vertical")
 _FULL: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
 
+def _descriptor_of(path: str) -> int | None:
+    """Return the descriptor that a name such as /dev/stdout or /dev/fd/3 means. The file must exist."""
+    folder, name = os.path.split(path)
+    if os.path.realpath(folder) == os.path.realpath("/dev/fd"):
+        return int(name)
+    if os.path.islink(path):
+        return _descriptor_of(os.path.join(folder, os.readlink(path)))
+    return None
+
+
 class Destination:
     """The place that an EXPORT names."""
 
@@ -35,9 +45,13 @@ class Destination:
         self.name = host.path(operand, writes=True)
         self._real = os.path.realpath(self.name)
         self._packing = PACKINGS.get(PurePath(self.name).suffix.lower())
-        self.replaces = os.path.isfile(self.name)
-        self.is_pipe = os.path.exists(self.name) and not self.replaces
-        self.folder = None if self.is_pipe else os.path.dirname(self._real)
+        is_file = os.path.isfile(self.name)
+        self._descriptor = _descriptor_of(self.name) if is_file else None
+        """Set for output that is redirected to a file. To open this file again would erase the earlier output."""
+        self.replaces = is_file and self._descriptor is None
+        self.is_pipe = os.path.exists(self.name) and not is_file
+        self._is_stream = self.is_pipe or self._descriptor is not None
+        self.folder = None if self._is_stream else os.path.dirname(self._real)
         """The folder for temporary files, or None for that of the system."""
 
     def check_is_data(self, form: str) -> None:
@@ -55,11 +69,12 @@ class Destination:
         """
         try:
             with ExitStack() as ending:
-                path = self.name if self.is_pipe else ending.enter_context(self._part())
-                if not self.is_pipe and self._packing is None:
+                path = self.name if self._is_stream else ending.enter_context(self._part())
+                if not self._is_stream and self._packing is None:
                     yield path
                     return
-                out = ending.enter_context(open(path, "wb"))
+                place = path if self._descriptor is None else os.dup(self._descriptor)
+                out = ending.enter_context(open(place, "wb"))
                 if out.isatty() and (self._packing or not is_text):
                     raise errors.error(errors.NOT_SUPPORTED, "binary data is not written to a terminal")
                 folder = ending.enter_context(tempfile.TemporaryDirectory(prefix=".kvql-export-", dir=self.folder))
