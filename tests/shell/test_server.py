@@ -344,3 +344,13 @@ def test_a_second_dev_shell_prints_the_command_that_connects(tmp_path: Path, env
 
 def _port_in(line: str) -> str:
     return line.partition("localhost:")[2].partition("/")[0]
+
+
+@pytest.mark.long
+def test_the_format_kvql_prints_no_summary(server: Server, remote: Kvql) -> None:
+    documents = 'UPSERT a {"collection": "list", "size": 1};\nUPSERT b 1;\n'
+    script = f"{documents} SELECT * ORDER BY key; PUSH q 1; SELECT * WHERE key > 'a' ORDER BY key"
+    for target in (":memory:", f"{server.url}/summaries"):
+        done = remote(target, "--format", "kvql", "-c", script)
+        assert (done.returncode, done.stdout) == (3, f"{documents}UPSERT b 1;\n")
+        assert "cannot contain the members of collections" in done.stderr

@@ -135,6 +135,10 @@ class Output:
             names = [column.name for column in result.columns]
             declared = [column.declared for column in result.columns]
             rows, foot = watch(result.rows), footer(statement)
+            if self.form is Format.KVQL:
+                from kvql_shell.display.summaries import until_summary
+
+                rows = until_summary(rows, result)
             if self.results is not None:
                 if isinstance(statement, ast.DryRun) and self.form is Format.TABLE:
                     from kvql_shell.render import expiry
