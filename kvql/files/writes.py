@@ -204,6 +204,8 @@ class Writer:
         sent again instead, because another client has taken its generated keys."""
         if not self._is_of_row(error):
             raise error
+        if isinstance(batch, Pairs):
+            self._advise(error)
         if self._host.session.transaction_state != "none":
             raise _at_row(batch, error)
         if isinstance(batch, Statement):
@@ -241,10 +243,17 @@ class Writer:
             if not isinstance(result, Error):
                 self._done(single, result.row_count, is_generated=is_generated)
             elif self._is_of_row(result):
+                self._advise(result)
                 self._reject(single.origin(0), result)
             else:
                 raise result
         return self.accepted - before
+
+    def _advise(self, error: Error) -> None:
+        """Replace the store's hint for a key that exists, which is about PUT or INSERT."""
+        if error.sqlstate == errors.KEY_EXISTS and error.message.startswith("key already exists"):
+            remedy = "use IMPORT with" if self._statement.is_copy else "add"
+            error.hint = f"{remedy} ON CONFLICT DO NOTHING, or ON CONFLICT DO UPDATE SET value = EXCLUDED.value"
 
     def _is_of_row(self, error: Error) -> bool:
         return error.sqlstate.startswith(self._of_rows) and error.part != pb.PART_NAMESPACE

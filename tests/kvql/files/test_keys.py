@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
 
 import pytest
 
+import kvql
 from tests.kvql.files.importer import Importer
 
 PEOPLE = "id,First Name,timestamp\n1,Ann,7\n2,Bob,7\n"
@@ -131,3 +133,16 @@ def test_an_import_of_statements_only_writes_pairs(load: Importer) -> None:
     assert load(";\n".join(["PUT a 1", *wrong, "UPSERT c 3"]), name="a.kvql").pairs == {"a": 1, "c": 3}
     assert len(load.rejected("a.kvql")) == len(wrong)
     assert load.con.execute("SELECT * FROM other").fetchall() == []
+
+
+@pytest.mark.parametrize("options", ["", "WITH (strict = TRUE)"])
+def test_the_hint_for_a_key_that_exists(tmp_path: Path, options: str) -> None:
+    (tmp_path / "a.csv").write_text("key,value\na,2\n")
+    with kvql.connect(":memory:", files=tmp_path, autocommit=True) as con:
+        con.execute("PUT a 1")
+        with pytest.raises(kvql.IntegrityError) as caught:
+            con.execute(f"IMPORT FROM 'a.csv' INTO main {options}")
+        clause = "ON CONFLICT DO UPDATE SET value = EXCLUDED.value"
+        assert clause in caught.value.hint
+        con.execute(f"IMPORT FROM 'a.csv' INTO main {clause}")
+        assert con.execute("GET a").fetchall() == [("a", 2)]

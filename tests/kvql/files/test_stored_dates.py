@@ -141,3 +141,10 @@ def test_the_shell_reports_a_new_table_beside_its_warning() -> None:
     [statement] = kvql.parse("CREATE TABLE IF NOT EXISTS t AS FROM 'a.csv'")
     assert message(statement, Result(notices=[WarningNotice("the dates are kept")])) == "table t created"
     assert message(statement, Result(notices=[Notice("namespace t already exists, skipping")])) is None
+
+
+def test_the_hint_for_an_expression() -> None:
+    with kvql.connect(":memory:") as con:
+        con.execute('PUT a {"at": "03/14/2026"}')
+        with pytest.warns(kvql.ResultWarning, match=r"write to_date\(…, 'MM/DD/YYYY'\)"):
+            con.execute("SELECT key WHERE coalesce(at, '') > '2026-01-01'").fetchall()

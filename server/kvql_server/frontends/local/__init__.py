@@ -152,6 +152,11 @@ def _watch_layers(shared: Shared, sharing: Sharing) -> None:
 
 
 def _open_engine(place: str, clock: SystemClock, read_only: bool, sync: str, timeout: float) -> ManagedEngine:
+    if os.path.isfile(place):
+        hint = "name a folder; to move an SQLite database into it, load the output of its .dump with kvql run"
+        raise errors.error(
+            errors.CANNOT_CONNECT, f"cannot open the store in {place}: it is a file, not a folder", hint=hint
+        )
     try:
         if sync != "always":  # lock other programs out, because they follow only commits that are on the disk
             return opening.in_folder(place, clock, is_brief=True, sync=sync)

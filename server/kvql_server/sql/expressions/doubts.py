@@ -15,6 +15,7 @@ from kvql_server.sql.expressions.comparands import can_be_equal, name_of, path_t
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.items import PIECE, Item
 from kvql_server.sql.expressions.library.readings import NUMBERS, Quoted
+from kvql_server.sql.expressions.library.spellings import UNNAMED
 from kvql_server.sql.expressions.library.twins import (
     Computed,
     Site,
@@ -77,7 +78,7 @@ def _site_of(builder: Builder, subject: Item, *, is_negated: bool, is_quiet: boo
     defers = refuses and builder.defers is not None
     if defers:
         builder.defers = True
-    name = name_of(subject) or "the value"
+    name = name_of(subject) or UNNAMED
     is_text = not may_be_time(subject)
     path = path_to(subject) if builder.reports_slips else None
     return Site(name, builder.step, is_negated != builder.is_negated, refuses, defers, is_quiet, is_text, path)
@@ -121,7 +122,7 @@ def compares_computed_texts(operands: Sequence[Item], dialect: Dialect) -> bool:
 
 def of_computed(builder: Builder, op: int, operands: Sequence[Item], *, is_negated: bool = False) -> Computed:
     """Return the check for a comparison that ``compares_computed_texts``."""
-    names = [name_of(item) or "the value" for item in operands]
+    names = [name_of(item) or UNNAMED for item in operands]
     return Computed(
         _site_of(builder, operands[0], is_negated=is_negated), names, _TESTS.get(op, ()), [*map(path_to, operands)]
     )

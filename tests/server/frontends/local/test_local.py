@@ -167,3 +167,9 @@ def test_the_last_administrator_stays_but_a_store_can_have_none(tmp_path: Path) 
         connection.execute("GRANT ADMIN ON NAMESPACE * TO bob")
         with pytest.raises(Error, match="2BP01"):
             connection.execute("DROP USER bob")
+
+
+def test_a_file_is_not_a_store(tmp_path: Path) -> None:
+    (tmp_path / "old.db").write_bytes(b"SQLite format 3\0")
+    with pytest.raises(kvql.OperationalError, match="it is a file, not a folder"):
+        kvql.connect(str(tmp_path / "old.db"))

@@ -20,6 +20,8 @@ from kvql.values.texts import shorten
 ORDERINGS: Final[dict[int, Callable[[Any, Any], bool]]] = {
     pb.OP_LT: operator.lt, pb.OP_LE: operator.le, pb.OP_GT: operator.gt, pb.OP_GE: operator.ge,
 }  # fmt: skip
+UNNAMED: Final = "the value"
+"""The words of a notice for an operand that is not a column or a field."""
 _ORDERS: Final = ("dmy", "mdy")
 _LENGTH_MAX: Final = 64
 _YEAR: Final = re.compile(r"(?<![0-9])(?:19|20|21)[0-9][0-9](?![0-9])").search
@@ -216,6 +218,8 @@ def notice(name: str, value: str, constant: str | None = None) -> Notice:
     from kvql.values import date_texts
 
     shown = shorten(value)
+    operand = "…" if name == UNNAMED else name
+    before_cast = "(…)" if name == UNNAMED else name
     parts = date_texts.parts_of(value.strip()) or {}
     orders = [order for order, time in zip(_ORDERS, _readings(value), strict=True) if time]
     forms = date_texts.suggestions(value.strip(), orders) if "first" in parts else []
@@ -224,10 +228,10 @@ def notice(name: str, value: str, constant: str | None = None) -> Notice:
     if looks_like_iso(value):
         advice = "write the constant as in ISO 8601, such as '2026-01-31'"
     elif "month" in parts:
-        advice = f"write {name}::timestamp, or {advice}"
+        advice = f"write {before_cast}::timestamp, or {advice}"
     elif forms and "hour" not in parts:
-        advice = f"write {' or '.join([f'to_date({name}, {quote(form)})' for form in forms])}, or {advice}"
-    as_text = name if constant is None else shorten(str(constant))
+        advice = f"write {' or '.join([f'to_date({operand}, {quote(form)})' for form in forms])}, or {advice}"
+    as_text = before_cast if constant is None else shorten(str(constant))
     return WarningNotice(
         f"{name} is compared as a text, and {shown} would have another result as a time",
         f"to compare times, {advice}; to compare texts, write {as_text}::text",
