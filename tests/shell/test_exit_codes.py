@@ -408,3 +408,47 @@ def test_an_export_to_a_closed_pipe(kvql: Kvql, tmp_path: Path) -> None:
 def test_a_surplus_word_gets_advice(words: str, advice: str) -> None:
     with pytest.raises(Misuse, match=advice):
         parse(words.split())
+
+
+@pytest.mark.parametrize(
+    ("export", "redirection", "kept"),
+    [
+        ("EXPORT TO '/dev/stdout' FORMAT csv", ">> log", "earlier\n"),
+        ("EXPORT TO '/dev/stderr' FORMAT csv", "> log 2>&1", ""),
+        ("COPY main TO '/dev/fd/3' (FORMAT csv, HEADER)", ">> log 3>&1", "earlier\n"),
+    ],
+)
+def test_an_export_to_redirected_output(tmp_path: Path, export: str, redirection: str, kept: str) -> None:
+    (tmp_path / "log").write_text("earlier\n")
+    script = f'PUT a {{"n": 7}}; SELECT 1; {export}; SELECT 2'
+    command = [sys.executable, "-m", "kvql_shell.main", ":memory:", "--no-header", "-c", script]
+    subprocess.run(["bash", "-c", f'"$@" {redirection}', "bash", *command], cwd=tmp_path, check=True)
+    assert (tmp_path / "log").read_text() == f"{kept}1\nkey,n\na,7\n2\n"
+
+
+@pytest.mark.parametrize("is_file", [False, True])
+@pytest.mark.parametrize(
+    ("mistake", "options"),
+    [("bad bad", []), ("PUT x :unset", []), ("SOURCE 'none'", []), ("SELECT key WHERE value = '1'", ["--strict"])],
+)
+def test_continue_commits_all_or_none(
+    kvql: Kvql, tmp_path: Path, mistake: str, options: list[str], is_file: bool
+) -> None:
+    script = f"""
+        BEGIN; PUT a 1; {mistake}; PUT b 1; PUT c 1; COMMIT; ROLLBACK;
+        BEGIN; PUT d 1; SAVEPOINT s; {mistake}; ROLLBACK TO s; PUT e 1; COMMIT; SHOW KEYS;
+    """
+    (tmp_path / "a.kvql").write_text(script)
+    source = ["-f", "a.kvql"] if is_file else ["-c", script]
+    done = kvql(":memory:", "--continue", "--no-header", *options, *source)
+    assert done.stdout == "d\ne\n"
+    assert done.stderr.count("25P02") == 3
+
+
+def test_continue_loads_the_transaction_of_a_dump(kvql: Kvql, tmp_path: Path) -> None:
+    (tmp_path / "a.sql").write_text(
+        "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\nCREATE TABLE t(n int);\nINSERT INTO t VALUES(7);\n"
+        "CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT 1; END;\nCOMMIT;\n"
+    )
+    done = kvql(":memory:", "--continue", "-f", "a.sql", "-c", "SELECT n FROM t")
+    assert (done.returncode, done.stdout) == (3, "n\n7\n")
