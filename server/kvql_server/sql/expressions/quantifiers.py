@@ -64,7 +64,8 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         builder.is_special, keys = True, builder.bind(frozenset(map(group_key, listed)))
         code = f"among_keys({values[0].code}, {keys}, {None in listed})"
         return Item(f"negation({code})" if every else code, values[0].depth + 2, TRUTH_TYPE)
-    if listed and (is_membership or len(listed) <= _WRITTEN_OUT_MAX):
+    ordered = _item_with_own_order(builder, op, values[0], among)
+    if listed and ordered is None and (is_membership or len(listed) <= _WRITTEN_OUT_MAX):
         return _written_out(builder, comparison, values[0], listed, every, is_membership)
     if among.is_constant and among.value is not None and listed is None:
         hint = "write ARRAY[1, 2] or '{1,2}', or pass a list"
@@ -88,7 +89,17 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         read = partial(of_item, element)
         items = f"{builder.bind(lambda found: found and [*map(read, found)])}({items})"
         return _loop(builder, comparison, values[0], items, Item(""), every)
-    return _loop(builder, comparison, values[0], items, Item("", type=FIELD_TYPE), every)
+    return _loop(builder, comparison, values[0], items, ordered or Item("", type=FIELD_TYPE), every)
+
+
+def _item_with_own_order(builder: Builder, op: int, value: Item, array: Item) -> Item | None:
+    """Return a typed item of the array if ``<`` must not compare it as a text: an enum's label, or an address."""
+    element = array.type.element
+    if element is None or element.category not in ("E", "I") or op not in (pb.OP_LT, pb.OP_LE, pb.OP_GT, pb.OP_GE):
+        return None
+    if Type.TEXT not in value.types or own_order.sortable(value.type, builder.rules):
+        return None  # the type of the value decides
+    return Item("", type=of_type(element))
 
 
 def _of_all_dimensions(items: list[Any] | None) -> list[Any] | None:

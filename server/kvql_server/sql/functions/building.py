@@ -40,7 +40,15 @@ from kvql_server.sql.expressions.library.signatures import (
     or_null,
 )
 from kvql_server.sql.expressions.postgres.calls import Plain
-from kvql_server.sql.expressions.postgres.conversions import JSONB, as_text, computed, for_json, marked, sql_of
+from kvql_server.sql.expressions.postgres.conversions import (
+    JSONB,
+    as_text,
+    computed,
+    for_json,
+    is_quoted,
+    marked,
+    sql_of,
+)
 from kvql_server.sql.expressions.postgres.jsons import as_item
 from kvql_server.sql.functions.documents import JSONB_RESULT, define_json, items_in, to_json
 
@@ -201,6 +209,25 @@ def object_of_texts(names: Json, members: Json | None = None) -> Json:
     )
 
 
+def _one_dimension(value: Json | str) -> Json | str:
+    array = arrays.array_in(value)
+    if array is not None and any(map(arrays.is_array, items_in(array))):
+        raise _wrong_dimensions("wrong number of array subscripts")
+    return value
+
+
+def _of_texts(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    """Translate ``jsonb_object``. In an array of SQL, an inner array is a dimension, and not a name or a value."""
+    if len(operands) == 1:
+        return plain(operands)
+    checked = []
+    for item in operands:
+        sql = sql_of(item)
+        is_sql_array = is_quoted(item) or (sql.element is not None and not contains_json(sql))
+        checked.append(computed(builder, _one_dimension, sql, item) if is_sql_array else item)
+    return plain(checked)
+
+
 _JSONB_OBJECT: Final = define(
     "jsonb_object",
     [Signature([TEXTS, TEXTS], JSONB_RESULT, object_of_texts, optional=1)],
@@ -211,6 +238,7 @@ _JSONB_OBJECT: Final = define(
         ["jsonb_object('{a,1}')"],
     ),
     growth=2,
+    postgres=_of_texts,
 )
 define_json(_JSONB_OBJECT)
 

@@ -153,3 +153,36 @@ def test_an_invalid_threshold_fails_where_it_is_used(con):
 def test_an_array_made_of_quoted_constants_takes_the_type_of_its_place(con):
     text = "SELECT n FROM (VALUES (1), (2), (3)) v (n) WHERE n <> ALL (array_append('{1}', '2'))"
     assert firsts(con, text) == [3]
+
+
+@pytest.mark.parametrize("function", ["json_object", "jsonb_object"])
+def test_the_names_and_values_of_an_object_have_one_dimension(con, function):
+    con.execute("CREATE TABLE docs (a text[], b text[]); INSERT INTO docs VALUES ('{{1,2},{3,4}}', '{x,[1]}')")
+    for arguments in ("a, b", "b, a", "'{{1},{2}}', '{x,y}'"):
+        assert result_of(con, f"{function}({arguments}) FROM docs") == "2202E"
+    rows = con.execute(f"SELECT {function}(a), {function}(b, b), {function}(b, NULL) FROM docs")
+    assert rows.fetchone() == ({"1": "2", "3": "4"}, {"x": "x", "[1]": "[1]"}, None)
+    assert firsts(con, f"SELECT {function}('{{a}}', '{{x}}')") == [{"a": "x"}]
+
+
+@pytest.mark.parametrize(("type", "low", "high"), [("size", "small", "large"), ("inet", "9.0.0.1", "10.0.0.1")])
+def test_any_and_all_follow_the_order_of_the_items_on_both_ports(con, type, low, high):
+    constant = f"'{{{low}}}'::{type}[]"
+    expected = {
+        f"'{high}' > ANY (a)": True,
+        f"'{high}' <= ALL (a)": False,
+        f"'{high}' > ALL (a)": None,
+        f"'{high}' > ALL (array_remove(a, NULL))": True,
+        f"'{high}' >= ALL ({constant})": True,
+        f"'{low}' < ANY ({constant})": False,
+        f"'{low}' = ANY (a)": True,
+    }
+    with kvql.connect(":memory:") as own, con.transaction(force_rollback=True):
+        for port in (con, own):
+            port.execute("CREATE TYPE size AS ENUM ('small', 'large')")
+            port.execute(f"CREATE TABLE docs (id int PRIMARY KEY, a {type}[])")
+            port.execute(f"INSERT INTO docs SELECT n, '{{{low},NULL}}' FROM generate_series(1, 300) AS g (n)")
+            for condition, truth in expected.items():
+                assert port.execute(f"SELECT DISTINCT {condition} FROM docs").fetchall() == [(truth,)], condition
+                count = port.execute(f"SELECT count(*) FROM docs WHERE {condition}").fetchone()
+                assert count == (300 if truth else 0,), condition
