@@ -161,7 +161,7 @@ def _by_value(text: str, type: str) -> str:
     if type in ("numeric", "float4", "float8", "jsonb", "json"):
         return _NUMBER.sub(lambda number: _plain(number[0]), text)
     if type == "interval":
-        return ",".join(map(_seconds, text.split(",")))
+        return ",".join(map(seconds, text.split(",")))
     return text.rstrip(" ") if type == "bpchar" else text
 
 
@@ -170,13 +170,13 @@ def _plain(number: str) -> str:
     return str(value.normalize(Context(prec=len(number)))) if value else "0"
 
 
-def _seconds(interval: str) -> str:
+def seconds(interval: str) -> str:
     total = Decimal(0)
-    for count, unit, sign, hours, minutes, seconds in _INTERVAL.findall(interval):
+    for count, unit, sign, hours, minutes, rest in _INTERVAL.findall(interval):
         if unit:
             total += int(count) * _DAYS[unit] * 86_400
         else:
-            total += (int(hours) * 3600 + int(minutes) * 60 + Decimal(seconds)) * (-1 if sign == "-" else 1)
+            total += (int(hours) * 3600 + int(minutes) * 60 + Decimal(rest)) * (-1 if sign == "-" else 1)
     return _plain(str(total)) + "".join(re.findall(r"NULL|[{}]", interval))
 
 

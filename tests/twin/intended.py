@@ -237,6 +237,11 @@ UNNEEDED: Final = Entry("12.7", "skip an expression that cannot affect the resul
 WIDE_IN_WRITE: Final = Entry(
     "12.7", "stored values and final results must fit their type", lambda case, difference: False
 )
+WIDE_IN_INDEX: Final = Entry("differences", "an index on `(n + 1)`", lambda case, difference: False)
+UNREAD_WITH: Final = Entry("differences", "a SELECT in WITH that nothing reads", lambda case, difference: False)
+JSON_AS_NAME: Final = Entry("differences", "a JSON string, number or boolean as a name", lambda case, difference: False)
+JSON_MINUS: Final = Entry("differences", "subtracts from a JSON number", lambda case, difference: False)
+UNDERFLOW: Final = Entry("differences", "a product of floats that is too small", lambda case, difference: False)
 """The answers alone cannot show these differences, so the runner asks PostgreSQL again."""
 ENTRIES: Final = (
     UNIQUE_AT_END,
@@ -251,6 +256,11 @@ ENTRIES: Final = (
     OTHER_OVERLOAD,
     Entry("12.7", "`array_position(a, 5, NULL)` gives NULL", _start_is_null),
     WIDE_IN_WRITE,
+    WIDE_IN_INDEX,
+    UNREAD_WITH,
+    JSON_AS_NAME,
+    JSON_MINUS,
+    UNDERFLOW,
     Entry("4.241", "a plain `id` means the join column", _column_of_using),
     Entry("12.7", "A `json` column normalizes white space and drops duplicate keys", _json_text),
     Entry("12.7", "Integers are computed in 64 bits", _wide_integers),

@@ -7,14 +7,15 @@ and Python's client sends the statements.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
+from decimal import Decimal
 from typing import Any, Final, NamedTuple
 
 import kvql
 from kvql import ast
-from tests.twin import intended, scenes, tree
-from tests.twin.compare import Difference
+from tests.twin import intended, rewrites, scenes, tree
+from tests.twin.compare import Difference, seconds
 from tests.twin.model import Case
 from tests.twin.runner import Runner
 from tests.twin.sides import Answer, Outcome, Ports, Python, Side
@@ -44,19 +45,12 @@ def _typed(*types: str) -> Callable[[Sql], object]:
     return lambda node: node.type.removesuffix("[]") in types
 
 
-def _operands(node: Sql) -> Iterator[Sql]:
-    """Yield the outermost expressions inside a part."""
-    for part in node.parts:
-        if isinstance(part, Sql):
-            yield from [part] if part.type else _operands(part)
-
-
 def _makes_text(node: Sql) -> bool:
     """Return whether a value becomes a text that KVQL spells in its own way."""
     is_spelling = re.search(
         r"(::| to )(text|varchar|name)|^(concat|format|quote_|array_to_string|\|\|.*text)", node.label
     )
-    return bool(is_spelling) and any(one.type not in _SPELT_ALIKE for one in _operands(node))
+    return bool(is_spelling) and any(one.type not in _SPELT_ALIKE for one in tree.operands(node))
 
 
 def _computes_array(node: Sql) -> bool:
@@ -124,7 +118,41 @@ def _takes_64_bits(case: Case, difference: Difference) -> bool:
     return is_narrow is not None and not difference.found.error
 
 
-ENTRIES: Final = (*intended.ENTRIES, intended.Entry("differences", "have 64 bits, also in a column", _takes_64_bits))
+def _splits_month(case: Case, difference: Difference) -> bool:
+    """Only intervals differ, and by no more than half a millionth of a day, to which PostgreSQL rounds."""
+    is_scaled = any(re.match(r"[*/]\(.*interval", label) for label in tree.labels(case.sql))
+    expected = difference.expected
+    if not is_scaled or difference.aspect != "rows" or len(expected.rows) != len(difference.found.rows):
+        return False
+
+    def is_near(theirs: str | None, ours: str | None, type: str) -> bool:
+        if type != "interval" or theirs is None or ours is None:
+            return theirs == ours
+        return abs(Decimal(seconds(theirs)) - Decimal(seconds(ours))) <= Decimal("0.0432")
+
+    has_months = re.search(r"\d (mon|year)", str(case.sql)) is not None
+    rows = zip(expected.rows, difference.found.rows, strict=True)
+    return has_months and all(all(map(is_near, theirs, ours, expected.types)) for theirs, ours in rows)
+
+
+def _multiplied_degrees(statement: Sql) -> Sql:
+    return rewrites.spelt_out(statement, r"degrees\(", "({0}::float8 * (180 / pi()))")
+
+
+def _formatted_decimals(statement: Sql) -> Sql:
+    return rewrites.spelt_out(statement, r"to_char\(float8", "to_char({0}::float8::text::numeric, {1})")
+
+
+MEANINGS: Final = {
+    intended.Entry("differences", "the last digit can differ", lambda case, difference: False): _multiplied_degrees,
+    intended.Entry("differences", "`to_char` of a float", lambda case, difference: False): _formatted_decimals,
+}
+ENTRIES: Final = (
+    *intended.ENTRIES,
+    *MEANINGS,
+    intended.Entry("differences", "have 64 bits, also in a column", _takes_64_bits),
+    intended.Entry("differences", "rounded to a millionth of a day", _splits_month),
+)
 
 
 def scene(vocabulary: Vocabulary, seed: int, number: int, focus: Sequence[str] = ()) -> scenes.Scene:
@@ -169,7 +197,7 @@ def _constant(constant: Constant, place: Sql) -> Constant:
         items = re.findall(r'"(?:[^"\\]|\\.)*"|[^{},"]+', text)
         is_searched = place.label.startswith(("ANY", "ALL", "SOME"))
         text = "{" + ",".join(one for one in items if one != "NULL" or is_searched) + "}"
-    first = next(_operands(place), constant)
+    first = next(tree.operands(place), constant)
     is_beside_column = _COMPARING.match(place.label) and re.fullmatch(r'[\w."]+', str(first)) and first.parts
     is_assigned = place.label.startswith(("assign", "rows", "DEFAULT", "UPDATE", "INSERT"))
     needs_cast = constant.spelling is Spelling.QUOTED and not (is_beside_column or is_assigned)
@@ -208,4 +236,4 @@ class _Crossed(Python):
 
 
 def runner(theirs: Side, ports: Ports, mirror: Side | None) -> Runner:
-    return Runner(theirs, _Crossed(ports), mirror, entries=ENTRIES, generate=scene)
+    return Runner(theirs, _Crossed(ports), mirror, entries=ENTRIES, meanings=MEANINGS, generate=scene)

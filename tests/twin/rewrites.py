@@ -8,17 +8,33 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from dataclasses import replace
+from typing import Final
 
 from tests.twin import intended, tree, values
 from tests.twin.expressions import EXISTING
 from tests.twin.sides import Answer
 from tests.twin.tree import Constant, Spelling, Sql, sql
 
+_SUBTRACTION: Final = (
+    "CASE WHEN jsonb_typeof({0}) IN ('number', 'null') THEN to_jsonb(({0} #>> '{}')::numeric - {1}) ELSE {0} - {1} END"
+)
+_PRODUCT: Final = "CASE WHEN abs({0}::numeric * {1}::numeric) < 2e-324 THEN 0::float8 * {0} * {1} ELSE {0} * {1} END"
+
 
 def readings(statement: Sql, refusal: Answer) -> Iterator[tuple[intended.Entry, list[Sql]]]:
     """Yield the entries that may explain a refusal, each with statements that must all have KVQL's outcome."""
     if refusal.error == "42702":
         yield intended.EXISTING_ROW, [_qualified(statement)]
+    if unread := _unread_clauses(statement):
+        yield intended.UNREAD_WITH, [tree.rewritten(statement, dict.fromkeys(unread))]
+    if refusal.message.startswith("key value must be scalar"):
+        for node in dict.fromkeys(tree.walk(statement)):
+            if node.type in ("json", "jsonb"):
+                yield intended.JSON_AS_NAME, [tree.rewritten(statement, {node: _scalar_as_text(node)})]
+    if refusal.message == "cannot delete from scalar":
+        yield intended.JSON_MINUS, [spelt_out(statement, r"-\(jsonb, int", _SUBTRACTION)]
+    if refusal.message == "value out of range: underflow":
+        yield intended.UNDERFLOW, [spelt_out(statement, r"\*\(.*float8", _PRODUCT)]
     if refusal.message in ("integer out of range", "smallint out of range"):
         yield intended.WIDE_IN_WRITE, [_widened(statement)]
     if refusal.error in ("22P02", "22007", "22003"):
@@ -32,9 +48,47 @@ def readings(statement: Sql, refusal: Answer) -> Iterator[tuple[intended.Entry, 
                 yield intended.UNNEEDED, [tree.rewritten(statement, {node: other}) for other in others]
 
 
+def spelt_out(statement: Sql, label: str, template: str) -> Sql:
+    """Replace the calls whose label matches a pattern. In the template, ``{0}`` is the first operand."""
+    changes: dict[Sql, Sql | None] = {}
+    for node in tree.walk(statement):
+        if re.match(label, node.label):
+            operands = {f"{{{at}}}": sql("(", one, ")") for at, one in enumerate(tree.operands(node))}
+            parts = [operands.get(part, part) for part in re.split(r"(\{\d\})", template)]
+            changes[node] = sql(*parts, type=node.type)
+    return tree.rewritten(statement, changes)
+
+
 def _qualified(statement: Sql) -> Sql:
     bare = [node for node in tree.walk(statement) if node.label.startswith(EXISTING)]
     return tree.rewritten(statement, {node: sql(node.label.removeprefix(EXISTING), ".", *node.parts) for node in bare})
+
+
+def _unread_clauses(statement: Sql) -> list[Sql]:
+    """Return the WITH clauses whose name no source outside them has."""
+    unread = []
+    for clause in tree.walk(statement):
+        if clause.label in ("WITH", "WITH RECURSIVE"):
+            name = str(clause).removeprefix(clause.label).split()[0]
+            rest = tree.walk(tree.rewritten(statement, {clause: None}))
+            sources = [str(node) for node in rest if node.type == "table" or node.label == "column aliases"]
+            if all(one.removeprefix("ONLY ").split()[0] != name for one in sources):
+                unread.append(clause)
+    return unread
+
+
+def _scalar_as_text(node: Sql) -> Sql:
+    """Return the text of a JSON scalar. Other JSON becomes NULL, which PostgreSQL still refuses as a name."""
+    value = sql("(", node, ")::jsonb")
+    return sql("CASE WHEN jsonb_typeof(", value, ") IN ('string', 'number', 'boolean') THEN ", value, " #>> '{}' END")
+
+
+def with_wide_index(statement: Sql) -> Sql:
+    """Compute the key ``(n + 1)`` of an index in 64 bits. Return any other statement itself."""
+    if statement.label != "CREATE INDEX":
+        return statement
+    keys = [node for node in tree.walk(statement) if re.fullmatch(r'\([\w"]+ \+ 1\)', str(node))]
+    return tree.rewritten(statement, {key: sql(str(key).removesuffix(")"), "::int8)") for key in keys})
 
 
 def _widened(node: Sql, *, is_operand: bool = False) -> Sql:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -71,6 +71,8 @@ class Runner:
     stops_early: bool = False
     """Whether a scene ends at the first difference that makes the run fail."""
     entries: Sequence[intended.Entry] = intended.ENTRIES
+    meanings: Mapping[intended.Entry, Callable[[tree.Sql], tree.Sql]] = field(default_factory=dict)
+    """More entries for silent differences, each with the rewrite after which PostgreSQL must have KVQL's outcome."""
     generate: Callable[..., scenes.Scene] = scenes.scene
     results: Results = field(default_factory=Results)
     _history: list[Case] = field(default_factory=list)
@@ -148,7 +150,8 @@ class Runner:
         """Record a difference, and return its final verdict."""
         if self._is_intended(case, difference):
             return Verdict.INTENDED
-        if self._add_to_known(case, difference):
+        # forbidden writes with one message have many causes, so each gets its own proof
+        if difference.verdict is not Verdict.FORBIDDEN and self._add_to_known(case, difference):
             return difference.verdict
         if entry := self._harmless_entry(case, difference):
             self.results.intended[entry] += 1
@@ -298,22 +301,26 @@ class Runner:
             return intended.UNCHANGED_KEY
         if difference.aspect.startswith("23503 update or delete") and self._is_freed_by_other_key(case, difference):
             return intended.OTHER_KEY_ACTS
+        if difference.expected.message == "integer out of range" and self._agrees_after(case, rewrites.with_wide_index):
+            return intended.WIDE_IN_INDEX
         if difference.verdict is Verdict.SILENT and self._is_exact_sum(case):
             return intended.EXACT_SUM
         if difference.verdict is Verdict.SILENT and self._reads_inside_item(case):
             return intended.INSIDE_ITEM
-        if difference.verdict is Verdict.SILENT and self._is_row_of_subquery(case, whole_rows.of_renamed):
+        if difference.verdict is Verdict.SILENT and self._agrees_after(case, whole_rows.of_renamed):
             return intended.RENAMED_ROW
         if difference.verdict is Verdict.SILENT and self._is_row_in_view(case):
             return intended.ROW_IN_VIEW
+        if difference.verdict is Verdict.SILENT:
+            return next((entry for entry, rewrite in self.meanings.items() if self._agrees_after(case, rewrite)), None)
         return None
 
     def _is_row_in_view(self, case: Case) -> bool:
         has_grown = any({"ADD COLUMN", "ADD IF NOT EXISTS"} & tree.labels(one.sql) for one in (*self._history, case))
-        return has_grown and self._is_row_of_subquery(case, whole_rows.of_view)
+        return has_grown and self._agrees_after(case, whole_rows.of_view)
 
-    def _is_row_of_subquery(self, case: Case, rewrite: Callable[[tree.Sql], tree.Sql]) -> bool:
-        """Return whether PostgreSQL has KVQL's outcome once ``rewrite`` has turned some tables into subqueries."""
+    def _agrees_after(self, case: Case, rewrite: Callable[[tree.Sql], tree.Sql]) -> bool:
+        """Return whether PostgreSQL has KVQL's outcome once ``rewrite`` has changed the case or its history."""
         script = [*self._history, replace(case, is_undone=case.changes)]
         rewritten = [replace(one, sql=rewrite(one.sql)) for one in script]
         if all(new.sql is old.sql for new, old in zip(rewritten, script, strict=True)):

@@ -293,3 +293,83 @@ def test_a_second_subscript_is_excused_only_for_the_right_part(postgres, ours, m
     runner.play([Case(sql("SELECT concat(", item, ", 1), ", item), "queries")])
     assert runner.results.intended[intended.INSIDE_ITEM] == is_excused
     assert bool(runner.results.of(Verdict.SILENT)) != is_excused
+
+
+_AMBIGUOUS = sql("WITH t AS (SELECT n FROM t AS a, t AS b) ", label="WITH")
+_INDEX = sql("CREATE INDEX ON t (", sql("(n + 1)"), ")", label="CREATE INDEX")
+_INSERT = "INSERT INTO t VALUES (2147483647)"
+
+
+def with_operator(left, operator, right):
+    """Return a write of the result. Both operands end in a cast."""
+    a, b = (sql(one, type=one.rpartition("::")[2]) for one in (left, right))
+    result = sql(a, f" {operator} ", b, type=a.type, label=f"{operator}({a.type}, {b.type})")
+    return sql("UPDATE t SET j = to_jsonb(", result, ")")
+
+
+def with_name(name):
+    return sql("UPDATE t SET j = jsonb_build_object(", sql(f"'{name}'::jsonb", type="jsonb"), ", 2)")
+
+
+@pytest.mark.parametrize(
+    ("writes", "done", "entry"),
+    [
+        ([sql(_AMBIGUOUS, "DELETE FROM t")], None, intended.UNREAD_WITH),
+        ([sql(_AMBIGUOUS, "DELETE FROM t")], "DELETE FROM t WHERE false", None),
+        ([sql(_AMBIGUOUS, "DELETE FROM t USING ", sql("t AS x", type="table"))], "DELETE FROM t", None),
+        ([sql(_INSERT), _INDEX], None, intended.WIDE_IN_INDEX),
+        ([_INDEX, sql(_INSERT)], None, intended.WIDE_IN_INDEX),
+        ([_INDEX, sql(_INSERT)], "INSERT INTO t VALUES (0)", None),
+        ([_INDEX, sql("INSERT INTO t VALUES (2147483648)")], _INSERT, None),
+        ([with_name('"a"')], None, intended.JSON_AS_NAME),
+        ([with_name('"a"')], """UPDATE t SET j = '{"b": 2}'""", None),
+        ([with_operator("'5'::jsonb", "-", "1::int4")], None, intended.JSON_MINUS),
+        ([with_operator("'null'::jsonb", "-", "1::int4")], None, intended.JSON_MINUS),
+        ([with_operator("'5'::jsonb", "-", "1::int4")], "UPDATE t SET j = '5'", None),
+        ([with_operator("1e-300::float8", "*", "1e-300::float8")], None, intended.UNDERFLOW),
+        ([with_operator("1e-300::float8", "*", "1e-300::float8")], "UPDATE t SET j = '1e-300'", None),
+        ([with_name("[1]")], """UPDATE t SET j = '{"[1]": 2}'""", None),
+    ],
+)
+def test_an_accepted_write_is_excused_only_with_the_right_rows(postgres, ours, monkeypatch, writes, done, entry):
+    ask = ours.ask
+    if done:
+        monkeypatch.setattr(ours, "ask", lambda text, *more: ask(done if text == str(writes[-1]) else text, *more))
+    setup = Case(sql("CREATE TABLE t (n int, j jsonb); INSERT INTO t VALUES (1)"), "setup", changes=True)
+    runner = Runner(postgres[0], ours, shrinks_scripts=False)
+    runner.play([setup, *[Case(one, "writes", probes=("SELECT * FROM t",), changes=True) for one in writes]])
+    assert [*runner.results.intended] == ([entry] if entry else [])
+    assert bool(runner.results.of(Verdict.FORBIDDEN)) == (entry is None)
+
+
+def test_an_intended_write_does_not_count_for_a_fault_with_the_same_message(postgres, ours, monkeypatch):
+    fault = "UPDATE t SET n = n FROM t AS other"
+    ask = ours.ask
+    monkeypatch.setattr(ours, "ask", lambda text, *more: ask(text.replace(fault, "UPDATE t SET n = n"), *more))
+    setup = Case(sql("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 2)"), "setup", changes=True)
+    runner = Runner(postgres[0], ours, shrinks_scripts=False)
+    runner.play([setup, *[Case(one, "writes", changes=True) for one in (sql(fault), _UPSERT)]])
+    assert runner.results.verdicts[Verdict.FORBIDDEN] == 1
+    assert runner.results.intended[intended.EXISTING_ROW] == 1
+
+
+_HUGE = sql("9007199254740992::float8", type="float8")
+
+
+@pytest.mark.parametrize("is_planted", [False, True])
+@pytest.mark.parametrize(
+    ("call", "fault"),
+    [
+        (sql("degrees(", sql("0.1::float8", type="float8"), ")", label="degrees(float8)"), " + 1e-15"),
+        (sql("to_char(", _HUGE, ", ", sql("'FM90.00 %'", type="text"), ")", label="to_char(float8, text)"), " || '#'"),
+        (sql("'1 mon'::interval / 19.99::float8", label="/(interval, float8)"), " + interval '0.02 seconds'"),
+    ],
+)
+def test_own_rules_are_excused_only_for_their_rounding(postgres, ports, call, fault, is_planted, monkeypatch):
+    runner = own_rules.runner(postgres[0], ports, None)
+    ask = runner.ours.ask
+    if is_planted:
+        monkeypatch.setattr(runner.ours, "ask", lambda text, *more: ask(text + fault, *more))
+    runner.play([Case(sql("SELECT ", call), "queries")])
+    assert bool(runner.results.intended) != is_planted
+    assert bool(runner.results.of(Verdict.SILENT)) == is_planted

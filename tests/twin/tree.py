@@ -115,6 +115,13 @@ def walk(tree: Sql) -> Iterator[Sql]:
         waiting += [part for part in reversed(node.parts) if isinstance(part, Sql)]
 
 
+def operands(node: Sql) -> Iterator[Sql]:
+    """Yield the outermost expressions inside a part."""
+    for part in node.parts:
+        if isinstance(part, Sql):
+            yield from [part] if part.type else operands(part)
+
+
 def labels(tree: Sql) -> frozenset[str]:
     return frozenset(node.label for node in walk(tree) if node.label)
 
