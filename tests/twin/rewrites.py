@@ -38,10 +38,14 @@ def readings(statement: Sql, refusal: Answer) -> Iterator[tuple[intended.Entry, 
     if refusal.message in ("integer out of range", "smallint out of range"):
         yield intended.WIDE_IN_WRITE, [_widened(statement)]
     if refusal.error in ("22P02", "22007", "22003"):
-        for constant in tree.constants(statement):
-            if constant.spelling is Spelling.QUOTED:
-                cast = replace(constant, spelling=Spelling.CAST)
-                yield intended.OTHER_OVERLOAD, [tree.rewritten(statement, {constant: cast})]
+        quoted = [one for one in tree.constants(statement) if one.spelling is Spelling.QUOTED]
+        casts = {one: replace(one, spelling=Spelling.CAST) for one in quoted}
+        for constant, cast in casts.items():
+            yield intended.OTHER_OVERLOAD, [tree.rewritten(statement, {constant: cast})]
+        for node in tree.walk(statement):
+            if node.label.startswith("overlaps("):  # one cast can leave its overload undecided
+                changes = {one: casts.get(one, one) for one in tree.operands(node)}
+                yield intended.OTHER_OVERLOAD, [tree.rewritten(statement, changes)]
     if refusal.error.startswith(("21", "22")):
         for node in dict.fromkeys(tree.walk(statement)):
             if others := _stand_ins(node.type):
