@@ -137,12 +137,6 @@ class BaseClient:
         """The state of the transaction: ``none``, ``open`` or ``failed``. A failed one accepts only ROLLBACK."""
         return self._lane.transaction
 
-    def fail_transaction(self) -> None:
-        """Make an open transaction fail because of an error that the store has not seen."""
-        if self._lane.transaction == "open":
-            self._lane.transaction = "failed"
-            self._lane.unsent = True
-
     @property
     def last_revision(self) -> int:
         """The revision of the newest commit that this connection has made, or 0."""
@@ -257,7 +251,8 @@ class BaseClient:
                 lane.last_commit.revision = result.committed
             return result
         except BaseException as e:
-            self.fail_transaction()  # a signal handler may have interrupted a write
+            if lane.transaction == "open":  # a signal handler may have interrupted a write
+                lane.transaction, lane.unsent = "failed", True
             if isinstance(e, Error) and text != GET_TEXT:
                 raise self.explained(e, text) from None
             raise

@@ -36,7 +36,7 @@ class Lane:
     set, and the lane refuses all statements until ROLLBACK. It also refuses ROLLBACK TO, because the savepoint is lost,
     too.
 
-    ``unsent`` is set if a statement of a transaction failed in the client. The server does not know about this
+    ``unsent`` is set if a statement of a transaction failed before it was sent. The server does not know about this
     failure, so the lane itself refuses all statements until ROLLBACK or ROLLBACK TO.
     """
 
@@ -84,7 +84,7 @@ class Lane:
                 hint="ROLLBACK, then begin again",
             )
         if self.unsent and not _is_rollback(request):
-            raise transaction_aborted()
+            raise transaction_aborted("run ROLLBACK; an earlier statement failed before it was sent")
         if self.transaction == "none":
             self.may_hold_locks = False
         elif not self.may_hold_locks:
@@ -202,10 +202,9 @@ def deadline_ms(timeout: float) -> int:
     return round(min(max(1, timeout * 1000), 2**32 - 1))
 
 
-def transaction_aborted() -> Error:
+def transaction_aborted(hint: str = "an earlier statement failed; end the transaction with ROLLBACK") -> Error:
     """Return the error for a statement behind one that has failed in the same transaction."""
     message = "current transaction is aborted, commands ignored until ROLLBACK"
-    hint = "an earlier statement failed; end the transaction with ROLLBACK"
     return errors.error(errors.TRANSACTION_ABORTED, message, hint=hint)
 
 

@@ -248,18 +248,7 @@ class Pipeline:
         )
 
     def _send(self, message: Message, request: pb.Request, *, own_stream: bool = False) -> None:
-        try:
-            self._lane.prepare(request, self._timeout)
-        except Error as e:
-            if not (self._carry_on and self._lane.unsent):
-                raise
-            message.exchange = Refused(e)  # answer as the server would, because a ROLLBACK may follow
-        else:
-            self._submit(message, request, own_stream=own_stream)
-        self._flight.append(message)
-        self._statements += message.size
-
-    def _submit(self, message: Message, request: pb.Request, *, own_stream: bool) -> None:
+        self._lane.prepare(request, self._timeout)
         if not self._carry_on:
             request.on_error = pb.ON_ERROR_STOP
         if self._submit_group is not None and self._lane.transaction == "none" and may_be_grouped(request):
@@ -269,6 +258,8 @@ class Pipeline:
             message.exchange = (
                 Refused(cancelled()) if self.cancelled() else self._transport.submit(request, own_stream=own_stream)
             )
+        self._flight.append(message)
+        self._statements += message.size
 
     def _submit_held(self, *, refuses: bool = False) -> None:
         while self._held and self._submit_group is not None:

@@ -97,10 +97,10 @@ class Flight:
         self._sent: deque[tuple[int, ast.Statement, str] | Columns] = deque()
         self._done = 0
         """If several PUTs were sent in one message: the number of those that already have a result."""
-        self.refused: tuple[int, Error, str] | None = None
-        """The offset, the error and the text of a statement at which the iteration has stopped because it is wrong.
+        self.refused: deque[tuple[int, Error, str]] = deque()
+        """Statements that were not sent because of an error.
 
-        The error may fail a transaction, so report it first. Then set this to None and iterate again to go on.
+        Each item contains the statement's offset, the error, and the statement's text.
         """
         self.held: tuple[int, ast.Statement, str] | None = None
         """The statement at which the iteration has stopped, because the client must carry it out itself.
@@ -129,8 +129,10 @@ class Flight:
                 self.copy = chain([item], (later for later in self._items if isinstance(later, Parsed)))
                 return
             if statement is None or (error := self._check(statement)) is not None:
-                self.refused = (start, error or errors.error(errors.INTERNAL, "a statement is missing"), source)
-                return
+                self.refused.append((start, error or errors.error(errors.INTERNAL, "a statement is missing"), source))
+                if not self._carry_on:
+                    return
+                continue
             if (
                 is_client_side(statement)
                 or has_files(statement, source)

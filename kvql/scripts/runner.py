@@ -263,13 +263,6 @@ class Runner(ABC):
     def _fly(self, flight: Flight) -> None:
         while True:
             self._send(flight)
-            if flight.refused is not None and not self.outcome.ended:
-                start, error, source = flight.refused
-                flight.refused = None
-                flight.failed(start, error)
-                self.failed(error, start, source)
-                if not self.is_over:
-                    continue
             if flight.copy is not None and not self.outcome.ended:
                 rows, flight.copy = flight.copy, None
                 self._copy(rows, flight)
@@ -299,6 +292,9 @@ class Runner(ABC):
         try:
             for _, result in self.results(flight):
                 start, statement, source, size = flight.answered(result)
+                self._refused(flight, before=start)
+                if self.outcome.ended:
+                    return
                 if isinstance(statement, ast.Begin) and not isinstance(result, Error):
                     positions.mark(start)
                 if isinstance(result, Error):
@@ -326,6 +322,18 @@ class Runner(ABC):
         except Error as e:  # this is an error of the connection, not of a single statement
             waiting = flight.oldest()
             self.failed(e, waiting.start, waiting.source)
+            return
+        self._refused(flight, before=None)
+
+    def _refused(self, flight: Flight, before: int | None) -> None:
+        """Report the errors of statements that were not sent, in order.
+
+        Skip statements that begin after the offset ``before``: the results of earlier ones come first.
+        """
+        while flight.refused and (before is None or flight.refused[0][0] < before):
+            start, error, source = flight.refused.popleft()
+            flight.failed(start, error)
+            self.failed(error, start, source)
 
     # ── the rows of a dump ────────────────────────────────────────────────────────────────────────────────────────
 

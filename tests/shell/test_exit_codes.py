@@ -426,23 +426,13 @@ def test_an_export_to_redirected_output(tmp_path: Path, export: str, redirection
     assert (tmp_path / "log").read_text() == f"{kept}1\nkey,n\na,7\n2\n"
 
 
-@pytest.mark.parametrize("is_file", [False, True])
 @pytest.mark.parametrize(
-    ("mistake", "options"),
-    [("bad bad", []), ("PUT x :unset", []), ("SOURCE 'none'", []), ("SELECT key WHERE value = '1'", ["--strict"])],
+    ("mistake", "kept"), [("bad bad", "a\nb\n"), ("SELECT key WHERE value = '1'", "a\nb\n"), ("PUT a 2", "")]
 )
-def test_continue_commits_all_or_none(
-    kvql: Kvql, tmp_path: Path, mistake: str, options: list[str], is_file: bool
-) -> None:
-    script = f"""
-        BEGIN; PUT a 1; {mistake}; PUT b 1; PUT c 1; COMMIT; ROLLBACK;
-        BEGIN; PUT d 1; SAVEPOINT s; {mistake}; ROLLBACK TO s; PUT e 1; COMMIT; SHOW KEYS;
-    """
-    (tmp_path / "a.kvql").write_text(script)
-    source = ["-f", "a.kvql"] if is_file else ["-c", script]
-    done = kvql(":memory:", "--continue", "--no-header", *options, *source)
-    assert done.stdout == "d\ne\n"
-    assert done.stderr.count("25P02") == 3
+def test_with_continue_only_an_error_of_the_store_fails_a_transaction(kvql: Kvql, mistake: str, kept: str) -> None:
+    script = f"PUT z 1; BEGIN; PUT a 1; {mistake}; PUT b 1; COMMIT; ROLLBACK; SHOW KEYS"
+    done = kvql(":memory:", "--continue", "--strict", "--no-header", "-c", script)
+    assert done.stdout == f"{kept}z\n"
 
 
 def test_continue_loads_the_transaction_of_a_dump(kvql: Kvql, tmp_path: Path) -> None:

@@ -311,9 +311,6 @@ class Runner(runner.Runner):
         outcome, text = self.outcome, self.text
         outcome.code = outcome.code or exits.code(error)
         outcome.ended |= exits.code(error) == exits.CONNECTION
-        # a dump of SQLite is one transaction, and --continue must load it without its triggers
-        if self.carry_on and (text.reading.rules == "kvql" or error.sqlstate == errors.WARNING):
-            self.client.fail_transaction()
         self.progress.clear()
         error.hint = self._hint(error, source)
         if text.name is None and outcome.mistake is None and error.span is not None:
