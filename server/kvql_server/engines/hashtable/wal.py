@@ -23,6 +23,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 from zlib import crc32
 
+from kvql.values.json_text import is_head
 from kvql_server.engines import base
 from kvql_server.engines.base import Clear, CommitOutcome, Conflict, IndexUnchanged, NoDuplicates, RangeUnchanged
 from kvql_server.engines.disk import record
@@ -53,9 +54,31 @@ class WriteLock(Protocol):
     """Whether this process may append to the log."""
 
 
-def adds_values(writes: Iterable[base.Write]) -> bool:
-    """Return whether writes store values of users. Others, such as those of DELETE and DROP, help to free a disk."""
-    return any(type(write) is base.Put and write.namespace != base.SYSTEM_NAMESPACE for write in writes)
+class Additions:
+    """Finds out whether writes store values of users. Others, as those of DELETE, DROP and POP, help to free a disk."""
+
+    def __init__(self, writes: Iterable[base.Write] = ()) -> None:
+        self._has_value = False
+        self._heads = 0
+        self._removed_members = 0
+        self.count(writes)
+
+    def count(self, writes: Iterable[base.Write]) -> None:
+        for write in writes:
+            if self._has_value:
+                return
+            if type(write) is not base.Put:
+                if write.namespace.endswith(base.MEMBERS):
+                    self._removed_members += 1
+            elif is_head(write.value):
+                self._heads += 1
+            elif write.namespace != base.SYSTEM_NAMESPACE:
+                self._has_value = True
+
+    @property
+    def found(self) -> bool:
+        # the removal of a member also writes the head of its collection again
+        return self._has_value or self._heads > self._removed_members
 
 
 class WriteAheadLog:
@@ -130,7 +153,7 @@ class WriteAheadLog:
             try:
                 self.reserve(size, len(payloads))
             except base.StoreFull:
-                is_removal = not any(adds_values(one.writes) for one in transactions)
+                is_removal = not any(Additions(one.writes).found for one in transactions)
                 if not (is_removal and self._reserve_spare(size, len(payloads))):
                     raise
             try:
@@ -231,12 +254,11 @@ class WriteAheadLog:
 
         self.check()
         store = self.store
-        is_removal = True
+        additions = Additions()
 
         async def inspected() -> AsyncIterator[Sequence[base.Write]]:
-            nonlocal is_removal
             async for page in pages:
-                is_removal = is_removal and not adds_values(page)
+                additions.count(page)
                 yield page
 
         commit = LargeCommit(store, transaction.guards)
@@ -259,7 +281,7 @@ class WriteAheadLog:
             try:
                 self.reserve(size, 1)
             except base.StoreFull:
-                if not (is_removal and self._reserve_spare(size, 1)):
+                if additions.found or not self._reserve_spare(size, 1):
                     raise
             revision = self._begin_large(commit, transaction, now)
         # The log already contains the commit. So apply all its writes to the tables, even if the caller is cancelled.

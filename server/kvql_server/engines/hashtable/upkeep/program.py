@@ -17,6 +17,7 @@ from kvql_server.engines.disk.files import SparingFiles
 from kvql_server.engines.disk.log import FULL
 from kvql_server.engines.hashtable.saving import erasing, merges
 from kvql_server.engines.hashtable.saving.erasing import ALL
+from kvql_server.engines.hashtable.saving.room import WORTH_BYTES
 from kvql_server.engines.hashtable.store import UPKEEP_STEPS
 from kvql_server.engines.hashtable.upkeep import is_working, rules, write_queue
 from kvql_server.engines.hashtable.upkeep.observing import LOOK_US, log_size, observe
@@ -105,6 +106,8 @@ class ProgramRunner:
         self._looked_at = self._clock.steady() - LOOK_US
         self._disk_bytes = ALL
         """The free disk space at the last look."""
+        self._was_full = False
+        """Whether a commit has lacked disk space since the last save."""
         saver.wal.on_full = self._give_way
         saver.wal.on_growth = self._note_growth
 
@@ -140,6 +143,9 @@ class ProgramRunner:
 
     def _give_way(self, reserve: Callable[[], None], size: int) -> None:
         """Free disk space for a commit: first dead rows, and only then history."""
+        self._was_full = True
+        if self.on_growth is not None:  # upkeep may free more before the next statement
+            self.on_growth()
         with suppress(OSError, base.EngineError), self._access.changing(saves=False, waits=True):
             merges.free_space(self._saver, size)
         self._saver.keeper.space.attempt(reserve, size)
@@ -216,7 +222,18 @@ class ProgramRunner:
         if self._clock.steady() < saver.attempts.retry_at or saver.store.backlog is not None:
             return State(must_wait=True)
         state = observe(saver, with_history=with_history, with_deadlines=with_deadlines)
-        return replace(state, load_bytes=pace.load_bytes, has_written=pace.has_written, is_busy=pace.is_busy)
+        return replace(
+            state,
+            load_bytes=pace.load_bytes,
+            has_written=pace.has_written,
+            is_busy=pace.is_busy,
+            has_space_to_free=self._was_full and self._deleted_bytes() >= WORTH_BYTES,
+        )
+
+    def _deleted_bytes(self) -> int:
+        """Return by how much the pairs have shrunk since the last save."""
+        stack = self._saver.stack
+        return sum(stack.totals(name).bytes for name in stack.namespaces) - self._saver.store.pair_bytes
 
     def _imported_tables(self) -> list[Table]:
         store = self._saver.store
@@ -296,6 +313,7 @@ class ProgramRunner:
         with self._access.changing(saves=True) as may_change:
             if may_change:
                 merges.save_and_merge(self._saver, budget)
+                self._was_full = False
 
     def merge(self) -> bool:
         """Merge within the budget of one statement. Return whether there is more to do."""

@@ -90,7 +90,7 @@ class State(Struct, frozen=True, kw_only=True):
     is_overdue: bool = False
     """Whether the layers or the log have values that must leave the disk."""
     has_space_to_free: bool = False
-    """Whether the disk of a server is full, and pairs were deleted that only a save can remove from it."""
+    """Whether the disk is full, and pairs were deleted that only a save can remove from it."""
     has_purged: bool = False
     is_erasing: bool = False
     has_new_index: bool = False
@@ -149,7 +149,7 @@ def _saves(state: State, limits: Limits) -> bool:
         return _saves_at_close(state, limits)
     if limits.has_worker:
         return _saves_in_worker(state, limits)
-    if state.has_new_index:
+    if state.has_new_index or state.has_space_to_free:
         return True
     return state.has_written and is_log_long(state, limits)
 

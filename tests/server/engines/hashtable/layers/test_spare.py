@@ -8,6 +8,7 @@ import threading
 from contextlib import nullcontext
 
 import pytest
+from kvql_server.collections.heads import STREAM, Head
 from kvql_server.engines import base, opening
 from kvql_server.engines.base import Clear, Delete, Put, Transaction
 from kvql_server.engines.disk.os_files import StoreFiles
@@ -91,6 +92,11 @@ def test_a_large_commit_gets_spare_space_only_if_it_adds_no_value(full):
         asyncio.run(commit_large(Delete("big", "k0"), Put("big", "new", 1), Delete("big", "k1")))
     asyncio.run(commit_large(Delete("big", "k0"), Delete("big", "k1")))
     assert full.engine.size("big")[0] == full.count - 2
+    head = Put("big", "stream", Head(STREAM).value)
+    with pytest.raises(base.StoreFull):
+        asyncio.run(commit_large(head))
+    asyncio.run(commit_large(head, Delete(base.members_storage("big"), "entry")))
+    assert full.engine.size("big")[0] == full.count - 1
 
 
 def test_the_spare_space_of_one_thread_is_closed_to_others():
