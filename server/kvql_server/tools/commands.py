@@ -307,6 +307,7 @@ def reset_time(folder: str, yes: bool) -> None:
         ahead, says = timedelta(seconds=round((found.time - now) / 1_000_000)), f"{datetime.now():%Y-%m-%d %H:%M:%S}"
         click.echo(f"the store's time is {ahead} ahead of the system's clock, which says {says}")
         click.echo("a reset moves all future times in the store back; values do not change")
+        click.echo("if a pair was changed meanwhile and that history has ended, it may expire too early")
         if not yes and not _agreed("reset-time", "is the system's clock right, and do you want to reset the store?"):
             click.echo("nothing was changed")
             return

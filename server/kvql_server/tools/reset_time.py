@@ -77,6 +77,7 @@ def _replace(files: Files, found: Found) -> list[str]:
     right = max((time for time in _times(store) if time <= found.now), default=0)
     writer = _Writer(files, folder, before, Stack(), found.revision, found.now)
     writer.moved = _Moved(found.now, found.time - found.now, right)
+    writer.set_at = _origins_of_expiries(store)
     try:
         directory = Changes(store, Stack(), found.now, 2**62).write(writer)
         layers = writer.finish(replace(directory, expired=BEFORE_ALL), ())
@@ -114,6 +115,26 @@ def _times(store: Store) -> Iterator[int]:
             yield record.meta.time
 
 
+def _origins_of_expiries(store: Store) -> dict[int, int]:
+    """Return for each time of expiry the time of the first known commit that has written it.
+
+    Later commits, such as those of UPDATE and RENAME KEY, have only passed it on."""
+    origins: dict[int, int] = {}
+    for entry in _states(store):
+        if entry.expires_at is not None:
+            origins[entry.expires_at] = min(entry.updated_at, origins.get(entry.expires_at, entry.updated_at))
+    return origins
+
+
+def _states(store: Store) -> Iterator[Entry]:
+    """Yield the present states of all pairs, and those in the history."""
+    for table in store.tables.values():
+        yield from table.entries.values()
+    for journal in store.journals.values():
+        for record in journal.records(journal.floor, journal.newest):
+            yield from (step.previous for step in steps_in(record) if step.previous is not None)
+
+
 class _Moved(NamedTuple):
     """Computes the corrected time for each time in a store. All times are in microseconds since 1970.
 
@@ -133,6 +154,7 @@ class _Writer(Output):
     """Writes layers, and moves times in the future back."""
 
     moved: _Moved
+    set_at: dict[int, int]
 
     def add_pairs(self, section: Section, keys: Sequence[str], entries: Sequence[Entry]) -> int:
         if section.namespace == SYSTEM_NAMESPACE:
@@ -154,7 +176,10 @@ class _Writer(Output):
         if type(entry) is not ChangedEntry:
             return entry and replace(entry, meta=self._meta(entry.meta))
         meta = self._meta(entry.meta)
-        ends = None if entry.expires_at is None else entry.expires_at - entry.meta.time + meta.time
+        ends = entry.expires_at
+        if ends is not None:
+            set_at = self.set_at.get(ends, entry.updated_at)
+            ends -= set_at - self.moved(set_at)
         return replace(entry, meta=meta, created_at=self.moved(entry.created_at), expires_at=ends)
 
     def _record(self, key: str, value: Any) -> Any:

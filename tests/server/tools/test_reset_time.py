@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -112,7 +113,7 @@ def test_nothing_is_lost_by_a_power_loss_at_any_call(open_folder: Opener, seed: 
     engine = open_folder(FOLDER, files=whole, clock=ManualClock(now + 30 * YEAR_S * SECOND), sync=mode)
     for n in range(4):
         engine._clock.advance(1)
-        commit(engine, Put("a", f"k{n}", "much later", now + 31 * YEAR_S * SECOND), Put("b", f"k{n}", n))
+        commit(engine, Put("a", f"k{n}", "much later", now + (31 * YEAR_S + n) * SECOND), Put("b", f"k{n}", n))
     if seed % 2:
         engine.checkpoint()
     engine._log.flush()
@@ -164,3 +165,37 @@ def test_the_command(tmp_path: Path) -> None:
     assert "ahead" not in run("status", store).output and run("verify", store).exit_code == 0
     assert "nothing was changed" in run("reset-time", store, "--yes").output
     assert run("reset-time", tmp_path).exit_code == exits.FOLDER
+
+
+def reset_after(folder: Path, right: str, wrong: str) -> TimedStore:
+    """Run one script with the right clock, and one nine hours ahead. Reset the store to a minute after the first."""
+    store = TimedStore("hashtable", folder)
+    store(f"USE shop; {right}")
+    now = store.clock.now() + 60 * SECOND
+    store.clock.advance(9 * 3600)
+    store(wrong)
+    store.engine.checkpoint()
+    store.engine.close_now()
+    reset_time.reset(OsFiles(), str(folder / "store"), now)
+    verified = run("verify", folder / "store")
+    assert verified.exit_code == 0, verified.output
+    store.clock = type(store.clock)(now)
+    store.open()
+    return store
+
+
+@pytest.mark.parametrize(
+    ("right", "wrong", "minutes"),
+    [
+        ("PUT k 1 TTL 10h", "UPDATE k 2; UPDATE k 3", 599),
+        ("PUT k 1 TTL 10h", "RENAME KEY k TO other", 599),
+        ("PUT k 1 TTL 10h", "EXPIRE k 2h; UPDATE k 2", 120),
+        ("CREATE NAMESPACE shop WITH (history = '0s'); PUT k 1 TTL 10h", "UPDATE k 2", 60),
+        ("PUSH k 1; EXPIRE k 10h", "PUSH k 2", 599),
+        ("PUSH k 1", "EXPIRE k 2h", 120),
+    ],
+)
+def test_an_expiry_moves_with_the_commit_that_set_it(right: str, wrong: str, minutes: int, tmp_path: Path) -> None:
+    with closing(reset_after(tmp_path, right, wrong)) as store:
+        ends = from_micros(store.clock.now() + minutes * 60 * SECOND)
+        assert store("SELECT key.expires_at FROM shop") == [(ends,)]
