@@ -203,7 +203,8 @@ async def _history(transaction: Transaction, call: Call, name: str, record: Name
     if not keep_us or not bytes_max:
         return {"oldest": "none is kept"}
     storage, reach = record.storage_of(name), transaction.reach(name)
-    revision, time = await call.engine.find_oldest(storage)
+    beginnings = [await call.engine.find_oldest(one) for one in record.storages(storage)]
+    revision, time = max(beginnings, key=lambda beginning: beginning[0])
     if time is None or revision <= record.since:
         return {"oldest": "the creation of the namespace"}
     if reach is not None and reach.reads is not None:

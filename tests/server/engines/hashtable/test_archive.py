@@ -19,6 +19,7 @@ from kvql_server.system.clock import ManualClock
 from kvql_server.tools.examine import examine
 from kvql_server.tools.repair import carry_out, plan
 
+import kvql
 from tests.folders import Opener, add_layer, as_program
 from tests.hash_tables import commit, step
 from tests.openers import both_ways
@@ -380,3 +381,32 @@ def test_a_failed_read_costs_no_history(tmp_path: Path) -> None:
     engine = opened(as_program, tmp_path, clock)
     assert step(state_at(engine, first)) == {"k": (1, first, 1)}
     engine.close_now()
+
+
+def test_damage_is_not_reported_as_a_lack_of_space(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        con.execute("CREATE TABLE t AS SELECT i, 'sound' AS note FROM generate_series(1, 2000) i")
+        con.execute("VACUUM")
+    for path in tmp_path.glob("*.kvt"):
+        path.write_bytes(path.read_bytes().replace(b"sound", b"wrong", 1))
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        con.executescript("TRUNCATE t; VACUUM")
+    assert "the history of namespace t up to revision" in caplog.text
+    assert "lack of space" not in caplog.text
+
+
+def test_describe_shows_where_the_repaired_history_of_members_begins(tmp_path: Path) -> None:
+    def described() -> str:
+        with kvql.connect(tmp_path) as con:
+            return next(text for _, name, text in con.execute("DESCRIBE qs") if name == "oldest")
+
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        con.executescript("USE qs; PUT a 1; VACUUM; PUT b 1")
+        con.execute("PUSH q ?, 2", ["x" * 500_000])
+        con.execute("POP q")
+        popped = con.last_revision
+        con.execute("VACUUM")
+    assert described() == "the creation of the namespace"
+    max(tmp_path.glob("*.kvh"), key=lambda path: path.stat().st_size).unlink()
+    assert "the history of 'qs/members' begins" in repaired(tmp_path)
+    assert described().startswith(f"revision {popped}, ")

@@ -61,6 +61,8 @@ class Edit:
         self._merged = 0
         self._opened: set[str] = set()
         """The shared files whose other volumes must be copied, because a merge takes one."""
+        self._damaged: set[tuple[str, int]] = set()
+        """The namespaces and floors that were reported as the result of damage."""
 
     def close(self) -> None:
         self._draft.close()
@@ -84,6 +86,7 @@ class Edit:
             raise error
         if not isinstance(error, GivenUp):
             logger(__name__).error("the history of namespace %s up to revision %d is lost: %s", name, revision, error)
+            self._damaged.add((name, revision))
         self.raise_floor(name, revision, time)
 
     def _write(self, name: str, steps: Iterable[Step], pair_bytes: int, size: int = VOLUME_BYTES) -> None:
@@ -245,7 +248,8 @@ class Edit:
             known |= self._take_draft()
         self._draft.finish()
         for name, history in self._histories.items():
-            if history.floor > before.get(name, History(name)).floor and self._archive.old is None:
+            has_risen = history.floor > before.get(name, History(name)).floor
+            if has_risen and self._archive.old is None and (name, history.floor) not in self._damaged:
                 keeper.warn_if_short(history, self._now)
         return tuple(one.tidied() for _, one in sorted(self._histories.items()) if one.volumes or one.floor)
 
