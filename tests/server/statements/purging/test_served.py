@@ -115,3 +115,18 @@ def test_a_later_watch_never_sees_the_row_and_fails_if_it_has_missed_its_deletio
         with pytest.raises(kvql.Error, match="that is now erased") as caught:
             next(watch)
     assert caught.value.sqlstate == "72000"
+
+
+@pytest.mark.parametrize("history", ["1h", "0s"])
+@pytest.mark.parametrize("rest", ["", ", 'next'"])
+@pytest.mark.parametrize(
+    "removal", ["POP q", "POP q WAIT 1s", "DELETE FROM MEMBERS OF jobs WHERE value < 'e' RETURNING value"]
+)
+def test_a_popped_value_leaves_the_stored_result(server, con, history, rest, removal):
+    con.executescript(f"CREATE NAMESPACE jobs WITH (history = '{history}'); USE jobs; PUSH q 'doomed-job'{rest}")
+    with server.connect("jobs") as worker:
+        assert worker.execute(removal).fetchone()[-1] == "doomed-job"
+        con.execute("VACUUM")
+        assert holders(server.data, "doomed-job")
+        con.execute("PURGE FROM jobs WHERE key = 'q'")
+        assert not holders(server.data, "doomed-job")
