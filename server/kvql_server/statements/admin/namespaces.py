@@ -190,7 +190,7 @@ _READERS: Final[dict[str, options.Reader]] = {
     KEYS: options.choice(KEYS, WORD, TEXT),
     "default_ttl": options.duration_ms("default_ttl", 1),
     "history": options.duration_ms("history", 0),
-    "history_bytes": options.count("history_bytes"),
+    "history_bytes": options.size("history_bytes"),
     MAX_KEYS: options.count(MAX_KEYS),
     MAX_BYTES: options.size(MAX_BYTES),
     "max_hash_bytes": options.size("max_hash_bytes"),

@@ -72,7 +72,8 @@ async def _check_owns_nothing(transaction: Transaction, user: str, number: int) 
     owned |= {f"SCHEMA {name}": one for name, one in (await schemas.schemas(transaction)).items() if not one.machine}
     for what, record in owned.items():
         if (record.owner, record.owner_id) == (user, number):
-            message = f"user {user} cannot be dropped because a schema or type belongs to it"
+            kind, _, name = what.partition(" ")
+            message = f"user {user} cannot be dropped because {kind.lower()} {name} belongs to it"
             raise errors.error(errors.STILL_NEEDED, message, hint=f"drop it, or write ALTER {what} OWNER TO …")
 
 

@@ -143,8 +143,8 @@ def test_a_store_in_process_uses_the_options(tmp_path: Path) -> None:
     [
         ("history = 5", "option history must be a duration"),
         ("history = '-1s'", "option history is out of range"),
-        ("history_bytes = -1", "option history_bytes must be an integer, 0 or more"),
-        ("history_bytes = '1MB'", "option history_bytes must be an integer, 0 or more"),
+        ("history_bytes = -1", "option history_bytes is out of range"),
+        ("history_bytes = 'much'", "option history_bytes must be a size"),
         ("default_ttl = '0s'", "option default_ttl is out of range"),
         ("nonsense = 1", "option nonsense does not exist"),
         ("history = '1h', history = '2h'", "option history specified more than once"),

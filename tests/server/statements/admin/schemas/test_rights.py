@@ -65,7 +65,8 @@ def test_only_an_own_schema_matches_the_name_of_the_user(users, port):
     assert found == ["user", "user", "public"]
     with connect(port) as admin:
         admin.execute("DROP TABLE app.t")
-        assert code(admin, 'DROP USER "user"') == "2BP01"
+        with pytest.raises(psycopg.errors.DependentObjectsStillExist, match=r"because type app\.state belongs to it"):
+            admin.execute('DROP USER "user"')
 
 
 @pytest.mark.parametrize("made", ["TABLE app.layoffs (a int)", "SEQUENCE app.layoffs"])
