@@ -77,6 +77,9 @@ class Admission:
             if locks is not None:
                 locks.unlocked.discard(call)
 
+    async def check_quotas(self, call: Call, writes: WriteSet) -> None:
+        await self._space.check_quotas(writes.pages(), call.work.pause)
+
     async def _fetch(self, writes: Sequence[Write] | PutRun | WriteSet) -> None:
         if self._files is None or isinstance(writes, WriteSet):  # the engine fetches for each page of a large commit
             return

@@ -146,6 +146,8 @@ async def dry_run(statement: Statement, transaction: Transaction, call: Call) ->
         if call.request.HasField("purge_rows"):  # it also erases rows that were deleted before
             rows += cast("list[tuple[Any, ...]]", result.rows)
         await transaction.check_unique(call.work.turn)
+        if _needs_same_space(transaction, call, namespace):
+            await call.check_quotas(transaction)
         for _ in transaction.writes.back_to(mark):
             await call.work.pause()
     finally:  # after an error, the transaction can only be rolled back, and this undoes the writes
@@ -157,6 +159,16 @@ async def dry_run(statement: Statement, transaction: Transaction, call: Call) ->
         noun = "rows" if await are_tables(transaction, call, tables) else "pairs"
         notices.append(Notice(f"{noun} that would change: {counts.described(tables)}"))
     return Result(CHANGES, rows, len(rows), notices=notices, changes=tables)
+
+
+def _needs_same_space(transaction: Transaction, call: Call, namespace: str) -> bool:
+    """Return whether the real statement needs the space that the writes of its DRY RUN need."""
+    name = call.request.WhichOneof("command") or ""
+    if HANDLERS[name].defines:  # DRY RUN writes rows that the real ALTER may leave as they are
+        return False
+    has_batches = bool(getattr(command_of(call.request), "batch_size", 0))
+    is_cache = call.marks(transaction, namespace) is not None
+    return not (has_batches and is_cache)  # a cache evicts after each batch
 
 
 def _as_members(changes: Iterable[tuple[str, Any, Any]]) -> list[tuple[str, Any, Any]]:

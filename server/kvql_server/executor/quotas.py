@@ -96,10 +96,10 @@ class Quotas:
     def check(self, growth: Growth) -> None:
         """Raise error 53400 if a commit of this size would exceed a quota. No other request may run between this check
         and the commit."""
-        self._make_room(growth)
+        self.make_room(growth)
         self._expect(growth)
 
-    def _make_room(self, growth: Growth) -> None:
+    def make_room(self, growth: Growth) -> None:
         """Remove expired pairs if a commit needs their space. Raise 53400 if it still does not fit."""
         error = self._error(growth)
         if error is not None:
@@ -132,7 +132,7 @@ class Quotas:
     def reserved(self, growth: Growth) -> Iterator[None]:
         """Check a large commit, and count its growth while it is being applied, so that other commits cannot use the
         same free space."""
-        self._make_room(growth)  # first, because the expected size does not follow expiry
+        self.make_room(growth)  # first, because the expected size does not follow expiry
         storages = growth.pairs.keys() & self._catalog.quotas.keys()
         for storage in storages:
             self._unfinished[storage] += 1

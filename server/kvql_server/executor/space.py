@@ -117,6 +117,20 @@ class Space:
             yield
         await self._quotas.evict(dict.fromkeys(+growth.written_pairs, ""), newest, pause)
 
+    async def check_quotas(self, pages: Iterable[Sequence[Write]], pause: Pause) -> None:
+        """Raise error 53400 if these writes would exceed a quota. Reserve no space, and evict nothing."""
+        quotas = self._catalog.quotas
+        if not quotas:
+            return
+        growth = on_demand.growth.Growth()
+        for page in pages:
+            limited = [write for write in page if write.namespace.removesuffix(MEMBERS) in quotas]
+            if self._catalog.has_collections and not self._quotas.fits(limited):
+                await self._remove_expired_members(limited)
+            await growth.add(self._engine, limited)
+            await pause()
+        self._quotas.make_room(growth)
+
     @asynccontextmanager
     async def evicting(self, writes: Sequence[Write] | PutRun, pause: Pause) -> AsyncIterator[None]:
         """Evict from the caches that these writes have filled. Commit them inside the ``with`` block."""

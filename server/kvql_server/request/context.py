@@ -387,6 +387,8 @@ class Admission(Protocol):
         self, call: Call, writes: Sequence[Write] | PutRun | WriteSet, *, has_locks: bool
     ) -> AbstractAsyncContextManager[None]: ...
 
+    async def check_quotas(self, call: Call, writes: WriteSet) -> None: ...
+
 
 class Call(Struct, eq=False):
     """A request, together with all objects that a statement needs to carry it out."""
@@ -455,6 +457,11 @@ class Call(Struct, eq=False):
     ) -> AbstractAsyncContextManager[None]:
         """Check writes before their commit, as ``Admission.admitted`` does."""
         return self._admission.admitted(self, writes, has_locks=has_locks)
+
+    async def check_quotas(self, transaction: Transaction) -> None:
+        """Raise error 53400 if the writes of a DRY RUN would exceed a quota."""
+        if not transaction.is_block:  # there only COMMIT fails, because a later statement may make space
+            await self._admission.check_quotas(self, transaction.writes)
 
     def namespace(self, named: str = "") -> str:
         """Return the namespace that the statement names, or else the current one. Raises error 3F000 if there is no

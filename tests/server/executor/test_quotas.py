@@ -220,3 +220,31 @@ def test_a_full_table_speaks_of_rows(store: TimedStore) -> None:
     error = store.first.refusal("INSERT INTO t VALUES (2)")
     assert error.message == "namespace t has 1 of 1 rows"
     assert error.hint == "delete some rows, or raise the limit: ALTER NAMESPACE t SET (max_keys = …)"
+
+
+@pytest.mark.parametrize(
+    "statement",
+    ["PUT d 4", "INSERT INTO s VALUES ('d', 4), ('e', 5)", "PUSH d 4", "INSERT INTO t VALUES ('a', repeat('x', 2000))"],
+)
+def test_a_dry_run_fails_as_the_write_does(store: TimedStore, statement: str) -> None:
+    store("CREATE NAMESPACE t WITH (max_bytes = 1000)")
+    error = store.first.refusal(f"DRY RUN {statement}")
+    assert (error.sqlstate, error.message) == ("53400", store.first.refusal(statement).message)
+
+
+@pytest.mark.parametrize("store", ["hashtable"], indirect=True)
+def test_a_dry_undo_needs_space(store: TimedStore) -> None:
+    store("DELETE a")
+    undo = f"DRY RUN RESTORE REVISION {store.revision}"
+    assert len(store(undo)) == 1
+    store("PUT d 4")
+    assert store.first.refusal(undo).sqlstate == "53400"
+
+
+def test_a_dry_run_passes_as_the_write_does(store: TimedStore) -> None:
+    assert len(store("DRY RUN UPDATE a 5")) == 1
+    assert len(store("BEGIN; DRY RUN PUT d 4")) == 1
+    store("COMMIT; ALTER NAMESPACE s SET (evict = TRUE, max_bytes = 3000)")
+    assert len(store("DRY RUN PUT d 4")) == 1
+    assert len(store("DRY RUN UPDATE s SET value = repeat('x', 2000) BATCHES OF 1")) == 3
+    assert store("SELECT key FROM s ORDER BY key") == [("a",), ("b",), ("c",)]

@@ -99,6 +99,7 @@ class Undo:
                 report.finish(self._selection.notices())
                 if not is_dry:
                     return Result(row_count=report.pairs, notices=report.notices, of_tables=not report.has_documents)
+                await self._call.check_quotas(transaction)
                 assert transaction.statement_writes is not None
                 changes = await transaction.statement_writes.count({}, self._call.work.turn)
                 if self._newest is not None:
