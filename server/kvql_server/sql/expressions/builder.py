@@ -429,8 +429,9 @@ class Builder(CodeWriter):
         step, op = node.step, node.op
         if any(child.rows for child in (children[:-1] if op == pb.OP_ANY else children)):
             raise malformed("the rows of a subquery are not a value")
-        if children and children[0].document and _reads_json(node):
-            children = [replace(children[0], code=children[0].document, document=""), *children[1:]]
+        if any(child.document for child in children):
+            count = _json_operands(node)
+            children = [*map(_as_document, children[:count]), *children[count:]]
         if any(child.type.has_written_times for child in children):
             from kvql_server.sql.expressions.file_times import for_operator
 
@@ -678,12 +679,23 @@ def _constants_too_long() -> Error:
     return errors.error(errors.TOO_COMPLEX, message, hint="pass the result as a parameter")
 
 
+def _as_document(item: Item) -> Item:
+    return replace(item, code=item.document, document="") if item.document else item
+
+
+def _json_operands(node: Node) -> int:
+    """Return how many of its first operands an operator or a function reads as JSON."""
+    if node.op == pb.OP_CALL and node.name in ("@>", "<@", "json_patch"):
+        return 2
+    return 1 if _reads_json(node) else 0
+
+
 def _reads_json(node: Node) -> bool:
     """Return whether an operator or a function looks into its first operand as into JSON."""
     if node.op != pb.OP_CALL:
-        return node.op in (pb.OP_FIELD, pb.OP_INDEX, pb.OP_EACH)
+        return node.op in (pb.OP_FIELD, pb.OP_INDEX, pb.OP_EACH, pb.OP_SUBTRACT)
     is_function = node.name.startswith("json") and "_build_" not in node.name
-    return is_function or node.name in ("->", "->>", "#>", "#>>", "@>", "?", "?|", "?&", "@?", "@@")
+    return is_function or node.name in ("->", "->>", "#>", "#>>", "#-", "?", "?|", "?&", "@?", "@@")
 
 
 def _names_objects(type_name: str) -> bool:

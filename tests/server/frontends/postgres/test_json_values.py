@@ -161,3 +161,21 @@ def test_the_value_of_a_pair_is_never_json_null(port):
         con.execute("CREATE NAMESPACE bare")
         con.execute("INSERT INTO bare (key, value) SELECT 'k' || g, 'null'::jsonb FROM generate_series(1, 100) g")
         assert firsts(con, "SELECT DISTINCT key.type FROM bare") == ["NULL"]
+
+
+@pytest.mark.parametrize(
+    ("expression", "expected"),
+    [
+        ("jsonb_set(value, '{a}', '2')", {"a": 2, "b": 1}),
+        ("jsonb_insert(value, '{c}', '2')", {"a": 1, "b": 1, "c": 2}),
+        ("value - 'a'", {"b": 1}),
+        ("value #- '{a}'", {"b": 1}),
+        ("""'{"a": 1}'::jsonb <@ value""", True),
+        ("""value <@ '{"a": 1, "b": 1, "c": 1}'::jsonb""", True),
+    ],
+)
+def test_a_member_that_contains_json_is_read_as_json(con, own, expression, expected):
+    own.executescript("""DROP NAMESPACE IF EXISTS q; CREATE NAMESPACE q; USE q; PUSH jobs '{"a":1,"b":1}'""")
+    query = f"SELECT to_jsonb({expression}) FROM MEMBERS OF q"
+    assert firsts(own, query) == [expected]
+    assert firsts(con, query) == [expected]
