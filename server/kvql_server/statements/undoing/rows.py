@@ -33,7 +33,7 @@ from kvql_server.statements.undoing.members import CollectionUndo, meets_head
 from kvql_server.statements.undoing.pairs import GONE, Outcome, PairMerge
 from kvql_server.statements.undoing.report import Conflict, Report, Tally
 from kvql_server.statements.undoing.trails import Episode, Trails, is_successor
-from kvql_server.statements.undoing.values import Documents, Rows, Span
+from kvql_server.statements.undoing.values import STAYS_CONVERTED, Documents, Rows, Span
 from kvql_server.transaction import scratch
 from kvql_server.transaction.spilled_reading import stored_entries
 from kvql_server.transaction.statement_writes import INSERTED, UPDATED
@@ -305,7 +305,8 @@ class PairUndo:
                 is_assigned = True
                 count(report.assigned_counters[self.name, name], "")
         doubt = later.verdict()
-        is_kept = bool(outcome.conflict) and (not report.merges or (later.resembles_undone and not doubt))
+        is_changed = outcome.conflict not in ("", STAYS_CONVERTED)
+        is_kept = is_changed and (not report.merges or (later.resembles_undone and not doubt))
         if doubt:
             count(report.doubtful, doubt)
         if is_kept:

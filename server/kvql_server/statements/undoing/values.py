@@ -33,6 +33,7 @@ from kvql_server.statements.undoing.later import Later
 from kvql_server.statements.write import sequences
 
 _CHANGED_LATER: Final = "it was changed later"
+STAYS_CONVERTED: Final = "its column stays converted by USING"
 _NUMERIC: Final = Field("counter", "numeric")
 
 
@@ -232,6 +233,8 @@ class Rows(Documents):
         """The columns whose earlier values need more than a cast to get the meaning that they have in the target."""
         self._reconverted: list[str] = []
         """The columns whose values the commits have computed with more than a cast, which the undo takes back."""
+        self._still_converted: list[str] = []
+        """The columns of ``_transformed`` that the undone commits have computed, rather than later ones."""
         for one in target.fields:
             if one.name not in self._merged or one.name in following:
                 continue
@@ -239,7 +242,11 @@ class Rows(Documents):
                 self._transformed.append(one.name)
             elif past.is_computed_since(one, span.before, span.last):
                 goes_back = not keeps_columns and cells.has_type_of(one, self._before.fields[one.name])
-                (self._reconverted if goes_back else self._transformed).append(one.name)
+                if goes_back:
+                    self._reconverted.append(one.name)
+                else:
+                    self._transformed.append(one.name)
+                    self._still_converted.append(one.name)
         # the CHECKs that come back are validated afterwards, so that DO NOTHING can leave them out
         checks = [one for one in target.constraints if one.kind == CHECK]
         present = {one.name for one in records.now.constraints}
@@ -384,7 +391,10 @@ class Rows(Documents):
                 undone[name] = self._earlier_cell(name, old)
             elif cell is not sides.now:
                 undone[name] = await self._fitted(name, cell)
-        return await self._with(now, undone, old, clashes)
+        untouched = [name for name in self._still_converted if self._is_as_written(name, written, current)]
+        changed = [name for name in clashes if name not in untouched]
+        merged = await self._with(now, undone, old, changed or clashes)
+        return merged._replace(conflict=STAYS_CONVERTED) if clashes and not changed else merged
 
     async def as_created_later(self, after: Entry, now: Entry, later: Later) -> Merged | None:
         return None  # the history lacks the values that an upsert would have inserted

@@ -41,3 +41,13 @@ def test_an_undone_change_does_not_count_until_it_is_redone(store: Store, later:
     assert store.first.refusal(undo).sqlstate == "55000"
     store(f"{undo_later}; {undo}")
     assert store.state() == state
+
+
+@pytest.mark.parametrize("clause", ["DO NOTHING", "KEEP LATER"])
+@pytest.mark.parametrize("accident", [CENTS, DOUBLE])
+def test_an_untouched_row_is_not_called_changed(store: Store, accident: str, clause: str) -> None:
+    undo = store.happen(accident)
+    store("UPDATE orders SET total = 400 WHERE id = 1")
+    reasons = {int(row[1]): row[-1] for row in store(f"DRY RUN {undo} ON CONFLICT {clause}") if row[2]}
+    assert reasons[1] == "column total was changed later"
+    assert reasons[2] == reasons[3] == "its column stays converted by USING"
