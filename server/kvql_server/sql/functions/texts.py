@@ -603,7 +603,7 @@ define(
         "format(template, x, …)",
         "Inserts the arguments: `%s` as text, `%I` as a name, `%L` in single quotes. `%2$s` inserts the second "
         "argument after the template. `%5s` pads to five characters on the left, `%-5s` on the right. `%%` is a "
-        "percent sign.",
+        "percent sign. `%I` quotes keywords only on the PostgreSQL port.",
         ["format('%s has %s orders', 'Ann', 3)"],
     ),
     translate=_with_texts,

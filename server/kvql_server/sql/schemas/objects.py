@@ -99,6 +99,8 @@ class Relation:
     record: Namespace = _NO_RECORD
     schema: str = PUBLIC
     right: int = READ
+    writes_all: bool = False
+    """Whether the user may write all keys of a table, or take numbers from a sequence."""
     method: str = ""
     tuning: tuple[str, ...] = ()
     unlogged: bool = False
@@ -350,6 +352,7 @@ class Schema:
                 unlogged=record.unlogged,
             )
             table.record, table.right = record if record.fields else _with_key(table.name, record), rights.right
+            table.writes_all = rights.reach is None
             if transaction.abilities.is_near and (rights.reach is None or rights.reach.reads is None):
                 self._storages[table.oid] = storage
             self.tables[name] = self._add(table)
@@ -402,6 +405,7 @@ class Schema:
                         comment=one.comment,
                         schema=schema_of(name),
                         right=right,
+                        writes_all=table is None or table.writes_all,
                     )
                 )
 

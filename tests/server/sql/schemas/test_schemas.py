@@ -189,3 +189,24 @@ def test_create_namespace_in_a_schema_names_the_rule():
         with pytest.raises(kvql.Error, match=r"cannot create namespace s\.n in a schema") as caught:
             con.execute("CREATE NAMESPACE s.n")
     assert caught.value.sqlstate == "3F000"
+
+
+def test_a_database_has_the_same_privileges_by_oid(con: Any) -> None:
+    query = "SELECT has_database_privilege(oid, 'CREATE'), has_database_privilege(datname, 'CREATE') FROM pg_database"
+    assert con.execute(query).fetchall() == [(True, True)]
+
+
+@pytest.mark.long
+def test_usage_of_a_sequence_is_the_right_to_call_nextval(server: Server) -> None:
+    name = str(USERS[1]["username"])
+    query = "SELECT has_sequence_privilege('t_id_seq', p) FROM unnest(ARRAY['SELECT', 'USAGE', 'UPDATE']) p"
+    with server.connect() as admin, server.connect(user=name) as user:
+        admin.execute("CREATE TABLE t (id serial PRIMARY KEY)")
+        for grant in ("READ ON NAMESPACE t", "WRITE ON NAMESPACE t WHERE key LIKE 'x%'"):
+            admin.execute(f"GRANT {grant} TO {name}")
+            assert column(user, query) == [True, False, False]
+            with pytest.raises(kvql.Error, match="permission denied"):
+                user.execute("SELECT nextval('t_id_seq')")
+        admin.execute(f"GRANT WRITE ON NAMESPACE t TO {name}")
+        assert column(user, query) == column(admin, query) == [True, True, True]
+        assert column(user, "SELECT nextval('t_id_seq')") == [1]

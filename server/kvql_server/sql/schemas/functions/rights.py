@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
 from kvql import errors
@@ -22,7 +22,7 @@ from kvql_server.sql.functions.texts import quote_ident
 from kvql_server.sql.schemas import access_lists
 from kvql_server.sql.schemas.functions.base import NAME_MAX, OBJECT, OID, catalog_help, define_reading, schema_of
 from kvql_server.sql.schemas.functions.names import read_procedure, read_type, relation_of, schema_names, user_name
-from kvql_server.sql.schemas.objects import SCHEMAS, TABLE, VIEW
+from kvql_server.sql.schemas.objects import DATABASE_OID, SCHEMAS, TABLE, VIEW
 
 _UPDATE_BIT: Final = 4
 _INSERT_BIT: Final = 8
@@ -123,13 +123,13 @@ def _check_own_user(call: Call, arguments: tuple[Any, ...]) -> None:
         raise errors.error(errors.NOT_SUPPORTED, "the privileges of other users are not supported", hint="SHOW GRANTS")
 
 
-def _least_right(call: Call, arguments: tuple[Any, ...]) -> int:
+def _least_right(call: Call, arguments: tuple[Any, ...], rights: Mapping[str, int] = _RIGHTS) -> int:
     """Return the right that the arguments ``[user,] object, privileges`` ask for."""
     _check_own_user(call, arguments)
     asked = [one.strip().partition(" WITH GRANT OPTION") for one in str(arguments[-1])[:NAME_MAX].upper().split(",")]
-    if any(word not in _RIGHTS for word, _, _ in asked):
+    if any(word not in rights for word, _, _ in asked):
         raise errors.error(errors.INVALID, f"unrecognized privilege type: {in_double_quotes(str(arguments[-1]))}")
-    return min(ADMIN if grants else _RIGHTS[word] for word, grants, _ in asked)
+    return min(ADMIN if grants else rights[word] for word, grants, _ in asked)
 
 
 def may_use_table(call: Call, *arguments: Any) -> bool | None:
@@ -142,10 +142,26 @@ define_reading(
     [Signature([OBJECT, OBJECT, TEXT], "boolean", may_use_table, optional=1)],
     catalog_help(
         "has_table_privilege([user,] table, privilege)",
-        "True if you have a privilege, such as `'SELECT'` or `'UPDATE'`, on a table or sequence. `'USAGE'` tests only "
-        "the right to read.",
+        "True if you have a privilege, such as `'SELECT'` or `'UPDATE'`, on a table.",
     ),
-    aliases=["has_any_column_privilege", "has_sequence_privilege"],
+    aliases=["has_any_column_privilege"],
+)
+
+
+def may_use_sequence(call: Call, *arguments: Any) -> bool | None:
+    one = relation_of(call, arguments[-2])
+    if one is None:
+        return None
+    right = one.right if one.writes_all else READ
+    return right >= _least_right(call, arguments, _RIGHTS | {"USAGE": WRITE})
+
+
+define_reading(
+    "has_sequence_privilege",
+    [Signature([OBJECT, OBJECT, TEXT], "boolean", may_use_sequence, optional=1)],
+    catalog_help(
+        "has_sequence_privilege([user,] sequence, privilege)", "With `'USAGE'`, true if you may call `nextval`."
+    ),
 )
 
 
@@ -217,7 +233,8 @@ define_reading(
 
 
 def may_use_schema(call: Call, *arguments: Any) -> bool:
-    creates = arguments[-2] in (DATABASE, PUBLIC, SCHEMAS[PUBLIC]) and call.access.may_create(schema_of(call).subject)
+    is_public = arguments[-2] in (DATABASE, DATABASE_OID, PUBLIC, SCHEMAS[PUBLIC])
+    creates = is_public and call.access.may_create(schema_of(call).subject)
     name = schema_names(call).get(arguments[-2], arguments[-2])
     if record := schema_of(call).schemas.get(name):
         creates = record.gives(schema_of(call).subject, WRITE)
