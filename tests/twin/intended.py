@@ -238,10 +238,10 @@ WIDE_IN_WRITE: Final = Entry(
     "12.7", "stored values and final results must fit their type", lambda case, difference: False
 )
 WIDE_IN_INDEX: Final = Entry("differences", "an index on `(n + 1)`", lambda case, difference: False)
-UNREAD_WITH: Final = Entry("differences", "a SELECT in WITH that nothing reads", lambda case, difference: False)
-JSON_AS_NAME: Final = Entry("differences", "a JSON string, number or boolean as a name", lambda case, difference: False)
-JSON_MINUS: Final = Entry("differences", "subtracts from a JSON number", lambda case, difference: False)
-UNDERFLOW: Final = Entry("differences", "a product of floats that is too small", lambda case, difference: False)
+UNREAD_WITH: Final = Entry("differences", "an unused WITH query", lambda case, difference: False)
+JSON_AS_NAME: Final = Entry("differences", "`'5'::jsonb` as a field name", lambda case, difference: False)
+JSON_MINUS: Final = Entry("differences", "`'5'::jsonb - 1`", lambda case, difference: False)
+UNDERFLOW: Final = Entry("differences", "`1e-300::float * 1e-300::float`", lambda case, difference: False)
 """The answers alone cannot show these differences, so the runner asks PostgreSQL again."""
 ENTRIES: Final = (
     UNIQUE_AT_END,
