@@ -21,11 +21,14 @@ from kvql.errors import Error
 from kvql.origin import NO_CLAIMS, Claims
 from kvql.result import Result
 from kvql.transport import Exchange, Transport
+from kvql.transport.failures import GRACE_S
 
 STATEMENTS_MAX: Final = 1024
 """Maximum number of statements that run at the same time. Others wait in the client, not in the server's memory."""
 HELD_S: Final = 0.001
 """How long statements of a store in this process may hold the event loop before other tasks run."""
+PUT_BACK_S: Final = 10.0
+"""How long ``close`` waits for the items of cancelled POPs to return to their lists."""
 
 
 class Shared:
@@ -45,6 +48,7 @@ class Shared:
         self._free: list[int] = []
         self._next = 0
         self.paused = 0.0
+        self.put_backs: set[asyncio.Task[None]] = set()
 
     def __del__(self) -> None:
         self.transport.dropped()
@@ -118,7 +122,11 @@ class AsyncClient(BaseClient):
             try:
                 self.check_open()
                 exchange = self._transport.submit(request, own_stream=self._lane.transaction == "none")
-                result = await whole_if_small(exchange)
+                # with an idempotency key, the caller can fetch the item by repeating the POP
+                if isinstance(statement, ast.Pop) and key is None and self._commits_on_a_server:
+                    result = await self._popped(exchange)
+                else:
+                    result = await whole_if_small(exchange)
             except Error as e:
                 raise self._failed(statement, e, source) from None
         self._lane.done(statement, result)
@@ -126,6 +134,25 @@ class AsyncClient(BaseClient):
             rows = AsyncRows(exchange, list(result.rows), self._lane, source, self._shared.pause)
             result.rows = cast(Any, rows)  # cursors read them with ``await``
         return result
+
+    @property
+    def _commits_on_a_server(self) -> bool:
+        return self._lane.transaction == "none" and not self.is_local
+
+    async def _popped(self, exchange: Exchange) -> Result:
+        """Wait for the result of a POP. If the task is cancelled, do not lose an item that is on its way."""
+        try:
+            return await whole_if_small(exchange, leave=False)
+        except asyncio.CancelledError:
+            from kvql.client.cancelled_pops import put_back
+
+            exchange.stop()
+            # a task of its own outlasts a second cancellation, and a slow server
+            task = asyncio.create_task(put_back(exchange, AsyncClient(self._shared, self.namespace, self.claims)))
+            self._shared.put_backs.add(task)
+            task.add_done_callback(self._shared.put_backs.discard)
+            await asyncio.wait([task], timeout=GRACE_S)
+            raise
 
     async def run_rows(
         self,
@@ -171,7 +198,13 @@ class AsyncClient(BaseClient):
 
     async def close(self) -> None:
         """Roll back open transactions and close the connection, for all tasks. May be called more than once."""
-        await self._transport.close()
+        try:
+            if not self.is_local:
+                await asyncio.sleep(0)  # a task that was just cancelled may have to put an item back
+            if self._shared.put_backs:
+                await asyncio.wait(self._shared.put_backs, timeout=PUT_BACK_S)
+        finally:
+            await self._transport.close()
 
 
 def _no_streams(exchange: Exchange, result: Result) -> None:

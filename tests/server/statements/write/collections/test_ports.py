@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -171,3 +172,42 @@ def test_a_replica_has_the_summary(server, admin):
         assert store["b"] == {"collection": "list", "size": 2}
         assert store.pull("b", timeout=1) == 1
         assert store["b"] == {"collection": "list", "size": 1}
+
+
+def open_for_tasks(server):
+    return kvql.aio.open(server.url, namespace="shop", password=PASSWORD, ca=server.ca)
+
+
+async def pull_that_has_not_read_its_answer(store, admin):
+    pull = asyncio.create_task(store.pull("jobs", timeout=WAIT_S))
+    await asyncio.to_thread(wait_until, lambda: waiting(admin) == 1)
+
+    def push():
+        admin.execute('PUSH jobs {"price": 1.50}, 2')
+        wait_until(lambda: admin.get("jobs")["size"] == 1)
+
+    with ThreadPoolExecutor(1) as thread:
+        thread.submit(push).result()  # this blocks the event loop
+    return pull
+
+
+@pytest.mark.parametrize(("history", "jobs"), [("1h", ['{"price": 1.50}', "2"]), ("0s", ["2", '{"price": 1.50}'])])
+async def test_a_task_that_is_cancelled_too_late_puts_its_item_back(server, admin, history, jobs):
+    admin.execute(f"ALTER NAMESPACE shop SET (history = '{history}')")
+    async with open_for_tasks(server) as store:
+        pull = await pull_that_has_not_read_its_answer(store, admin)
+        pull.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await pull
+    assert [job for (job,) in admin.execute("SELECT value::text FROM MEMBERS OF shop WHERE key = 'jobs'")] == jobs
+
+
+async def test_an_item_that_cannot_go_back_gets_a_warning(server, admin):
+    store = await open_for_tasks(server)
+    pull = await pull_that_has_not_read_its_answer(store, admin)
+    admin.execute("UPSERT jobs 5")
+    pull.cancel()
+    with pytest.warns(kvql.ResultWarning, match="could not put back its item of .?jobs"):
+        await asyncio.wait([pull])
+        await store.close()
+    assert admin.get("jobs") == 5
