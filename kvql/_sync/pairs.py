@@ -142,6 +142,7 @@ class Pairs(ABC, Generic[V]):
             self._rows("UPSERT ? ?", [checked_key(key), self._encode(value)])
         else:
             self._rows("UPSERT ? ? TTL ?", [checked_key(key), self._encode(value), duration(ttl)])
+        _warn_of_summary(key, value)
 
     def add(self, key: str, value: V, ttl: float | timedelta | None = None) -> bool:
         """Store a pair unless the key exists, and return whether it was stored. Only one caller can get True."""
@@ -312,8 +313,9 @@ class Pairs(ABC, Generic[V]):
             other = {item[0]: item[1] for item in other._items()}
         given = dict(other, **more)
         rows = [(checked_key(key), self._encode(value)) for key, value in given.items()]
-        _warn_of_summaries(given)
         self._call(upsert_all, rows)
+        for key, value in given.items():
+            _warn_of_summary(key, value)
 
     def clear(self) -> None:
         """Remove all pairs in one commit."""
@@ -368,13 +370,13 @@ def _is_plain_namespace(connection: Connection, name: str) -> bool:
     return connection._client.is_plain_namespace(name)
 
 
-def _warn_of_summaries(pairs: dict[str, Any]) -> None:
+def _warn_of_summary(key: str, value: object) -> None:
     """Warn if a value looks like the summary of a collection, because a copy of it has no members."""
-    if keys := [key for key, value in pairs.items() if resembles_summary(value)]:
+    if resembles_summary(value):
         from kvql.client.doubts import emit
 
-        message = f"update() stores only the summary of the collection {shorten(keys[0])}"
-        emit(errors.ResultWarning(f"{message}; the command `kvql copy` copies the members too"))
+        message = f"{shorten(key)} now has only the summary of a collection"
+        emit(errors.ResultWarning(f"{message}; to copy the members, use INSERT INTO MEMBERS OF or `kvql copy`"))
 
 
 def _not_a_number(key: str) -> errors.Error:
