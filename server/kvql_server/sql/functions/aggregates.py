@@ -127,8 +127,8 @@ define_aggregate(
     [Signature([_AMOUNT], _sum)],
     _help(
         "sum(x)",
-        "The sum of numbers or intervals. Outside the PostgreSQL port, integers give a DECIMAL. NULL if no row has a "
-        "value.",
+        "The sum of numbers or intervals. Integers give a DECIMAL; the PostgreSQL port uses PostgreSQL's result types."
+        " NULL if no row has a value.",
         ["sum(value) FILTER (WHERE key.type = 'INTEGER')", "sum(DISTINCT value) FILTER (WHERE key.type = 'INTEGER')"],
     ),
     accumulator=sums.Sum,
@@ -328,7 +328,7 @@ _define_covariance(
 for _name, _text in {
     "regr_slope": "The slope of the least-squares line. NULL if all x are equal.",
     "regr_intercept": "The y-intercept of the least-squares line.",
-    "regr_r2": "The square of `corr`; 1 if only x varies.",
+    "regr_r2": "The square of `corr`; 1 if x varies and y is constant.",
     "regr_count": "The number of rows in which neither value is NULL. All `regr_` functions use only these rows.",
     "regr_avgx": "The mean of x, in rows where neither value is NULL.",
     "regr_avgy": "The mean of y, in rows where neither value is NULL.",

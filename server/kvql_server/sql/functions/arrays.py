@@ -458,8 +458,7 @@ define(
     [Signature([ARRAY, ITEM, INTEGER], Type.INTEGER, array_position, optional=1)],
     _help(
         "array_position(array, x [, start])",
-        "The position of the first item from `start` on that equals x; NULL if none does. It counts from 1, unlike "
-        "`index_of`.",
+        "The first position of x, counted from 1, or NULL. The search begins at `start`.",
         ['array_position(["a", "b"], \'b\')'],
     ),
     translate=_fitting_items,

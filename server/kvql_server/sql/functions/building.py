@@ -165,7 +165,7 @@ define(
             repeats=True,
         )
     ],
-    _help("ROW(x, …)", "A row, as an object.", ["ROW(1, 'a')"]),
+    _help("ROW(x, …)", "An object with the fields `f1`, `f2`, ….", ["ROW(1, 'a')"]),
     growth=2,
     postgres=_row,
 )

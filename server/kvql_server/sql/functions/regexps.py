@@ -155,9 +155,8 @@ define(
     ],
     _help(
         "regexp_replace(text, pattern, new [, start [, n [, flags]]])",
-        "Replaces the first match, or match number n. n = 0 replaces all. Flags can also directly follow `new`; there, "
-        "`g` replaces all. In `new`, "
-        "`\\1` to `\\9` are the groups, and `\\&` is the match.",
+        "Replaces the first match, or match number n. n = 0 replaces all. You can pass flags in place of `start`; "
+        "then `'g'` replaces all. In `new`, `\\1` to `\\9` are the groups, and `\\&` is the match.",
         ["regexp_replace('a1b22', '[0-9]+', '#', 'g')", "regexp_replace('Ann Lee', '(.+) (.+)', '\\2, \\1')"],
     ),
 )

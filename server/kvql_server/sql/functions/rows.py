@@ -130,7 +130,8 @@ define_rows(
     ],
     _help(
         "generate_series(start, stop [, step])",
-        "Integers, decimals or times from `start` to at most `stop`. For times, the step is an interval.",
+        "Integers, decimals or times from `start` through `stop`. A negative step counts down. For times, the step is "
+        "an interval.",
         ["generate_series(1, 7, 3)", "generate_series(DATE '2026-01-01', '2026-02-01', '1 month')"],
     ),
     postgres=_typed_series,
@@ -162,7 +163,7 @@ define_rows(
     [Signature([TEXT, PATTERN, TEXT], regexps.TEXTS_RESULT, _matches, optional=1)],
     _help(
         "regexp_matches(text, pattern [, flags])",
-        "Like `regexp_match`, but gives a row for the first match, or with the flag `g` for each.",
+        "The first match's groups, as an array. The flag `g` gives a row for every match.",
         ["regexp_matches('a1b2', '(.)([0-9])', 'g')"],
     ),
     postgres=_with_marked_pattern,
@@ -439,6 +440,6 @@ define_rows(
 define_rows(
     "pg_get_keywords",
     [Signature([], "record", lambda: RESERVED.split("|"))],
-    _help("pg_get_keywords()", "Keywords of SQL. `quote_ident` quotes these, and some other words."),
+    _help("pg_get_keywords()", "SQL keywords. `quote_ident` quotes all of them."),
     columns={"word": _TEXT},
 )

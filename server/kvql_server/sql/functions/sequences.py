@@ -92,7 +92,7 @@ def lastval(call: Call) -> int:
 _define(
     "lastval",
     [Signature([], Type.INTEGER, lastval)],
-    _help("lastval()", "The `currval` of the sequence from which this session last took a number."),
+    _help("lastval()", "The `currval` of the sequence in this session's latest `nextval`."),
 )
 
 

@@ -143,7 +143,10 @@ def notify(call: Call, channel: str | None, payload: str | None) -> str:
 _define(
     "pg_notify",
     [Signature([or_null(TEXT), or_null(TEXT)], "void", notify)],
-    _help("pg_notify(channel, text)", "Like NOTIFY. Works only on the PostgreSQL port, in a SELECT or after BEGIN."),
+    _help(
+        "pg_notify(channel, text)",
+        "Like NOTIFY. Works only on the PostgreSQL port. If the statement also writes, run BEGIN first.",
+    ),
     volatility=Volatility.VOLATILE,
 )
 

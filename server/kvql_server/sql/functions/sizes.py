@@ -113,8 +113,8 @@ define(
     Help(
         "any type",
         "pg_column_size(x)",
-        "The bytes that PostgreSQL needs for the value, without compression. Outside the PostgreSQL port, it is an "
-        "estimate. If x is a whole row, it measures `to_jsonb(x)`. For a pair's size in KVQL, use `key.size`.",
+        "Estimates how many bytes PostgreSQL would need for x, uncompressed. A whole row is measured as `jsonb`. For "
+        "the size in KVQL, use `key.size`.",
         ["pg_column_size(TRUE)"],
     ),
     volatility=Volatility.STABLE,

@@ -46,9 +46,8 @@ define(
     [Signature([FLOAT], Type.TIMESTAMP, of_seconds), Signature([TEXT, TEXT], Type.TIMESTAMP, read_time)],
     _help(
         "to_timestamp(seconds), to_timestamp(text, template)",
-        "Converts Unix time to a timestamp, or parses a text with a `to_char` template without `TZ` or `OF`. In the "
-        "template, `TZH:TZM` "
-        "reads an offset such as `+02:00`.",
+        "Converts Unix time to a timestamp, or parses a text with a `to_char` template. For an offset such as "
+        "`+02:00`, write `TZH:TZM`; `TZ` and `OF` are unsupported.",
         ["to_timestamp(1767323045)", "to_timestamp('01/02/2026 3:04 PM', 'MM/DD/YYYY HH12:MI AM')"],
     ),
     kernel="TO_TIMESTAMP",
@@ -59,7 +58,7 @@ define(
     [Signature([TEXT, TEXT], DATE_RESULT, read_date)],
     _help(
         "to_date(text, template)",
-        "Parses a date, using a `to_char` template without `TZ` or `OF`.",
+        "Parses a date, using a template as in `to_timestamp`.",
         ["to_date('2.1.2026', 'DD.MM.YYYY')"],
     ),
     postgres=_read_in_zone,
@@ -126,7 +125,7 @@ define(
     Help(
         "numbers",
         "to_number(text, template)",
-        "Parses a number, using a `to_char` template without `RN`, `EEEE` or `V`.",
+        "Parses a number, using a `to_char` template. `RN`, `EEEE` and `V` are unsupported.",
         ["to_number('1,234.5', '9,999.9')"],
     ),
     postgres=_read_number,

@@ -182,7 +182,7 @@ define(
     ],
     _help(
         "substr(text, start [, count])",
-        "The characters from position `start` on, at most `count`.",
+        "Up to `count` characters, beginning at position `start`.",
         ["substr('apples', 2, 3)"],
     ),
 )
@@ -196,10 +196,9 @@ define(
     ],
     _help(
         "substring(text FROM start [FOR count])",
-        "The same as `substr`. `substring(text FROM regex)` returns the first match, or its first group. "
-        "`substring('ab12' FROM 'ab#\"%#\"' FOR '#')` matches a SIMILAR TO pattern with the escape character `#`, and "
-        "returns the part between the "
-        'two `#"` marks: `12`.',
+        "The same as `substr`. `substring(text FROM regex)` returns the first match, or only its first "
+        "parenthesized group. `substring('ab12' FROM 'ab#\"%#\"' FOR '#')` matches a SIMILAR TO pattern with the "
+        'escape character `#`, and returns the part between the two `#"` marks: `12`.',
         ["substring('apples' FROM 2 FOR 3)", "substring('order 66' FROM '[0-9]+')"],
     ),
 )
@@ -601,9 +600,9 @@ define(
     [Signature([TEXT, or_null(VALUE)], Type.TEXT, format_, optional=1, repeats=True)],
     _help(
         "format(template, x, …)",
-        "Inserts the arguments: `%s` as text, `%I` as a name, `%L` in single quotes. `%2$s` inserts the second "
-        "argument after the template. `%5s` pads to five characters on the left, `%-5s` on the right. `%%` is a "
-        "percent sign. `%I` quotes keywords only on the PostgreSQL port.",
+        "Inserts the arguments: `%s` as text, `%I` as an SQL identifier, `%L` in single quotes. `%2$s` inserts the "
+        "second argument after the template. `%5s` pads to five characters on the left, `%-5s` on the right. `%%` is a"
+        " percent sign. Only the PostgreSQL port quotes a keyword, such as `order`, for `%I`.",
         ["format('%s has %s orders', 'Ann', 3)"],
     ),
     translate=_with_texts,

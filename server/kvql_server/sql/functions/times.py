@@ -149,9 +149,9 @@ define(
     [Signature([TEXT, TIME], _in_other_zone, at_zone), Signature([INTERVAL, TIME], _in_other_zone, at_offset)],
     _help(
         "timezone(zone, time)",
-        "The local time in `zone`, although the shell prints it with `Z`. The same as "
-        "`time AT TIME ZONE zone`. `zone` is a name, or a duration such as `2h`. On the PostgreSQL port, a `timestamp` "
-        "without time zone is instead read as local time in `zone`.",
+        "Converts a time to local time in `zone`. Ignore the result's `Z`. The same as `time AT TIME ZONE zone`. "
+        "`zone` is a name, or a duration such as `2h`. On the PostgreSQL port, a `timestamp` without time zone is "
+        "converted the other way, from `zone`.",
         ["TIMESTAMP '2026-01-02T03:04:05Z' AT TIME ZONE 'Asia/Tokyo'"],
     ),
     kernel="TIMEZONE",

@@ -277,7 +277,7 @@ _define_for_words(
     "strict_word_similarity",
     partial(word_similarity, is_strict=True),
     "<<% %>> <<<-> <->>>",
-    "Like `word_similarity`, but compares `a` only with runs of whole words in `b`.",
+    "Like `word_similarity`, but compares `a` only with consecutive whole words in `b`.",
 )
 
 

@@ -42,7 +42,7 @@ define_reading(
     [Signature([OBJECT, BOOLEAN], "integer", possible_writes)],
     catalog_help(
         "pg_relation_is_updatable(table, with_triggers)",
-        "The writes that a table or view accepts, as a sum: 4 for UPDATE, 8 for INSERT and 16 for DELETE.",
+        "A bit mask of a table's or view's possible writes: 4 for UPDATE, 8 for INSERT and 16 for DELETE.",
     ),
 )
 
@@ -60,8 +60,8 @@ define_reading(
     [Signature([OBJECT, INTEGER, BOOLEAN], "boolean", is_column_writable)],
     catalog_help(
         "pg_column_is_updatable(table, number, with_triggers)",
-        "True for a table's column, and for a view's column that UPDATE can set. `number` is the column's position, "
-        "counted from 1.",
+        "True for a table's column, also if an updatable view selects it unchanged. `number` is the column's position,"
+        " counted from 1.",
     ),
 )
 

@@ -33,8 +33,8 @@ define_reading(
     [Signature([OBJECT, TEXT], "bigint", size, optional=1)],
     catalog_help(
         "pg_table_size(table [, fork])",
-        "The bytes of a table's pairs, without indexes and history. For an index, the bytes of its entries in memory. "
-        "A `fork` other than `'main'` gives 0. On MongoDB, the size of a table includes its indexes.",
+        "The estimated bytes of a table in memory, without indexes and history. On MongoDB, indexes are included. "
+        "`table` can also name an index. A second argument other than `'main'` gives 0.",
     ),
     aliases=["pg_relation_size"],
 )
@@ -77,8 +77,7 @@ define_reading(
     [Signature([OID], "bigint", searches)],
     catalog_help(
         "pg_stat_get_numscans(oid)",
-        "The number of searches in an index since the store was opened. Most lookups by primary key use no index, and "
-        "are not counted.",
+        "How often an index was searched since the store was opened. Most lookups by primary key are not counted.",
     ),
 )
 
