@@ -39,7 +39,7 @@ from kvql.files.readers.json_shape import Layout, Shape, has_lines, shape_of
 from kvql.files.readers.json_tables import Arrays, transposed
 from kvql.files.readers.json_times import MemberTimes
 from kvql.files.source import Source
-from kvql.names import KEY, VALUE, counted, listed, nearest, short
+from kvql.names import KEY, VALUE, counted, listed, nearest, quoted, short
 from kvql.values import Json, Type, from_micros, quote, timestamp_text
 from kvql.values.json_text import too_deep
 
@@ -145,6 +145,28 @@ class JsonRows:
         self._note()
 
     def __iter__(self) -> Iterator[_Objects]:
+        findings = self._findings  # a second pass replaces them
+        total = 0
+        unwrapped = 0
+        key_name = None
+        for page in self._pages():
+            yield page
+            total += len(page)
+            unwrapped += page.unwrapped
+            key_name = key_name or page.key_name
+        if 0 < unwrapped < total:
+            message = f"the field value is alone in {unwrapped:,} of {total:,} rows, so it becomes their whole value"
+            findings.note(message, self._how_to_keep_objects(key_name))
+
+    def _how_to_keep_objects(self, key_name: str | None) -> str:
+        if key_name is not None:
+            key = short(key_name if key_name == KEY else quoted(key_name))
+            return f"to keep all rows as objects, write KEY ({key}::text)"
+        options = f" WITH (path = {quote('.'.join(self._shape.path))})" if self._shape.path else ""
+        query = f"SELECT row_number() OVER ()::text, to_jsonb(f) FROM {quote(self._source.name)}{options} AS f"
+        return f"to keep all rows as objects, with null for absent fields, write INSERT INTO … {query}"
+
+    def _pages(self) -> Iterator[_Objects]:
         """JSON has its own types, so its documents are imported as they are unless ``date_format`` is given, or
         the table has columns for times."""
         if self._options.date_format or self._has_declared_times:
@@ -353,6 +375,7 @@ class JsonRows:
         if self._shape.path and self._options.path is None:
             others = f"; left out: {listed([short(name) for name in self._left_out])}" if self._left_out else ""
             hint = "for another member, add WITH (path = '…'); to make a pair of each member, WITH (path = '')"
+            hint += "; for one document, WITH (layout = 'record')"
             note(f"the rows are those in the member {quote(short('.'.join(self._shape.path)))}{others}", hint)
         if (doubt := self._shape.doubt) is not None:
             note(_DOUBTS[self._shape.layout][0], f"{_DOUBTS[doubt][1]}, add WITH (layout = '{doubt.name.lower()}')")
@@ -408,6 +431,10 @@ class _Objects:
         self.rows: list[dict[str, Any]] = []
         self.failed: list[tuple[Origin, Error]] = []
         self.is_as_written = False
+        self.unwrapped = 0
+        """The number of rows that ``values`` has replaced by their only member, ``value``."""
+        self.key_name: str | None = None
+        """The member that ``values`` has left out."""
 
     def add(self, line: int, written: str, row: dict[str, Any] | Error) -> None:
         if isinstance(row, Error):
@@ -456,6 +483,8 @@ class _Objects:
     keys = cells
 
     def values(self, without: str | None) -> list[Any]:
+        self.key_name = without
+        self.unwrapped = 0
         rows = self.rows
         if without is not None:
             rows = [row.copy() for row in rows]
@@ -466,6 +495,7 @@ class _Objects:
         for at, row in enumerate(rows) if min(map(len, rows), default=2) < 2 else ():
             if not row or (len(row) == 1 and VALUE in row):
                 values[at] = value_of(bytes(row[VALUE]).decode()) if row else None
+                self.unwrapped += len(row)
         return values
 
 

@@ -203,6 +203,7 @@ def _wrapped(survey: _Survey, path: tuple[str, ...] = ()) -> Shape | None:
     if len(survey.arrays) > 1:
         paths = [quote(short(".".join((*path, name)))) for name in survey.arrays]
         hint = f"choose one: WITH (path = {paths[0]}); to make a pair of each member, add WITH (path = '')"
+        hint += "; for one document, WITH (layout = 'record')"
         raise errors.error(errors.INVALID, f"the file has several arrays of rows: {listed(paths)}", hint=hint)
     return Shape(Layout.ARRAY, (*path, survey.arrays[0])) if survey.arrays else None
 

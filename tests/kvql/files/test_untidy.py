@@ -208,11 +208,31 @@ def test_options(load: Importer, content: str, option: str, expected: list[dict[
         ('{"x": {"a": 1, "b": 2, "c": 3}, "y": {"a": 1, "b": 2, "c": 3}}', "WITH (layout = 'columns')"),
         ("key,n\na,1\na,2\n", "WITH (generate_keys = true)"),
         ('{"name": "pen", "n": 1}', "WITH (layout = 'record')"),
+        ('{"name": "p", "contributors": [{"n": 1}, {"n": 2}]}', "WITH (layout = 'record')"),
         ('{"a": [1, 2], "b": [3, 4]}', "WITH (layout = 'columns')"),
     ],
 )
 def test_a_doubt_names_its_option(load: Importer, content: str, hint: str) -> None:
     assert hint in load(content).notices
+
+
+@pytest.mark.parametrize("wrapper", ["%s", '{"data": %s}'])
+def test_rows_with_only_a_value_can_stay_objects(load: Importer, wrapper: str) -> None:
+    done = load(wrapper % '[{"value": 1}, {"value": 2, "unit": "kg"}]', name="a.json")
+    assert done.values[0] == 1
+    assert "alone in 1 of 2 rows" in done.notices
+    load.clear()
+    load.con.execute("INSERT INTO main" + done.notices.partition("INSERT INTO …")[2].splitlines()[0])
+    assert [row["value"] for row in load.pairs().values()] == [1, 2]
+
+
+def test_rows_with_a_key_and_a_value_can_stay_objects(load: Importer) -> None:
+    content = '[{"key": "a", "value": 1}, {"key": "b", "from": 2}]'
+    assert "KEY (key::text)" in load(content).notices
+    load.clear()
+    assert load(content, "KEY (key::text)").values == [{"key": "a", "value": 1}, {"key": "b", "from": 2}]
+    load.clear()
+    assert load(content.replace("from", "value")).notices == ""
 
 
 @pytest.mark.parametrize(
