@@ -135,6 +135,8 @@ def topic(name: str, columns: int = COLUMNS_MAX) -> str | None:
             found.append(_entry([heading], text, examples, columns))
     if not found:  # a keyword inside one or two statements, such as JOIN
         inside = [doc for doc in grammar.STATEMENTS.values() if re.search(rf"\b{re.escape(' '.join(words))}\b", doc[0])]
+        if wanted == "for":  # only the explanation of UPDATE has its FOR
+            inside.insert(0, grammar.STATEMENTS["update"])
         if 0 < len(inside) < 3:
             found = [_entry(forms.split("\n"), text, example.split("\n"), columns) for forms, text, example in inside]
     wanted = "\\" + wanted.removeprefix("\\")

@@ -30,6 +30,7 @@ from kvql_shell.render.brief import UNLIMITED
 from kvql_shell.render.differences import Change
 from kvql_shell.render.excerpt import ROWS_MAX
 from kvql_shell.scripts import undo
+from kvql_shell.scripts.given_values import utf8_text
 
 _REVISION: Final = ast.Column((KEY, "revision"))
 
@@ -88,7 +89,7 @@ class Edit:
         self._drafts[old] = file
         try:
             with Interrupt(self._client.cancel):
-                undoing = self._save(old, value_texts.from_text(edited.decode(), old.value))
+                undoing = self._save(old, value_texts.from_text(utf8_text(edited), old.value))
         except ValueError as e:
             raise errors.error(errors.BAD_CAST, str(e), hint=kept) from None
         except _Conflict as e:

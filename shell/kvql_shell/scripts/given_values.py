@@ -32,11 +32,20 @@ def add_to(parameters: dict[str, Any], options: Arguments) -> None:
                 if option == "--set-file":
                     parameters[name] = _text_or_bytes(files.read(word))
                 else:
-                    parameters[name] = json_value(files.read(word[1:]).decode() if word[:1] == "@" else word)
+                    parameters[name] = json_value(utf8_text(files.read(word[1:])) if word[:1] == "@" else word)
             except OSError as e:
                 raise Misuse(f"{option} {setting}: {e.strerror}") from None
             except ValueError as e:
                 raise Misuse(f"{option} {name}: {e}") from None
+
+
+def utf8_text(content: bytes) -> str:
+    """Decode a file. Raise ``ValueError`` with the first line that has another encoding."""
+    try:
+        return content.decode()
+    except UnicodeDecodeError as e:
+        line = content.count(b"\n", 0, e.start) + 1
+        raise ValueError(f"line {line} is not valid UTF-8; save the file as UTF-8") from None
 
 
 def json_value(text: str) -> Any:
@@ -47,7 +56,11 @@ def json_value(text: str) -> Any:
             return Json.parse(text)
         return Json.parse(f"[{text}]").load()[0]
     except json.JSONDecodeError as e:
-        reason = "more than one value" if e.msg == "Extra data" else e.msg.lower().removesuffix(" at")
+        reason = (
+            "more than one value"
+            if e.msg == "Extra data"
+            else e.msg.lower().removesuffix(" at").removesuffix(" starting")
+        )
         raise ValueError(f"invalid JSON in line {e.lineno}, column {e.colno}: {reason}") from None
     except RecursionError:
         raise ValueError(f"JSON is nested more than {NESTING_MAX} levels deep") from None

@@ -56,6 +56,11 @@ def test_type_digits_and_expiry_stay(shell: Shell, edit: Edit, tmp_path: Path, v
     assert not [*tmp_path.glob("*.json"), *tmp_path.glob("*.txt")]
 
 
+def test_another_encoding(shell: Shell, edit: Edit) -> None:
+    typed(shell, 'PUT k {"a": "x"}')
+    assert "line 2 is not valid UTF-8" in edit("s/x/\udcf6/")
+
+
 def test_invalid_json_can_be_corrected(shell: Shell, edit: Edit) -> None:
     typed(shell, 'PUT k {"a": {"b": 1}}')
     assert "invalid JSON in line 3, column 12" in edit("s/1/2 oops/")

@@ -61,6 +61,10 @@ def test_the_first_help_fits_on_a_small_screen() -> None:
             assert manual.listing(name) or manual.topic(name), name
 
 
+def test_for_explains_the_loop_of_update() -> None:
+    assert "FOR i IN items" in " ".join(manual.answer("for").split())
+
+
 def test_lists() -> None:
     for name in manual.LISTS:
         text = manual.listing(name, 60)

@@ -55,6 +55,7 @@ def test_files(run: Run, content: bytes, end: bytes) -> None:
     ("words", "message"),
     [
         ("--set-json v=1,2", b"more than one value"),
+        ('--set-json v="a', b"unterminated string\n"),
         ("--set-json v=NaN", b"NaN is not JSON"),
         ("--set-json v=@- -c COUNT", b"invalid JSON in line 1"),
         ("--set-json v=1 --set v=2", b"more than once"),
@@ -65,6 +66,10 @@ def test_files(run: Run, content: bytes, end: bytes) -> None:
 )
 def test_invalid_options(run: Run, words: str, message: bytes) -> None:
     assert message in run(*words.split(), code=1)
+
+
+def test_json_in_another_encoding(run: Run) -> None:
+    assert b"save the file as UTF-8" in run("--set-json", "v=@-", "-c", "COUNT", given="1".encode("utf-16"), code=1)
 
 
 def test_no_column_is_dropped(run: Run) -> None:
