@@ -166,6 +166,19 @@ def field_of_key(m: Mistake) -> str | None:
     return f"to change a field of one pair, write UPDATE {namespace or 'ns'} SET {field} = … WHERE key = {key}"
 
 
+def unquoted_field(m: Mistake) -> str | None:
+    """Explain that a name with a sign needs quotes, as in ``SET labels.x-y = 1``."""
+    rest = re.compile(r"(?:[-/]\w+)+").match(m.text, m.start)
+    name = m.last()[1]
+    if rest is None or not name.isidentifier() or m.seen.tokens[-1].end != m.start:
+        return None
+    if m.verb() != "UPDATE" or {"SET", "REMOVE"}.isdisjoint(m.own_keywords()):
+        return None
+    if rest[0][0] == "/":  # such a name mostly begins with a domain, whose start the statement does not show
+        return 'write a name with / or . in double quotes, as in labels."example.org/name"'
+    return f'write a name with - in double quotes: "{name}{rest[0]}"'
+
+
 _KEYS_FIRST: Final = "write WHERE key IN (SELECT key FROM … ORDER BY … LIMIT …)"
 _MEMBERS_FIRST: Final = "write WHERE (key, member) IN (SELECT key, member FROM MEMBERS OF … ORDER BY … LIMIT …)"
 _WRITE_OF_MEMBERS: Final = r"(?i)\b(UPDATE|DELETE\s+FROM)\s+MEMBERS\s+OF\b"

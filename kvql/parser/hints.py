@@ -574,6 +574,7 @@ _RULES: Final[tuple[Callable[[Mistake], str | None], ...]] = (
     _quotes,
     clauses.item_of_list,
     clauses.field_of_key,
+    clauses.unquoted_field,
     clauses.alias_of_write,
     clauses.order_of_clauses,
     clauses.nested_query,

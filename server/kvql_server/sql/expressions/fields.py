@@ -29,6 +29,7 @@ LOOKS_MAX: Final = 1000
 """The number of JSON values without a field in which similar names are collected."""
 _ITEMS_LOOKED_AT: Final = 100
 _OBJECTS_LOOKED_AT: Final = 30
+_DOTS_MAX: Final = 10
 _SHORT: Final = 100
 _DECODED_WHOLE: Final = 100
 """The number of JSON values that a statement decodes as a whole, before it decodes only the fields that it needs."""
@@ -244,6 +245,19 @@ def through_arrays(at: Any, steps: Sequence[str | int]) -> tuple[str | int, ...]
             found = [inner for one in found if (inner := reach(one, step)) is not MISSING]
             meant.append(step)
     return tuple(meant) if found and len(meant) > len(steps) else ()
+
+
+def with_dotted_name(at: Any, steps: tuple[str | int, ...]) -> tuple[str | int, ...]:
+    """Return the path in which some steps are one name of decoded JSON, as in ``l."a.b"``, or an empty path."""
+    for depth, step in enumerate(steps[:-1]):
+        if type(at) is dict:
+            name = step
+            for end, following in enumerate(steps[depth + 1 : depth + 1 + _DOTS_MAX], depth + 2):
+                name = f"{name}.{following}"
+                if name in at:
+                    return (*steps[:depth], name, *steps[end:])
+        at = reach(at, 0 if step == EACH else step)
+    return ()
 
 
 def _has(at: Any, steps: Sequence[str | int]) -> bool:

@@ -131,7 +131,7 @@ def absent(path: FieldPath, scope: Scope) -> Notice:
     message = ABSENT_FIELD + short(shown(path.steps))
     deeper = _deeper_field(path, scope)
     # strict programs fail by the kind and by the hint about metadata, so a deeper field changes neither
-    if deeper and not metadata_meant(message, " ".join(hints)):
+    if deeper and deeper != near and not metadata_meant(message, " ".join(hints)):
         if near:
             hints[0] = f"did you mean {deeper} or {near}?"
         else:
@@ -140,10 +140,20 @@ def absent(path: FieldPath, scope: Scope) -> Notice:
 
 
 def _deeper_field(path: FieldPath, scope: Scope) -> str | None:
-    """Return how to write the field of an inner object that may be meant, or None."""
-    if not path.deeper:
+    """Return how to write the field of an inner object, or with a longer name, that may be meant, or None."""
+    meant = path.deeper or _longer_name(path)
+    if not meant:
         return None
-    first = str(path.deeper[0])
+    first = str(meant[0])
     if scope.is_called(first) or first in map(own_name, scope.sources):
         return None  # in the namespace ``site``, ``site.city`` means the absent field again
-    return short(shown((VALUE, *path.deeper) if first.lower() in RESERVED else path.deeper))
+    return short(shown((VALUE, *meant) if first.lower() in RESERVED else meant))
+
+
+def _longer_name(path: FieldPath) -> tuple[str | int, ...]:
+    """Return the path of a field such as ``l."x-y"``, which is read as this one if it lacks its quotes."""
+    for depth, names in sorted(path.names.items()):
+        rest = shown(path.steps[depth:])
+        if longer := [name for name in names if name == rest or name.startswith((f"{rest}-", f"{rest}/"))]:
+            return (*path.steps[:depth], min(longer))
+    return ()

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.names import SCORE
+from kvql.names import KEY, SCORE, VALUE
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import VALUE_BYTES_MAX, Json, Type, parse_interval, to_interval_micros, to_micros, type_of
 from kvql.values.json_text import STORED_NULL
@@ -267,9 +267,16 @@ class Assignments:
         if not self._slip_checks:
             from kvql_server.sql.expressions.slips.assigned import AssignmentCheck
 
+            removed = {one.path for one in self.targets if one.removes and not one.rest}
             self._slip_checks = [
                 AssignmentCheck(
-                    number, one.target, one.value, one.subscripts, self.plan.old.slots, is_upsert=self._is_upsert
+                    number,
+                    one.target,
+                    one.value,
+                    one.subscripts,
+                    self.plan.old.slots,
+                    removed,
+                    is_upsert=self._is_upsert,
                 )
                 for number, one in enumerate(self.plan.assignments)
             ]
@@ -312,6 +319,8 @@ def path_in(source: Pairs, node: Node) -> tuple[str, ...] | None:
 
 def _may_slip(target: Target) -> bool:
     """Return whether an assignment can be a slip even if its value is not NULL."""
+    if target.removes and target.path in ((KEY,), (VALUE,)):
+        return True
     return bool(target.rest) or target.in_item is not None or any(map(resembles_path, target.path))
 
 

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from kvql.names import is_slip, short
 from kvql.result import Notice, WarningNotice
-from kvql_server.sql.expressions.fields import EACH, MISSING, reach, shown, through_arrays
+from kvql_server.sql.expressions.fields import EACH, MISSING, reach, shown, through_arrays, with_dotted_name
 from kvql_server.sql.planning.targets import Path, Target
 
 _NAMES_MAX: Final = 1_000
@@ -23,18 +23,24 @@ _NAMES_MAX: Final = 1_000
 class NewFields:
     """The fields that SET names and no updated pair has had so far."""
 
-    __slots__ = ("_left", "_near", "_targets", "missing")
+    __slots__ = ("_dotted", "_left", "_near", "_targets", "missing")
 
     def __init__(self, targets: Sequence[Target]) -> None:
         self.missing = [one.pattern for one in targets if one.path and not (one.is_meant or one.field)]
         self._targets = targets
         self._near: dict[Path, Path] = {}
         """For each of these fields, a field that one of the pairs has and that has almost the same name."""
+        self._dotted: dict[Path, Path] = {}
+        """The same for a field whose name has dots, and so needs quotes."""
         self._left = _NAMES_MAX
 
     def look(self, document: Any) -> None:
         """Look for the missing fields in the value of a pair, before it is changed."""
+        compares = self._left > 0
         self.missing = [path for path in self.missing if self._is_missing(document, path)]
+        for path in self.missing if compares else ():
+            if len(path) > 1 and (dotted := with_dotted_name(document, path)):
+                self._dotted[path] = dotted
 
     @property
     def has_compared(self) -> bool:
@@ -72,8 +78,10 @@ class NewFields:
         return f"field {name} is new: no updated pair had it"
 
     def notices(self) -> list[Notice]:
-        return [
-            WarningNotice(self._message(path), f"did you mean {short(shown(near))}?")
-            for path in self.missing
-            if (near := self._near.get(path)) is not None
-        ]
+        notices: list[Notice] = []
+        for path in self.missing:
+            if meant := self._dotted.get(path) or self._near.get(path):
+                # a warning stops strict scripts, and released ones pass with a dotted name
+                kind = WarningNotice if path in self._near else Notice
+                notices.append(kind(self._message(path), f"did you mean {short(shown(meant))}?"))
+        return notices

@@ -24,6 +24,7 @@ from kvql_server.request.context import Call
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import Builder
 from kvql_server.sql.expressions.access_path import FULL, Path
+from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.fields import EACH, FieldPath, json_in, shown
 from kvql_server.sql.expressions.generated import absent
 from kvql_server.sql.expressions.misspelt_names import ANY, TRUE, Mention, Program, mentions
@@ -52,11 +53,13 @@ class Suspect(NamedTuple):
     step: int
     """The position of the field name among all operators, constants and names in the expressions of the statement,
     counted from 1."""
+    variable: str = ""
+    """The variable of the FOR in which the name stands."""
 
     @classmethod
-    def of(cls, field: FieldPath, step: int) -> Suspect:
+    def of(cls, field: FieldPath, step: int, variable: str = "") -> Suspect:
         name = next(part for part in reversed(field.steps) if isinstance(part, str))
-        return cls(field, json.dumps(name, ensure_ascii=False), step)
+        return cls(field, json.dumps(name, ensure_ascii=False), step, variable)
 
 
 class WrongNames:
@@ -321,8 +324,12 @@ def _suspects(
             names = [step for step in field.steps if isinstance(step, str)]
             # skip fields that CREATE NAMESPACE declares, because they always exist
             if len(names) > 1 or not scope.fields:
-                out.append(Suspect.of(field, program.base + mention.at + 1))
+                out.append(Suspect.of(field, program.base + mention.at + 1, _variable_of(program)))
     return sorted(out, key=lambda suspect: suspect.step)
+
+
+def _variable_of(program: Program) -> str:
+    return next((loop.name for loop in nodes_with(program.expression, (pb.OP_FOR,), 0)), "")
 
 
 def _location(builder: Builder, program: Program, mention: Mention) -> tuple[str, tuple[str, ...]]:
@@ -339,7 +346,10 @@ def _refusal(builder: Builder, suspect: Suspect, why: str) -> Error:
     near, field = absent(suspect.field, builder.scope).hint, short(_in_full(steps))
     if suspect.field.in_items:
         near = f"did you mean {short(shown(suspect.field.in_items))}?"
-    if near is None:
+    if suspect.variable and EACH not in steps:
+        of_item = f"for a field of the item, write {short(shown((suspect.variable, *steps)))}"
+        hint = f"{of_item}; for one of the document, {near or field}"
+    elif near is None:
         hint = f"if it is meant, write {field}"
     elif near.endswith("?"):
         hint = f"{near} if not, write {field}"

@@ -32,6 +32,12 @@ WRITES: list[tuple[str, str, dict[str, Any]]] = [
     ('UPDATE main SET t = t || ["q"]', ONE, {"a": A | {"t": [*"abcdq"]}, "b": B | {"t": ["q"]}}),
     ("UPDATE main SET o = o - 'x'", ONE, {"a": A | {"o": {}}}),
     ("UPDATE main m SET o.x = upper(m.o.x) WHERE n > 0 OR n < 0 RETURNING key", ONE, {"a": A | {"o": {"x": "U"}}}),
+    ("UPDATE main m SET v = m.value REMOVE value.value WHERE n = 2", "value of the pair", {"b": {"n": 2, "v": 5}}),
+    (
+        "UPDATE main SET i.q = q + 1 FOR i IN items WHEN i.q > 0 END WHERE key = 'a'",
+        ONE,
+        {"a": A | {"items": [{"q": 2}, {"s": "z"}]}},
+    ),
     ("UPDATE main SET f = t[0]", "t[0] is absent", {"a": A | {"f": "a"}}),
     ("UPDATE main SET i.q = i.q * 2 FOR i IN items END", ONE, {"a": A | {"items": [{"q": 2}, {"s": "z"}]}}),
     (
@@ -103,6 +109,8 @@ READS: list[tuple[str, list[Any]]] = [
 ]
 RIGHT = [
     "UPSERT a 5",
+    "UPDATE main SET id = key REMOVE value.key",
+    "UPDATE main SET copy = value, v = value.value REMOVE value.value WHERE n = 2",
     "UPDATE a [1]",
     "UPDATE main SET value = value::text",
     "INSERT INTO main VALUES ('a', 1) ON CONFLICT (key) DO UPDATE SET value = excluded.value",
@@ -179,6 +187,36 @@ def test_a_write_through_an_array_names_the_path_with_all_items(con: kvql.Connec
     for statement in ("UPDATE main SET items.s = 1", "DELETE FROM main WHERE items.s IS NULL"):
         with pytest.raises(kvql.Error, match=re.escape("items[*].s")):
             con.execute(statement)
+
+
+def test_a_renamed_key_counts_where_it_differs(con: kvql.Connection) -> None:
+    con.executemany("PUT ? ?", [(f"k{n}", {"key": f"k{n % 100}"}) for n in range(300)])
+    assert tried(con, "UPDATE main SET id = key") == []
+    [slip] = tried(con, "UPDATE main SET id = key REMOVE value.key")
+    assert slip.message.endswith("200 documents")
+
+
+@pytest.mark.parametrize("statement", ["UPDATE main REMOVE l.a.b", "UPDATE main SET l.a.b = 2", "SELECT l.a.b"])
+def test_a_dotted_name_is_suggested_without_a_warning(con: kvql.Connection, statement: str) -> None:
+    con.execute('PUT c {"l": {"a.b": 1}}')
+    notices = con.execute(statement).notices
+    assert [(one.severity, one.hint) for one in notices] == [("NOTICE", 'did you mean l."a.b"?')]
+
+
+@pytest.mark.parametrize(
+    ("change", "meant"),
+    [
+        ("SET l.x-y = 3", '"x-y"'),
+        ("REMOVE l.x-y", '"x-y"'),
+        ("REMOVE l.k8s.io/name", "double quotes"),
+        ("SET z = l.x-y", 'l."x-y"'),
+        ("SET i.q = q + 1 FOR i IN items END", "write i.q;"),
+    ],
+)
+def test_a_refused_name_gets_its_spelling(con: kvql.Connection, change: str, meant: str) -> None:
+    con.execute('PUT c {"l": {"x-y": 1}}')
+    with pytest.raises(kvql.Error, match=re.escape(meant)):
+        con.execute(f"UPDATE main {change}")
 
 
 def test_no_path_into_a_scalar_is_suggested(con: kvql.Connection) -> None:

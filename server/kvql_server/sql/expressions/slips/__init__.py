@@ -5,6 +5,7 @@ that was probably meant. Each kind has one module, with its rule, its message an
 
 - ``replaced``: a document is replaced by a scalar or NULL.
 - ``absent``: an absent field makes SET store null.
+- ``hidden``: ``key`` or ``value`` is copied where the field of that name was meant.
 - ``compared``: an array or object is compared with a scalar.
 - ``arrays``: an array stands where its items were meant.
 - ``positions``: positions from 0 and from 1 are mixed.

@@ -7,14 +7,14 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from kvql import ast
-from kvql.names import VALUE
+from kvql.names import VALUE, part
 from kvql.node import Node as Syntax
 from kvql.node import changed
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.sql.expressions.items import HAS_ELSE
 from kvql_server.sql.expressions.library.arrays import is_array
-from kvql_server.sql.expressions.slips.base import Names, Path, Slip, counted, name_of
+from kvql_server.sql.expressions.slips.base import Names, Path, Slip, counted, extended, name_of
 from kvql_server.sql.expressions.trees import Node
 
 _NEVER_NULL: Final = frozenset({pb.OP_IS_NULL, pb.OP_IS_MISSING, pb.OP_DISTINCT, pb.OP_JSON_ARRAY, pb.OP_JSON_OBJECT})
@@ -76,6 +76,20 @@ class Absent(Slip):
             return node
         filled = ast.Call("coalesce", (field, default))
         return ast.Chain(filled, node.rest) if node.first == field else ast.Chain(other, ((operator, filled),))
+
+
+@dataclass(frozen=True)
+class OnlyInItem(Absent):
+    """The item has the field that the document lacks, as in ``SET i.q = q + 1 FOR i IN items END``."""
+
+    def advice(self) -> str:
+        return f"write the variable of FOR before {name_of(self.field)}"
+
+    def mended(self, node: Syntax, names: Names) -> Syntax:
+        if not isinstance(node, ast.Assignment) or node.loop is None or not names.means(node.target, self.target):
+            return node
+        meant = extended(ast.Column((part(node.loop.variable),)), self.field)
+        return changed(node, value=node.value.transform(lambda one: meant if names.means(one, self.field) else one))
 
 
 def _empty_like(node: ast.Expression) -> ast.Literal | None:

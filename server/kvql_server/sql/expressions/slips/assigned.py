@@ -6,6 +6,7 @@ import json
 from collections.abc import Container, Sequence
 from typing import Any, Protocol
 
+from kvql.names import RESERVED
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, type_of
 from kvql_server.sql.expressions.fields import EACH, MISSING, reach, resembles_path
@@ -14,8 +15,9 @@ from kvql_server.sql.expressions.library.glue import Glued
 from kvql_server.sql.expressions.library.operators import Skipped
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.slips import absent, literal, positions
-from kvql_server.sql.expressions.slips.absent import Absent
+from kvql_server.sql.expressions.slips.absent import Absent, OnlyInItem
 from kvql_server.sql.expressions.slips.base import Path, Slip
+from kvql_server.sql.expressions.slips.hidden import Hidden
 from kvql_server.sql.expressions.slips.replaced import Replaced
 from kvql_server.sql.expressions.trees import Node, Slot
 
@@ -34,7 +36,8 @@ class Target(Protocol):
 
 
 class AssignmentCheck:
-    """``value`` is None for DEFAULT. ``subscripts`` are the trees of ``target.rest``, and ``old`` has the old pair."""
+    """``value`` is None for DEFAULT. ``subscripts`` are the trees of ``target.rest``, and ``old`` has the old pair.
+    ``removed`` has the paths after REMOVE."""
 
     def __init__(
         self,
@@ -43,6 +46,7 @@ class AssignmentCheck:
         value: Node | None,
         subscripts: Sequence[Node],
         old: Container[Slot],
+        removed: Container[Path],
         *,
         is_upsert: bool,
     ) -> None:
@@ -63,12 +67,16 @@ class AssignmentCheck:
                 # a declared column is never absent
                 if found.column == "value" and (steps or (found.path and found.declared is None)):
                     self._of_document.append(Absent(number, target.pattern, (*found.path, *steps)))
+        copied = _copied_column(value, old)
+        self._hidden = Hidden(copied) if copied in RESERVED and (copied,) in removed else None
         self._null = ""
         """If one absent field is the only possible slip: its text where it is null."""
         has_others = self._keeps_documents or self._dotted or target.rest or target.in_item is not None
         if not has_others and [len(one.field) for one in self._of_document] == [1]:
             self._null = f"{_as_member(self._of_document[0].field[0])} null"
-        self.is_needed = any((self._keeps_documents, self._from_one, self._dotted, self._of_document, self._of_item))
+        self.is_needed = any(
+            (self._keeps_documents, self._from_one, self._dotted, self._of_document, self._of_item, self._hidden)
+        )
 
     def count(self, documents: Sequence[Any], values: Sequence[Any], skipped: Skipped) -> None:
         """``values`` are the new values for the old documents, as ``Assignments.apply`` gets them."""
@@ -92,6 +100,8 @@ class AssignmentCheck:
             skipped.types[slip] += 1
 
     def _of_value(self, old: Json, new: Any) -> Slip | None:
+        if self._hidden is not None and reach(json_python(old), self._hidden.name) not in (MISSING, new):
+            return self._hidden
         if new is None and (slip := self._absent_in(old)) is not None:
             return slip
         if type(new) is Glued:
@@ -108,7 +118,10 @@ class AssignmentCheck:
                 for slip in self._of_item:
                     if _at(item, slip.field[1:]) is MISSING:
                         return slip
-        return self._absent_in(old) if has_null else None
+        found = self._absent_in(old) if has_null else None
+        if found is not None and any(_at(item, found.field) is not MISSING for _, item, _ in changes):
+            return OnlyInItem(found.number, found.target, found.field)
+        return found
 
     def _absent_in(self, old: Json) -> Absent | None:
         if not self._of_document:
@@ -119,6 +132,14 @@ class AssignmentCheck:
         if before is None or (EACH in self._target.path and before in (MISSING, [])):
             return None
         return next((slip for slip in self._of_document if _at(document, slip.field) is MISSING), None)
+
+
+def _copied_column(value: Node | None, old: Container[Slot]) -> str:
+    """Return the name of the old pair's column, if the value is only that column. Otherwise return ""."""
+    reference = None if value is None else value.reference
+    if reference is None or reference.slot not in old or reference.found.path:
+        return ""
+    return reference.found.column
 
 
 def _at(value: Any, path: Path) -> Any:

@@ -1,0 +1,34 @@
+"""A field called ``key`` or ``value`` is renamed by its bare name, as in ``SET name = key REMOVE value.key``.
+
+That name means the pair's key or value, so the field is lost. Without the REMOVE, the pair's may well be meant.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from kvql import ast
+from kvql.names import VALUE
+from kvql.node import Node
+from kvql_server.sql.expressions.slips.base import Names, Slip, counted, path_of
+
+
+@dataclass(frozen=True)
+class Hidden(Slip):
+    name: str
+
+    def message(self, count: int) -> str:
+        return f"{self.name} means the {self.name} of the pair, not the field that is removed from {counted(count)}"
+
+    def advice(self) -> str:
+        return f"for the field, write {VALUE}.{self.name}"
+
+    def mended(self, node: Node, names: Names) -> Node:
+        match node:
+            case ast.Assignment(value=ast.Column(parts) as column) if names.means(column, (self.name,)):
+                return node.replace(value=ast.Column((*parts[:-1], VALUE, self.name)))
+        return node
+
+    def is_intended(self, statement: Node, names: Names) -> bool:
+        """Return whether the statement also reads the field."""
+        return sum(path_of(node)[-2:] == (VALUE, self.name) for node in statement.walk()) > 1
