@@ -152,6 +152,7 @@ def _watch_layers(shared: Shared, sharing: Sharing) -> None:
 
 
 def _open_engine(place: str, clock: SystemClock, read_only: bool, sync: str, timeout: float) -> ManagedEngine:
+    hint: str | None
     if os.path.isfile(place):
         hint = "name a folder; to move an SQLite database into it, load the output of its .dump with kvql run"
         raise errors.error(
