@@ -311,6 +311,7 @@ def _suspects(
     scope, out = builder.scope, []
     for program in programs:
         lenient = keyed and count_steps(program.expression) > 1
+        variable = _variable_of(program)
         for mention in mentions(program.expression, program.wanted):
             code, path = _location(builder, program, mention)
             field = builder.paths.get((code, (*path, *mention.inside)))
@@ -324,7 +325,7 @@ def _suspects(
             names = [step for step in field.steps if isinstance(step, str)]
             # skip fields that CREATE NAMESPACE declares, because they always exist
             if len(names) > 1 or not scope.fields:
-                out.append(Suspect.of(field, program.base + mention.at + 1, _variable_of(program)))
+                out.append(Suspect.of(field, program.base + mention.at + 1, variable))
     return sorted(out, key=lambda suspect: suspect.step)
 
 
