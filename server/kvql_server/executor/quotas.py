@@ -99,6 +99,9 @@ class Quotas:
         self.make_room(growth)
         self._expect(growth)
 
+    def has_room(self, growth: Growth) -> bool:
+        return self._error(growth) is None
+
     def make_room(self, growth: Growth) -> None:
         """Remove expired pairs if a commit needs their space. Raise 53400 if it still does not fit."""
         error = self._error(growth)

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager, closing, nullcontext
 from heapq import heappush, nlargest
 from time import monotonic
 from typing import TYPE_CHECKING, Final
@@ -78,7 +78,7 @@ class Space:
         if self.fits(writes):
             return
         if self._catalog.has_collections:
-            await self._remove_expired_members(writes)
+            await self._remove_expired_members({write.namespace for write in writes})
         is_near, concerns = self._is_near(_size(writes) if self._max_bytes else 0), self._quotas.concern(writes)
         if is_near or concerns:
             growth = on_demand.growth.Growth()
@@ -88,9 +88,9 @@ class Space:
             if concerns:
                 self._quotas.check(growth)
 
-    async def _remove_expired_members(self, writes: Sequence[Write]) -> None:
+    async def _remove_expired_members(self, storages: Iterable[str]) -> None:
         """Free a little space in the namespaces with quotas. In a program, the next sweep may be far away."""
-        for storage in {write.namespace for write in writes} & self._catalog.quotas.keys():
+        for storage in self._catalog.quotas.keys() & storages:
             if self._engine.size(members_storage(storage))[0]:
                 await on_demand.expiring.remove_few(self._engine, storage)
 
@@ -125,11 +125,17 @@ class Space:
         growth = on_demand.growth.Growth()
         for page in pages:
             limited = [write for write in page if write.namespace.removesuffix(MEMBERS) in quotas]
-            if self._catalog.has_collections and not self._quotas.fits(limited):
-                await self._remove_expired_members(limited)
             await growth.add(self._engine, limited)
             await pause()
-        self._quotas.make_room(growth)
+        if self._quotas.has_room(growth):
+            return
+        sharing = management.sharing(self._engine)
+        with nullcontext(True) if sharing is None else sharing.writing() as may_write:
+            if not may_write:  # the sizes may include expired data, which the real write would remove
+                return
+            if self._catalog.has_collections:
+                await self._remove_expired_members(growth.pairs)
+            self._quotas.make_room(growth)
 
     @asynccontextmanager
     async def evicting(self, writes: Sequence[Write] | PutRun, pause: Pause) -> AsyncIterator[None]:

@@ -12,11 +12,13 @@ from kvql_server.executor import Executor, Lane
 from kvql_server.request.scheduler import Scheduler
 from kvql_server.transaction import bulk_writes, write_set
 
+import kvql
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from tests.folders import as_server
 from tests.server.support import BEGIN, COMMIT, PUT, UPDATE, UPSERT, Wire, act, command, get, request, write
 from tests.server.timed import ENGINES, TimedStore
+from tests.servers import wait_until
 
 FULL = ("53400", "namespace s has 3 of 3 keys")
 
@@ -248,3 +250,18 @@ def test_a_dry_run_passes_as_the_write_does(store: TimedStore) -> None:
     assert len(store("DRY RUN PUT d 4")) == 1
     assert len(store("DRY RUN UPDATE s SET value = repeat('x', 2000) BATCHES OF 1")) == 3
     assert store("SELECT key FROM s ORDER BY key") == [("a",), ("b",), ("c",)]
+
+
+@pytest.mark.parametrize("read_only", [False, True])
+@pytest.mark.parametrize("verb", ["PUT", "PUSH"])
+def test_a_dry_run_in_a_folder_gets_the_space_of_expired_data(tmp_path: Path, verb: str, read_only: bool) -> None:
+    value = "x" * 6000
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        con.execute("CREATE NAMESPACE main WITH (max_bytes = 10000)")
+        con.execute(f"{verb} old ?", [value])
+        with pytest.raises(Error, match="53400"):
+            con.execute("DRY RUN PUT new ?", [value])
+        with kvql.connect(tmp_path, autocommit=True, read_only=read_only) as other:
+            con.execute("EXPIRE old 20ms")
+            wait_until(lambda: other.get("old") is None)
+            assert other.execute("DRY RUN PUT new ?", [value]).fetchall() == [("INSERT", "new", None, value)]
