@@ -162,9 +162,12 @@ class _Export:
             else:
                 with self._query() as rows:
                     is_told = self._write_pairs(spool.keep(self._batches(rows)), spool, path, destination)
-            self._note_losses(
-                [] if is_told else changes(self._host, path, self._form, self._options, spool, self._types)
-            )
+            if is_told:
+                self._note_losses([])
+            elif chosen.header is False:  # a comparison would not find the column of the keys
+                self._note_losses(["without a header, the columns lose their names"] if self.count else [])
+            else:
+                self._note_losses(changes(self._host, path, self._form, chosen, spool, self._types))
 
     @property
     def _omits_key(self) -> bool:

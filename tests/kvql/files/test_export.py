@@ -527,3 +527,10 @@ def test_losses_of_other_layouts(client: Client, target: str) -> None:
     client.run("CREATE TABLE t (n int)")
     client.run("INSERT INTO t (n) VALUES (1) TTL 1h")
     assert told(client, f"EXPORT t TO {target}") == [f"{CHANGES}1 pair would lose the time to live"]
+
+
+def test_a_file_without_a_header_loses_names_and_no_key(client: Client) -> None:
+    client.run("PUT a 1")
+    target = "'a.csv' WITH (header = FALSE)"
+    assert told(client, f"EXPORT TO {target}") == [f"{CHANGES}without a header, the columns lose their names"]
+    assert told(client, f"EXPORT source WHERE key = 'b' TO {target}") == []
