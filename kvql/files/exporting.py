@@ -133,10 +133,8 @@ class _Export:
             hint = "to write a FeatureCollection of the values, add WITH (bare = TRUE)"
             self.notices.append(Notice("the file is an array of rows, which is not GeoJSON", hint))
         is_rows = self._form != formats.KVQL and (definition.view or definition.hides_pair or self._omits_key)
-        has_layout = bool(self._form == formats.XLSX or chosen.delimiter or chosen.header is False)
-        if is_rows or self._statement.query or (definition.fields and has_layout):
+        if is_rows or self._statement.query or self._form == formats.XLSX or chosen.delimiter or chosen.header is False:
             self._write_rows(path)
-            self._note_changes([])
             return
         if definition.fields and self._form == formats.PARQUET:
             self._write_rows(path)
@@ -155,19 +153,11 @@ class _Export:
 
         with tempfile.TemporaryFile(dir=destination.folder) as kept:
             spool = Spool(kept)
-            if has_layout:
-                self._keep_pairs(spool)
-                self._write_rows(path)
-                is_told = False
-            else:
-                with self._query() as rows:
-                    is_told = self._write_pairs(spool.keep(self._batches(rows)), spool, path, destination)
-            if is_told:
-                self._note_losses([])
-            elif chosen.header is False:  # a comparison would not find the column of the keys
-                self._note_losses(["without a header, the columns lose their names"] if self.count else [])
-            else:
-                self._note_losses(changes(self._host, path, self._form, chosen, spool, self._types))
+            with self._query() as rows:
+                is_told = self._write_pairs(spool.keep(self._batches(rows)), spool, path, destination)
+            self._note_losses(
+                [] if is_told else changes(self._host, path, self._form, self._options, spool, self._types)
+            )
 
     @property
     def _omits_key(self) -> bool:
@@ -212,15 +202,6 @@ class _Export:
         finally:
             if foreign is not None:
                 foreign.exact, foreign.skips_expiring_fields = False, True
-
-    def _keep_pairs(self, spool: Spool) -> None:
-        """Read the pairs only to compare the file with them. A query of their fields writes the file."""
-        query = self._select(*self._definition.pair, ast.Column((KEY, "expires_at")))
-        with self._result(query, None, tells_expiry=False) as result:
-            deque(spool.keep(self._batches(self._pages(result.rows))), maxlen=0)
-        # the query of the fields counts the pairs again, and has all notices but the one about a summary
-        self.count = 0
-        self.notices = [one for one in self.notices if one.sqlstate == errors.SUMMARY]
 
     @contextmanager
     def _bare_values(self) -> Iterator[Iterator[Any]]:
@@ -302,6 +283,9 @@ class _Export:
         if definition.fields and not definition.view:
             self._write_table(path)
             return
+        if own is None and definition.has_collections:  # a query of the fields would not notice a summary
+            with self._result(self._select(ast.Column((VALUE,))), None, tells_expiry=False) as result:
+                deque(result.rows, maxlen=0)
         columns: list[ast.Expression] = [ast.Star()] if definition.view else [ast.Column((KEY,)), ast.Star(VALUE)]
         with self._result(own or self._select(*columns), self._source if own else None, tells_expiry=False) as result:
             self._write_result(path, result.columns or (), chain.from_iterable(self._pages(result.rows)))
@@ -368,16 +352,13 @@ class _Export:
             self.notices.append(table.formulas.notice(results.UNESCAPED))
         return False
 
-    def _note_changes(self, changes: list[str]) -> None:
+    def _note_losses(self, changes: list[str]) -> None:
         if self._expiring:
-            changes = [f"{counted(self._expiring, 'pair')} would lose the time to live", *changes]
+            changes.insert(0, f"{counted(self._expiring, 'pair')} would lose the time to live")
         if changes:
             self.notices.append(
                 Notice(f"IMPORT would not make the same pairs from this file: {'; '.join(changes)}", _EXACT)
             )
-
-    def _note_losses(self, changes: list[str]) -> None:
-        self._note_changes(changes)
         # IMPORT finds out by itself whether the keys need keys = 'text'
         lost = {"options": [name for name in self._definition.options if name != "keys"]}
         lost["declared columns"] = [short(name) for name in self._definition.fields]
@@ -386,5 +367,4 @@ class _Export:
         if parts := [f"{what} ({listed(names)})" for what, names in lost.items() if names]:
             noun = "table" if self._definition.fields else "namespace"
             message = f"the file does not contain the {' and the '.join(parts)} of the {noun}"
-            hint = None if changes or self._expiring else "a file whose name ends in .kvql contains them"
-            self.notices.append(Notice(message, hint))
+            self.notices.append(Notice(message, None if changes else "a file whose name ends in .kvql contains them"))

@@ -512,25 +512,3 @@ async def test_through_a_server(server: Server, tmp_path: Path) -> None:
     ):
         assert (await tx.execute("EXPORT shop WHERE n >= 0 TO 'b.csv'")).rowcount == 20_000
     assert (tmp_path / "a.csv").read_bytes() == (tmp_path / "b.csv").read_bytes()
-
-
-@pytest.mark.parametrize("target", ["'a.xlsx'", "'a.csv' WITH (delimiter = ';')"])
-def test_losses_of_other_layouts(client: Client, target: str) -> None:
-    client.run("PUT a 1")
-    assert told(client, f"EXPORT TO {target}") == []
-    client.run("PUT b '2' TTL 1h")
-    result = client.run(f"EXPORT source WHERE key = 'b' TO {target}")
-    [notice] = result.notices
-    assert result.row_count == 1
-    assert notice.message == f"{CHANGES}1 pair would lose the time to live; other types of values: TEXT becomes INTEGER"
-    assert notice.severity == "NOTICE"  # --strict accepts it
-    client.run("CREATE TABLE t (n int)")
-    client.run("INSERT INTO t (n) VALUES (1) TTL 1h")
-    assert told(client, f"EXPORT t TO {target}") == [f"{CHANGES}1 pair would lose the time to live"]
-
-
-def test_a_file_without_a_header_loses_names_and_no_key(client: Client) -> None:
-    client.run("PUT a 1")
-    target = "'a.csv' WITH (header = FALSE)"
-    assert told(client, f"EXPORT TO {target}") == [f"{CHANGES}without a header, the columns lose their names"]
-    assert told(client, f"EXPORT source WHERE key = 'b' TO {target}") == []

@@ -165,11 +165,3 @@ def test_a_redis_gets_no_definition(store: Redis, tmp_path: Path) -> None:
         client.run("CREATE INDEX byvalue ON main (value)")
     done = run(tmp_path / "old", store.url(WRITABLE[0], "?write=yes"))
     assert (done.returncode, "did not get this of the source: index byvalue" in done.stderr) == (exits.FINE, True)
-
-
-def test_an_export_with_a_delimiter_reports_losses(store: Redis, tmp_path: Path) -> None:
-    store.client().set("a", "x", ex=3600)
-    with connect(store.url(), files=tmp_path) as client:
-        notices = client.run("EXPORT TO 'a.csv' WITH (delimiter = ';')").notices
-    assert "1 pair would lose the time to live" in notices[-1].message
-    assert (tmp_path / "a.csv").read_text() == "key;value\na;x\n"
