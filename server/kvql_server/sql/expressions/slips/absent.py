@@ -89,7 +89,9 @@ class OnlyInItem(Absent):
         if not isinstance(node, ast.Assignment) or node.loop is None or not names.means(node.target, self.target):
             return node
         meant = extended(ast.Column((part(node.loop.variable),)), self.field)
-        return changed(node, value=node.value.transform(lambda one: meant if names.means(one, self.field) else one))
+        value = node.value.transform(lambda one: meant if names.means(one, self.field) else one)
+        assignment: Syntax = changed(node, value=value)
+        return assignment
 
 
 def _empty_like(node: ast.Expression) -> ast.Literal | None:
