@@ -226,7 +226,7 @@ UNIQUE_AT_END: Final = Entry("11.3", "Uniqueness is checked after the statement"
 UNCHANGED_KEY: Final = Entry("12.7", "foreign key only if it changes the referencing", lambda case, difference: False)
 OTHER_KEY_ACTS: Final = Entry("12.7", "two foreign keys to the same parent", lambda case, difference: False)
 INSIDE_ITEM: Final = Entry("12.7", "subscript reads inside the JSON item", lambda case, difference: False)
-EXACT_SUM: Final = Entry("12.7", "A sum of floats is rounded only once", lambda case, difference: False)
+EXACT_SUM: Final = Entry("12.7", "`sum()` of floats rounds only once", lambda case, difference: False)
 RENAMED_ROW: Final = Entry("12.7", "the object's fields `a` and `b`", lambda case, difference: False)
 ROW_IN_VIEW: Final = Entry(
     "12.7", "omits the columns that were added after CREATE VIEW", lambda case, difference: False
@@ -269,7 +269,7 @@ ENTRIES: Final = (
     Entry("12.7", "`-0` is 0 inside an array", _zero_in_array),
     Entry("12.7", "A `jsonb[]` array has one dimension", _one_dimension),
     Entry("12.7", "Dates before the year 1", _first_year),
-    Entry("12.7", "stay right for huge numbers", _overflow_in_postgres),
+    Entry("12.7", "give correct results for huge numbers", _overflow_in_postgres),
     Entry("4.372", "query returns the pair's version", _metadata),
     Entry("4.370", "the field of the JSON column", _member_of_column),
     Entry("4.73", "You can write column names in any case", _any_case),
