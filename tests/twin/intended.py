@@ -272,7 +272,7 @@ ENTRIES: Final = (
     Entry("12.7", "give correct results for huge numbers", _overflow_in_postgres),
     Entry("4.372", "query returns the pair's version", _metadata),
     Entry("4.370", "the field of the JSON column", _member_of_column),
-    Entry("4.73", "You can write column names in any case", _any_case),
+    Entry("4.73", "Column names are case-insensitive", _any_case),
 )
 
 
