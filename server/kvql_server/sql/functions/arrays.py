@@ -213,7 +213,11 @@ def _joined_items(builder: Builder, name: str, operands: list[Item], plain: Plai
 define(
     "cardinality",
     [Signature([ARRAY], Type.INTEGER, arrays.size_of)],
-    _help("cardinality(array)", "The number of items; 0 for an empty array.", ["cardinality([])"]),
+    _help(
+        "cardinality(array)",
+        "The number of items. On the PostgreSQL port, a 2-by-3 `int[]` has 6; elsewhere, 2.",
+        ["cardinality([])"],
+    ),
     kernel="ARRAY_SIZE",
     postgres=_joined_items,
 )
@@ -284,7 +288,7 @@ define(
 define(
     "array_ndims",
     [Signature([ARRAY], Type.INTEGER, lambda array: len([*_dimensions(array)]) or None)],
-    _help("array_ndims(array)", "The number of dimensions.", ["array_ndims([[5], [6]])"]),
+    _help("array_ndims(array)", "The number of dimensions; NULL for `[]`.", ["array_ndims([[5], [6]])"]),
     postgres=_of_dimensions,
 )
 define(
@@ -377,7 +381,9 @@ define(
     "array_cat",
     [Signature([or_null(alike(ARRAY)), or_null(alike(ARRAY))], _SQL_ARRAY, array_cat)],
     _help(
-        "array_cat(array, array)", "The items of both arrays. A NULL array counts as empty.", ["array_cat([1], [2, 3])"]
+        "array_cat(array, array)",
+        "The items of both arrays. If one is NULL, returns the other.",
+        ["array_cat([1], [2, 3])"],
     ),
     translate=_fitting_items,
     postgres=_of_arrays,
@@ -423,7 +429,7 @@ define(
     [Signature([ARRAY, ITEM], _SQL_ARRAY, array_remove)],
     _help(
         "array_remove(array, x)",
-        "The array without the items that equal x. x can be NULL.",
+        "The array without the items that equal x, which can be NULL.",
         ["array_remove([1, 2, 1], 1)"],
     ),
     translate=_fitting_items,
@@ -532,7 +538,7 @@ define(
     [Signature([ARRAY, TEXT, or_null(TEXT)], Type.TEXT, array_to_string, optional=1)],
     _help(
         "array_to_string(array, separator [, null])",
-        "Joins the items to a text. It leaves out `null` items, unless the third argument gives a text for them.",
+        "Joins the items into one text. It leaves out `null` items, unless the third argument gives a text for them.",
         ["array_to_string([\"a\", null, 3], '-')"],
     ),
     growth=_growth_by_separating,

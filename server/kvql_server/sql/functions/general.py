@@ -135,7 +135,7 @@ define(
     [Signature([ALTERNATIVE, ALTERNATIVE], lambda arguments: arguments[0], nullif)],
     _help(
         "nullif(x, y)",
-        "NULL if both are equal, else x. `1 / nullif(value, 0)` divides without an error.",
+        "NULL if both are equal, else x. `1 / nullif(value, 0)` avoids division by zero.",
         ["nullif(0, 0)", "nullif(5, 0)"],
     ),
     translate=_nullif,

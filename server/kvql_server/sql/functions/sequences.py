@@ -92,7 +92,7 @@ def lastval(call: Call) -> int:
 _define(
     "lastval",
     [Signature([], Type.INTEGER, lastval)],
-    _help("lastval()", "The `currval` of the sequence in this session's latest `nextval`."),
+    _help("lastval()", "The `currval` of the sequence that this session last passed to `nextval`."),
 )
 
 

@@ -42,14 +42,14 @@ _define(
     [Signature([BOOLEAN], "name[]", current_schemas)],
     _help(
         "current_schemas(with_catalog)",
-        "The schemas in which names are searched. TRUE includes `pg_catalog`.",
+        "The schemas in which names are searched. Pass TRUE to include `pg_catalog`.",
         ["current_schemas(TRUE)"],
     ),
 )
 _define(
     "pg_backend_pid",
     [Signature([], "integer", lambda call: settings_of(call).process)],
-    _help("pg_backend_pid()", "The number of the session on the PostgreSQL port."),
+    _help("pg_backend_pid()", "Your session's ID on the PostgreSQL port; elsewhere, 0."),
 )
 _define(
     "pg_client_encoding",

@@ -50,7 +50,7 @@ def _not_in_recovery(call: Call) -> bool:
 _define(
     "pg_is_wal_replay_paused",
     [Signature([], "boolean", _not_in_recovery)],
-    _help("pg_is_wal_replay_paused()", "Always fails with 55000, as on a primary PostgreSQL server."),
+    _help("pg_is_wal_replay_paused()", "Always fails with error 55000, as on a primary PostgreSQL server."),
 )
 _define(
     "pg_last_xact_replay_timestamp",
