@@ -31,7 +31,7 @@ define(
         "texts",
         "in_sample(text, percent, seed)",
         "Picks a repeatable sample: `in_sample(key, 10, 7)` is true for about 10% of the keys. Another `seed` picks "
-        "other keys.",
+        "another sample.",
         ["in_sample('ann', 100, 7)"],
     ),
 )

@@ -147,7 +147,7 @@ define(
     _trimming("lstrip"),
     _help(
         "ltrim(text [, characters])",
-        "The text without spaces (or those characters) at its start. Also written `trim(LEADING characters FROM "
+        "The text without spaces (or any of `characters`) at its start. Also written `trim(LEADING characters FROM "
         "text)`.",
         ["ltrim('007', '0')"],
     ),
@@ -601,8 +601,8 @@ define(
     _help(
         "format(template, x, …)",
         "Inserts the arguments: `%s` as text, `%I` as an SQL identifier, `%L` in single quotes. `%2$s` inserts the "
-        "second argument after the template. `%5s` pads to five characters on the left, `%-5s` on the right. `%%` is a"
-        " percent sign. Only the PostgreSQL port quotes a keyword, such as `order`, for `%I`.",
+        "second x. `%5s` pads to five characters on the left, `%-5s` on the right. `%%` is a"
+        " percent sign. `%I` quotes a keyword, such as `order`, only on the PostgreSQL port.",
         ["format('%s has %s orders', 'Ann', 3)"],
     ),
     translate=_with_texts,
