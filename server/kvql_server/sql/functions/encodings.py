@@ -98,7 +98,7 @@ def unistr(text: str) -> str:
 define(
     "unistr",
     [Signature([TEXT], Type.TEXT, unistr)],
-    _help("unistr(text)", "Replaces Unicode escapes.", ["unistr('caf\\00e9')"]),
+    _help("unistr(text)", "Decodes Unicode escapes.", ["unistr('caf\\00e9')"]),
 )
 
 

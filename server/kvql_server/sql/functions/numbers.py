@@ -615,6 +615,6 @@ def factorial(number: int) -> Decimal:
 define(
     "factorial",
     [Signature([INTEGER], Type.DECIMAL, factorial)],
-    _help("factorial(n)", "The product of 1 to n.", ["factorial(5)"]),
+    _help("factorial(n)", "The product of the integers 1 to n.", ["factorial(5)"]),
     is_slow=True,
 )

@@ -155,8 +155,8 @@ define(
     ],
     _help(
         "regexp_replace(text, pattern, new [, start [, n [, flags]]])",
-        "Replaces the first match, or match number n. n = 0 replaces all. You can pass flags in place of `start`; "
-        "then `'g'` replaces all. In `new`, `\\1` to `\\9` are the groups, and `\\&` is the match.",
+        "Replaces the first match, or match number n. n = 0 replaces all. So does `'g'`, if you pass flags "
+        "in place of `start`. In `new`, `\\1` to `\\9` are the groups, and `\\&` is the match.",
         ["regexp_replace('a1b22', '[0-9]+', '#', 'g')", "regexp_replace('Ann Lee', '(.+) (.+)', '\\2, \\1')"],
     ),
 )
@@ -207,7 +207,7 @@ define(
     [Signature([TEXT, PATTERN, INTEGER, INTEGER, INTEGER, TEXT, INTEGER], Type.INTEGER, position, optional=5)],
     _help(
         "regexp_instr(text, pattern [, start, n, at_end, flags, group])",
-        "The position of match number n, or 0. With `at_end` = 1, returns the position after the match.",
+        "The position of the n-th match; 0 if none. With `at_end` = 1, returns the position after the match.",
         ["regexp_instr('a1', '[0-9]')"],
     ),
 )

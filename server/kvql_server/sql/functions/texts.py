@@ -64,7 +64,7 @@ define(
     [Signature([TEXT, TEXT], Type.BOOLEAN, str.startswith)],
     _help(
         "starts_with(text, start)",
-        "True if the text starts with `start`; the same as `^=`.",
+        "True if the text starts with `start`. See also `^=`.",
         ["starts_with('user:7', 'user:')"],
     ),
 )
@@ -137,7 +137,7 @@ define(
     _trimming("strip"),
     _help(
         "trim(text [, characters])",
-        "The text without spaces (or those characters) at both ends.",
+        "The text without spaces (or any of `characters`) at both ends.",
         ["trim('  ulm ')", "trim('--ulm-', '-')"],
     ),
     aliases=["btrim"],
@@ -157,7 +157,8 @@ define(
     _trimming("rstrip"),
     _help(
         "rtrim(text [, characters])",
-        "The text without spaces (or those characters) at its end. Also written `trim(TRAILING characters FROM text)`.",
+        "The text without spaces (or any of `characters`) at its end. Also written "
+        "`trim(TRAILING characters FROM text)`.",
         ["rtrim('docs//', '/')"],
     ),
 )
@@ -196,9 +197,9 @@ define(
     ],
     _help(
         "substring(text FROM start [FOR count])",
-        "The same as `substr`. `substring(text FROM regex)` returns the first match, or only its first "
-        "parenthesized group. `substring('ab12' FROM 'ab#\"%#\"' FOR '#')` matches a SIMILAR TO pattern with the "
-        'escape character `#`, and returns the part between the two `#"` marks: `12`.',
+        "The same as `substr`. `substring(text FROM regex)` returns the first match, or its first "
+        "group if `regex` has groups. `substring('ab12' FROM 'ab#\"%#\"' FOR '#')` matches a SIMILAR TO pattern with "
+        'the escape character `#`, and returns the part between the two `#"` marks: `12`.',
         ["substring('apples' FROM 2 FOR 3)", "substring('order 66' FROM '[0-9]+')"],
     ),
 )
@@ -296,7 +297,7 @@ def _growth_by_replacing(constants: Sequence[Any]) -> float:
 define(
     "replace",
     [Signature([TEXT, TEXT, TEXT], Type.TEXT, replace)],
-    _help("replace(text, from, to)", "The text with every `from` replaced.", ["replace('a-b-c', '-', '+')"]),
+    _help("replace(text, from, to)", "Replaces every `from` with `to`.", ["replace('a-b-c', '-', '+')"]),
     growth=_growth_by_replacing,
 )
 
@@ -313,7 +314,7 @@ define(
     [Signature([TEXT, TEXT, TEXT], Type.TEXT, translate)],
     _help(
         "translate(text, from, to)",
-        "Replaces each character of `from` by the character of `to` at the same position. Characters without a "
+        "Replaces the n-th character of `from` with the n-th of `to`, throughout the text. Characters without a "
         "counterpart in `to` are removed.",
         ["translate('1.234,5', ',.', '.')"],
     ),

@@ -250,7 +250,7 @@ def _define_for_words(name: str, measure: _Measure, signs: str, text: str) -> No
 define(
     "show_trgm",
     [Signature([TEXT], "text[]", show_trigrams)],
-    _help("show_trgm(text)", "The trigrams of a text.", ["show_trgm('Cat')"]),
+    _help("show_trgm(text)", "The text's trigrams. Non-ASCII ones appear as hashes.", ["show_trgm('Cat')"]),
     is_slow=True,
 )
 _define_number(
@@ -271,7 +271,10 @@ _define_test(
 )
 _define_distance("similarity_dist", "<->", similarity, "`a <-> b`: 1 minus `similarity`.")
 _define_for_words(
-    "word_similarity", word_similarity, "<% %> <<-> <->>", "The greatest similarity between `a` and a part of `b`."
+    "word_similarity",
+    word_similarity,
+    "<% %> <<-> <->>",
+    "The greatest similarity between `a` and consecutive trigrams of `b`.",
 )
 _define_for_words(
     "strict_word_similarity",
@@ -303,8 +306,7 @@ define(
     "set_limit",
     [Signature([FLOAT._replace(sql="float4")], "real", set_limit)],
     _help(
-        "set_limit(x)",
-        "Sets `pg_trgm.similarity_threshold`, the least similarity for `a % b`. Works only on the PostgreSQL port.",
+        "set_limit(x)", "Sets `pg_trgm.similarity_threshold`, which `a % b` uses. Works only on the PostgreSQL port."
     ),
     takes_call=True,
     volatility=Volatility.VOLATILE,
