@@ -170,9 +170,9 @@ def types() -> str:
         HEAD
         + "# Types and columns\n\n"
         + paragraph(
-            "A namespace may hold values of several types. The other names of a type, such as `bool`, work "
-            "in casts and column definitions. [On the PostgreSQL port](differences.md), `smallint`, "
-            "`date` and others are separate types."
+            "A namespace may hold values of several types. Other names, such as `bool` for BOOLEAN, work "
+            "in casts and column definitions. [On the PostgreSQL port](differences.md), some are separate types: "
+            "`smallint` has only 16 bits."
         )
         + "\n"
         + "\n".join(sections)
@@ -181,8 +181,8 @@ def types() -> str:
             "words",
             "Types of unquoted values",
             paragraph(
-                "In a short form such as PUT, `5` is a number, but `007` is a text. An unquoted value becomes a number "
-                "or a boolean only if KVQL would print it exactly as you typed it."
+                "In a short form such as PUT, `5` is a number, but `007` is a text. An unquoted value stays text "
+                "if conversion would change its spelling, as from `007` to `7`."
             ),
             _table(["words", "type"], *([", ".join(found), kind] for kind, found in words.items())),
         )
@@ -191,9 +191,9 @@ def types() -> str:
             "columns",
             "Columns of a pair",
             paragraph(
-                "`SELECT *` shows `key` and `value`, or the columns of a table. Metadata has the prefix `key.`. "
-                "Every other name is a field of "
-                "a JSON value: `city` means `value.city`, and `version` means `value.version`."
+                "`SELECT *` shows `key` and `value`, or the columns of a table. Metadata has names like `key.version`. "
+                "In a JSON document, other names are fields: "
+                "`city` means `value.city`, and `version` means `value.version`."
             ),
             _table(["column", "what it holds"], *([_code(c["name"]), c["text"]] for c in entries["column"])),
             paragraph("`FROM HISTORY OF ns` also has the column `key.event`, which is PUT, UPDATE, DELETE or EXPIRE."),
