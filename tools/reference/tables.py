@@ -110,7 +110,7 @@ def functions() -> str:
             "Functions that return rows",
             paragraph(
                 "Use these functions in FROM: `FROM orders, unnest(items) AS item`. A function that returns one "
-                "column also works after SELECT. Most give no rows for NULL."
+                "column also works in the SELECT list. A NULL argument usually gives no rows."
             ),
             rows,
         )

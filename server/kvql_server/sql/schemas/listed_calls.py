@@ -17,6 +17,7 @@ from kvql_server.sql.schemas.objects import ROWS, Schema
 def _define_for(view: str, name: str, without: Sequence[str] = ()) -> None:
     layout = LAYOUTS[view]
     fields = {at: field for at, field in enumerate(layout.fields) if field.name not in without}
+    omitted = "".join(f", without `{column}`" for column in without)
 
     def rows(call: Call) -> Iterator[tuple[Any, ...]]:
         maker, _ = ROWS[view]
@@ -26,7 +27,7 @@ def _define_for(view: str, name: str, without: Sequence[str] = ()) -> None:
     define_rows(
         name,
         [Signature([], "record", rows)],
-        Help("catalog", f"{name}()", f"The rows of the catalog view `{view}`."),
+        Help("catalog", f"{name}()", f"The rows of the catalog view `{view}`{omitted}."),
         columns={field.name: type_of_field(field) for field in fields.values()},
         takes_call=True,
         reads_catalog=True,

@@ -104,7 +104,7 @@ def _define_casts(
     define_reading(
         f"{kind}in",
         [Signature([TEXT], kind, read)],
-        catalog_help(f"{kind}in(name)", f"The OID of a {noun}. Unlike `to_{kind}`, it fails for unknown names."),
+        catalog_help(f"{kind}in(name)", f"Like `to_{kind}`, but fails for an unknown name."),
     )
     define_reading(
         f"{kind}out", [Signature([INTEGER], "text", write)], catalog_help(f"{kind}out(oid)", f"The name of a {noun}.")
@@ -222,7 +222,7 @@ def temporary_schema(call: Call) -> int:
 define_reading(
     "pg_my_temp_schema",
     [Signature([], "oid", temporary_schema)],
-    catalog_help("pg_my_temp_schema()", "The OID of the session's temporary schema, or 0."),
+    catalog_help("pg_my_temp_schema()", "The OID of the session's temporary schema, or 0 if it has none."),
     reads_catalog=False,
 )
 

@@ -42,7 +42,7 @@ define_reading(
     [Signature([OBJECT, BOOLEAN], "integer", possible_writes)],
     catalog_help(
         "pg_relation_is_updatable(table, with_triggers)",
-        "A bit mask of a table's or view's possible writes: 4 for UPDATE, 8 for INSERT and 16 for DELETE.",
+        "The writes that a table or view supports, as a sum: 4 (UPDATE), 8 (INSERT), 16 (DELETE).",
     ),
 )
 
@@ -60,8 +60,8 @@ define_reading(
     [Signature([OBJECT, INTEGER, BOOLEAN], "boolean", is_column_writable)],
     catalog_help(
         "pg_column_is_updatable(table, number, with_triggers)",
-        "True for a table's column, also if an updatable view selects it unchanged. `number` is the column's position,"
-        " counted from 1.",
+        "True for a table's columns, and for those that an updatable view selects unchanged. `number` is the column's"
+        " position, counted from 1.",
     ),
 )
 
@@ -200,10 +200,7 @@ def _define_for_everybody(kind: str, privilege: str, read: Callable[[Call, str],
     define_reading(
         f"has_{kind}_privilege",
         [Signature([OBJECT, OBJECT, TEXT], "boolean", may_use, optional=1)],
-        catalog_help(
-            f"has_{kind}_privilege([user,] {kind}, '{privilege}')",
-            f"TRUE, because you may use each {kind} that you see.",
-        ),
+        catalog_help(f"has_{kind}_privilege([user,] {kind}, '{privilege}')", f"TRUE, because {kind}s have no grants."),
     )
 
 
@@ -248,7 +245,7 @@ define_reading(
     [Signature([OBJECT, OBJECT, TEXT], "boolean", may_use_schema, optional=1)],
     catalog_help(
         "has_schema_privilege([user,] name, privilege)",
-        "True if you have a privilege, such as `'USAGE'` or `'CREATE'`, on the schema or database.",
+        "True if you have a privilege, such as `'USAGE'` or `'CREATE'`, on the schema or database `name`.",
     ),
     aliases=["has_database_privilege"],
 )

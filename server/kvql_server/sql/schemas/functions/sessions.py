@@ -29,19 +29,19 @@ _define_for_session(
     "pg_blocking_pids",
     "integer[]",
     activity.blocking,
-    "The `pg_backend_pid()` numbers of the sessions that block session `pid`.",
+    "The IDs of the sessions that block session `pid`, as in `pg_stat_activity.pid`.",
 )
 _define_for_session(
     "pg_cancel_backend",
     "boolean",
     activity.cancel,
-    "Cancels the statement of a session. FALSE if you cannot see the session in `pg_stat_activity`.",
+    "Cancels the running statement of session `pid`. FALSE if you cannot see the session in `pg_stat_activity`.",
 )
 _define_for_session(
     "pg_terminate_backend",
     "boolean",
     activity.terminate,
-    "Ends the session whose `pg_backend_pid()` is `pid`, and releases its locks. FALSE if you cannot see the session.",
+    "Ends session `pid`, and releases its locks. FALSE if you cannot see the session in `pg_stat_activity`.",
 )
 define_reading(
     "pg_stat_statements_reset",

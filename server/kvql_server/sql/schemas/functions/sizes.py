@@ -34,7 +34,7 @@ define_reading(
     catalog_help(
         "pg_table_size(table [, fork])",
         "The estimated bytes of a table in memory, without indexes and history. On MongoDB, indexes are included. "
-        "`table` can also name an index. A second argument other than `'main'` gives 0.",
+        "`table` can also name an index. A `fork` other than `'main'` gives 0.",
     ),
     aliases=["pg_relation_size"],
 )
@@ -91,7 +91,8 @@ define_reading(
     [Signature([OBJECT], "bigint", database_size)],
     catalog_help(
         "pg_database_size(name)",
-        "The sum of `pg_table_size` for the tables, namespaces and materialized views that you may read completely.",
+        "The sum of `pg_table_size` for the tables, namespaces and materialized views that you may read completely. "
+        "`name` is ignored.",
     ),
     aliases=["pg_tablespace_size"],
 )
