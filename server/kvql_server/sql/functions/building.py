@@ -233,8 +233,8 @@ _JSONB_OBJECT: Final = define(
     [Signature([TEXTS, TEXTS], JSONB_RESULT, object_of_texts, optional=1)],
     _help(
         "jsonb_object(names [, texts])",
-        "Builds an object from an array of field names and an array of their values (texts), or from one array in "
-        "which they alternate.",
+        "Builds an object from an array of field names and an array of text values, or from one array of "
+        "alternating names and values.",
         ["jsonb_object('{a,1}')"],
     ),
     growth=2,
@@ -267,7 +267,7 @@ _JSONB_STRIP_NULLS: Final = define(
     [Signature([DOCUMENT], _same_json, strip_nulls)],
     _help(
         "jsonb_strip_nulls(x)",
-        "Removes the fields that are `null` from all objects.",
+        "Removes the fields that are `null`, at every depth.",
         ['jsonb_strip_nulls({"a": null, "b": [null]})'],
     ),
     postgres=_giving_jsonb,
@@ -338,7 +338,7 @@ _JSONB_SET: Final = define(
         "jsonb_set(x, path, new [, create])",
         "Replaces the value at a path. Adds a missing field unless `create` is FALSE, but never adds missing parent "
         "objects. If `new` is a text constant, it is parsed as JSON: `'5'` is a number. If `new` is NULL, it becomes "
-        "`null`; on the PostgreSQL port, the whole result is NULL.",
+        "JSON `null`; on the PostgreSQL port, the whole result is NULL.",
         ['jsonb_set({"a": {"b": 1}}, \'{a,b}\', \'"new"\')', 'jsonb_set({"a": [1]}, ["a", 0], 2 + 3)'],
     ),
     growth=2,

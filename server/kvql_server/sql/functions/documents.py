@@ -225,7 +225,7 @@ _JSONB_EXTRACT_PATH: Final = define(
     [Signature([DOCUMENT, either(TEXT, INTEGER)], MEMBER_TYPE, lambda value, *path: _at(value, path), repeats=True)],
     _help(
         "jsonb_extract_path(x, name, …)",
-        "The value at a path; the same as `#>`.",
+        "The value at a path, given as one argument per step.",
         ["jsonb_extract_path({\"a\": {\"b\": 5}}, 'a', 'b')"],
     ),
     translate=_maybe_missing,
@@ -242,7 +242,7 @@ define(
     ],
     _help(
         "jsonb_extract_path_text(x, name, …)",
-        "The value at a path as text; the same as `#>>`.",
+        "Like `jsonb_extract_path`, but returns text.",
         ["jsonb_extract_path_text({\"a\": {\"b\": 5}}, 'a', 'b')"],
     ),
     aliases=["json_extract_path_text"],
@@ -331,7 +331,7 @@ define(
     [Signature([DOCUMENT, TEXT], Type.BOOLEAN, lambda value, name: name in _names(value))],
     _help(
         "jsonb_exists(x, name)",
-        "True if `name` is a field of the object x, or an item of the array x.",
+        "True if the text `name` is a field of the object x, or an item of the array x.",
         ["jsonb_exists({\"a\": null}, 'a')"],
     ),
     aliases=["?"],
@@ -351,7 +351,7 @@ define(
     [Signature([DOCUMENT, TEXTS], Type.BOOLEAN, lambda value, names: all(_are_in(value, names)))],
     _help(
         "jsonb_exists_all(x, names)",
-        "True if `jsonb_exists` is true for all names of an array.",
+        "True if `jsonb_exists` is true for every name in an array.",
         ['jsonb_exists_all(["new", "red"], ["new", "big"])'],
     ),
     aliases=["?&"],

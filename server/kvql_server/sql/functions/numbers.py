@@ -104,7 +104,7 @@ def _rounding(builder: Builder, name: str, operands: list[Item], plain: Plain) -
 define(
     "sign",
     [Signature([_ANY_NUMBER], _same, lambda number: type(number)((number > 0) - (number < 0)))],
-    _help("sign(x)", "-1, 0 or 1.", ["sign(-8.4)"]),
+    _help("sign(x)", "The sign: -1, 0 or 1.", ["sign(-8.4)"]),
     kernel="SIGN",
     postgres=_rounding,
 )
@@ -262,8 +262,8 @@ define(
     [_whole(round, ROUND_HALF_UP, _ANY_NUMBER), Signature([_AS_DECIMAL, INTEGER], Type.DECIMAL, _rounded)],
     _help(
         "round(x [, digits])",
-        "Rounds to a whole number, or to this many digits after the point. Halves are rounded away from zero. Without "
-        "`digits`, a FLOAT rounds halves to the even number: `round(2.5::float)` is 2.",
+        "Rounds to a whole number, or to this many digits after the point. Halves are rounded away from zero, but "
+        "for a FLOAT without `digits`, to the even number: `round(2.5::float)` is 2.",
         ["round(2.5)", "round(3.14159, 2)"],
     ),
     postgres=_rounding,

@@ -151,7 +151,7 @@ define(
         "timezone(zone, time)",
         "Converts a time to local time in `zone`. Ignore the result's `Z`. The same as `time AT TIME ZONE zone`. "
         "`zone` is a name, or a duration such as `2h`. On the PostgreSQL port, a `timestamp` without time zone is "
-        "converted the other way, from `zone`.",
+        "instead read as local time in `zone`.",
         ["TIMESTAMP '2026-01-02T03:04:05Z' AT TIME ZONE 'Asia/Tokyo'"],
     ),
     kernel="TIMEZONE",
@@ -464,9 +464,9 @@ define(
     _help(
         "extract(field FROM x)",
         "A field of a time or an interval: `year`, `quarter`, `month`, `day`, `hour`, `minute`, `second`, "
-        "`milliseconds`, `microseconds`, `decade`, `century`, `millennium`, or `epoch` (seconds since 1970, or of "
-        "the whole interval). Times also have `week` and `isoyear` (ISO 8601), `julian`, `doy` (day of the year), "
-        "`dow` (weekday; Sunday is 0) and `isodow` (Sunday is 7).",
+        "`milliseconds`, `microseconds`, `decade`, `century`, `millennium`, or `epoch` (seconds since 1970, or an "
+        "interval's total seconds). Times also have `week` and `isoyear` (ISO 8601), `julian` (Julian day), "
+        "`doy` (day of the year), `dow` (weekday; Sunday is 0) and `isodow` (Sunday is 7).",
         ["extract(year FROM DATE '2026-01-02')", "extract(epoch FROM 90m)"],
     ),
     kernel="EXTRACT",
@@ -776,8 +776,8 @@ define(
     [Signature([*[or_null(TIME), or_null(either(INTERVAL, TIME))] * 2], Type.BOOLEAN, overlaps)],
     _help(
         "overlaps(start, end, start, end)",
-        "Whether two periods overlap. An `end` is a time or a duration. A NULL `end` is unknown, so the result can be "
-        "NULL.",
+        "Whether two periods overlap. An `end` is a time or a duration. The result is NULL if it depends on a "
+        "NULL `end`.",
         ["overlaps(now(), 2d, now(), 1d)"],
     ),
     postgres=_periods,
