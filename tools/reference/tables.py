@@ -132,7 +132,8 @@ def functions() -> str:
             "Window functions",
             paragraph(
                 "A window function computes a value for each row from the related rows that `OVER (…)` selects. "
-                "Aggregates without their own ORDER BY accept `OVER` too. A *frame* narrows the rows: `ROWS 2 "
+                "Aggregates accept `OVER` too, unless sorted like `array_agg(n ORDER BY n)`. "
+                "A *frame* narrows the rows of aggregates and `…_value` functions: `ROWS 2 "
                 f"PRECEDING` means this row and the two before it. The examples read `{entries['window_rows']}`."
             ),
             windows,

@@ -127,8 +127,8 @@ define_aggregate(
     [Signature([_AMOUNT], _sum)],
     _help(
         "sum(x)",
-        "The sum of numbers or intervals. Integers give a DECIMAL; the PostgreSQL port uses PostgreSQL's result types."
-        " NULL if no row has a value.",
+        "The sum of numbers or intervals. Integers give a DECIMAL; on the PostgreSQL port, `smallint` and `integer`"
+        " give `bigint`. NULL if no row has a value.",
         ["sum(value) FILTER (WHERE key.type = 'INTEGER')", "sum(DISTINCT value) FILTER (WHERE key.type = 'INTEGER')"],
     ),
     accumulator=sums.Sum,
@@ -156,7 +156,9 @@ _TRUTH: Final = [Signature([BOOLEAN], Type.BOOLEAN)]
 define_aggregate(
     "min",
     [Signature([VALUE], _extreme)],
-    _help("min(x)", "The least value. Mixed types compare as in `ORDER BY`.", ["min(value)"]),
+    _help(
+        "min(x)", "The least value. Outside the PostgreSQL port, mixed types compare as in `ORDER BY`.", ["min(value)"]
+    ),
     accumulator=accumulators.Extreme,
     chooses_by_order=True,
     kernel="Least",
@@ -166,7 +168,7 @@ define_aggregate(
     [Signature([VALUE], _extreme)],
     _help(
         "max(x)",
-        "The greatest value. Mixed types compare as in `ORDER BY`.",
+        "The greatest value. Outside the PostgreSQL port, mixed types compare as in `ORDER BY`.",
         ["max(value)", "max(value) FILTER (WHERE key.type = 'INTEGER')"],
     ),
     accumulator=accumulators.Extreme,
@@ -226,7 +228,7 @@ _ARRAY_AGG: Final = define_aggregate(
     [Signature([or_null(VALUE)], _array)],
     _help(
         "array_agg(x)",
-        "An array of the values, NULLs included. `ORDER BY` after the argument sorts them.",
+        "An array of the values, NULLs included; `array_agg(x ORDER BY x)` sorts them.",
         ["array_agg(key)", "array_agg(key ORDER BY value DESC)"],
     ),
     accumulator=accumulators.Items,
@@ -245,7 +247,7 @@ _OBJECT_AGG: Final = define_aggregate(
     [Signature([VALUE, or_null(VALUE)], _JSONB)],
     _help(
         "jsonb_object_agg(name, x)",
-        "An object with a field for each row, even if x is NULL. If a name is repeated, the last value counts.",
+        "An object with a field for each row, even if x is NULL. A repeated name keeps its last value.",
         ["jsonb_object_agg(key, value) FILTER (WHERE key < 'c')"],
     ),
     accumulator=accumulators.Members,

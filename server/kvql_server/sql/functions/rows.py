@@ -130,8 +130,8 @@ define_rows(
     ],
     _help(
         "generate_series(start, stop [, step])",
-        "Integers, decimals or times from `start` through `stop`. A negative step counts down. For times, the step is "
-        "an interval.",
+        "Integers, decimals or timestamps from `start` through `stop`. A negative step counts down. Timestamps need "
+        "an interval as the step.",
         ["generate_series(1, 7, 3)", "generate_series(DATE '2026-01-01', '2026-02-01', '1 month')"],
     ),
     postgres=_typed_series,
@@ -371,7 +371,7 @@ define_rows(
     _TO_RECORD,
     _help(
         "jsonb_to_recordset(array) AS t (column type, …)",
-        "A row for each object in an array.",
+        "A row for each item; all must be objects.",
         ['jsonb_to_recordset([{"a": 1}, {"a": 2}]) AS t (a integer)'],
     ),
     aliases=["json_to_recordset"],

@@ -46,11 +46,7 @@ define_window(
 define_window(
     "rank",
     [Signature([], Type.INTEGER)],
-    _help(
-        "rank()",
-        "The rank of the row. Tied rows share a rank, and the following ranks are skipped.",
-        ["rank() OVER (ORDER BY n)"],
-    ),
+    _help("rank()", "One plus the number of rows that sort before this row.", ["rank() OVER (ORDER BY n)"]),
     of_partition=_ranked(lambda p, row, group: p.peers[group] - p.start + 1),
     kernel="rank",
 )
@@ -129,7 +125,7 @@ define_window(
     _SHIFT,
     _help(
         "lag(x [, distance [, default]])",
-        "The value one row earlier, or `distance` rows earlier. Without such a row, returns `default` or NULL.",
+        "The value one row (or `distance` rows) earlier. Without such a row, returns `default` (NULL if omitted).",
         ["lag(n) OVER (ORDER BY n)"],
     ),
     of_partition=partial(_shifted, -1),
@@ -140,7 +136,7 @@ define_window(
     _SHIFT,
     _help(
         "lead(x [, distance [, default]])",
-        "The value one row later, or `distance` rows later. Without such a row, returns `default` or NULL.",
+        "The value one row (or `distance` rows) later. Without such a row, returns `default` (NULL if omitted).",
         ["lead(n, 2, 0) OVER (ORDER BY n)"],
     ),
     of_partition=partial(_shifted, 1),
@@ -180,7 +176,8 @@ define_window(
     [Signature([or_null(VALUE)], _value_or_default)],
     _help(
         "last_value(x)",
-        "The value in the last row of the frame. By default, the frame ends with this row and its ties in ORDER BY.",
+        "The value in the last row of the frame. By default, the frame ends at the last row with this row's "
+        "ORDER BY value.",
         ["last_value(n) OVER (ORDER BY n)"],
     ),
     of_partition=partial(_picked, is_last=True),
@@ -189,7 +186,11 @@ define_window(
 define_window(
     "nth_value",
     [Signature([or_null(VALUE), INTEGER], _value_or_default)],
-    _help("nth_value(x, n)", "The value in row n of the frame, or NULL.", ["nth_value(n, 2) OVER (ORDER BY n)"]),
+    _help(
+        "nth_value(x, n)",
+        "The value in row n of the frame; NULL in shorter frames.",
+        ["nth_value(n, 2) OVER (ORDER BY n)"],
+    ),
     of_partition=_picked,
     kernel="nth_value",
 )
