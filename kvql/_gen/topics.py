@@ -472,7 +472,7 @@ TOPICS: tuple[tuple[str, tuple[str, ...], str, str, tuple[str, ...]], ...] = (
     ('column', ('value',), 'value', 'The value.', ()),
     ('column', ('key.type', 'type'), 'key.type', 'The type of the value, as text. For a collection, it is LIST, SET, ZSET, STREAM or HASH.', ()),
     ('column', ('key.version', 'version'), 'key.version', 'A counter that starts at 1 and grows with each commit that changes the pair.', ()),
-    ('column', ('key.revision', 'revision'), 'key.revision', 'The number of the commit that last wrote the pair. Commits are numbered across the whole store.', ()),
+    ('column', ('key.revision', 'revision'), 'key.revision', 'The number of the commit that last wrote the pair. Commits are numbered across the whole store. NULL for uncommitted changes.', ()),
     ('column', ('key.created_at', 'created_at'), 'key.created_at', 'When the key was created.', ()),
     ('column', ('key.updated_at', 'updated_at'), 'key.updated_at', 'When the pair was last changed.', ()),
     ('column', ('key.updated_by', 'updated_by'), 'key.updated_by', 'The user who last changed the pair.', ()),

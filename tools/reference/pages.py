@@ -102,7 +102,8 @@ def index(pages: list[Page]) -> str:
         + paragraph(
             "KVQL follows PostgreSQL unless these pages state a difference. A code such "
             "as 22023 is [an error](errors.md). In the syntax of a statement, `[…]` may be left out, "
-            "`|` separates alternatives, and `…` repeats. `ns` is a namespace, `k` a key, and `e` an expression. "
+            "`|` separates alternatives, and `…` marks repetition. "
+            "`ns` is a namespace, `k` a key, and `e` an expression. "
             "The formal grammar is [kvql.lark](../../grammar/kvql.lark). The shell's `help` has more examples."
         )
         + "\n"
