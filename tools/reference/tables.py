@@ -98,7 +98,7 @@ def functions() -> str:
             "Operators",
             paragraph(
                 "Operators are listed from lowest to highest precedence. The entries from LIKE to IN have equal "
-                "precedence, and so do those from `||` to `>>`."
+                "precedence, and so do those from `||` to `>>`. To chain two entries from LIKE to IN, use parentheses."
             ),
             operators,
         )
