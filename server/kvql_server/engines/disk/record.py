@@ -246,7 +246,9 @@ def decode_payload(data: bytes | memoryview) -> base.Transaction:
         raise ValueError(f"the payload cannot be read: {e}") from None
 
 
-def _write(fields: list[Any]) -> Write:
+def _write(fields: Any) -> Write:
+    if type(fields) is not list:
+        raise ValueError("a write is not a list")
     if len(fields) == 4:
         namespace, key, value, expires_at = fields
         if type(namespace) is type(key) is str and (expires_at is None or type(expires_at) is int):
