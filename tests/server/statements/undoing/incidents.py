@@ -44,6 +44,8 @@ class Incident:
         self.inserted: set[str] = set()
         """The labels of the items that good commits have inserted, and nobody has changed since."""
         self._labels: dict[int, str] = {}
+        self._copied: set[int] = set()
+        """The items that bad commits have copied. If a good one deletes such an item, the undo keeps its last copy."""
         self._has_legacy = True
         self._is_bad = False
         self.commits: list[str] = []
@@ -153,6 +155,8 @@ class Incident:
         id = self._any("items")
         if id is None or not (self._is_bad or self._is_entangled or ("items", id) not in self.harmed):
             return ""
+        if id in self._copied and not (self._is_bad or self._is_entangled):
+            return ""
         account = self._items[id]
         return f"{self._delete_item(id)}; {self._count(account, 'items', -1)}"
 
@@ -201,6 +205,8 @@ class Incident:
                 f"ALTER TABLE {table} DROP legacy" if self._has_legacy else "",
             ]
             chosen = self._random.choice(choices)
+            if chosen.startswith("CREATE TABLE"):
+                self._copied.update(self._items)
             if "DROP" in chosen:
                 self._has_legacy = False
             return chosen
