@@ -1,10 +1,9 @@
 """Payloads of the log that have a right checksum and a wrong form."""
 
 import pytest
-from msgspec import msgpack
-
 from kvql_server.engines.base import Clear
 from kvql_server.engines.disk.record import decode_payload
+from msgspec import msgpack
 
 
 def payload(write):
