@@ -179,7 +179,9 @@ def decode_values(
     if not types and not values.ByteSize():
         return []
     count = len(types)
-    if count and ((kind := types[0]) in _ALIKE or (expressions and kind == EXPRESSION)) and types.count(kind) == count:
+    kind = types[0] if count else NULL
+    is_allowed = kind in _ALIKE or (expressions and kind == EXPRESSION) or (intervals and kind == INTERVAL)
+    if is_allowed and types.count(kind) == count:
         # usually all values have one type, and the message has no other fields than their types and payloads
         name, convert = _READERS[kind]
         payloads = getattr(values, name)

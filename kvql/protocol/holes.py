@@ -1,19 +1,20 @@
 """Find the *holes* of a request: its keys, constants, limits and times to live, which differ from call to call.
 
 The client fills the holes of a finished request instead of compiling a text again. The server prepares one function for
-all requests that differ only in their holes. Both number the holes in the order in which ``places`` yields them.
+all requests that differ only in their holes. Both number the holes in the order in which ``places`` finds them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
+from functools import cache
 from typing import Any, Final, NamedTuple
 
 from kvql.protocol.codec import EXPRESSION, decode_values, encode_values
 from kvql.v1 import kvql_pb2 as pb
 
 NUMBERS: Final = frozenset({"limit", "offset", "ttl_ms", "lease_ms", "job_wait_ms"})
-_HOLES: Final = NUMBERS | {"keys", "key", "constants", "values"}
+_HOLES: Final = NUMBERS | {"keys", "key", "values"}
 _FIXED: Final = frozenset({"steps", "target"})
 _KINDS: Final = bytes([code if code == EXPRESSION else 0 for code in range(256)])
 
@@ -61,19 +62,34 @@ def _clear(values: pb.Values) -> None:
         values.ClearField(name)
 
 
-def places(message: Any, path: tuple[str | int, ...] = ()) -> Iterator[Place]:
-    """Yield the fields with holes. Positions, as in ``ORDER BY 2`` and ``SET tags[0]``, are not holes."""
+def places(request: pb.Request) -> list[Place]:
+    """Return the fields with holes. Positions, as in ``ORDER BY 2`` and ``SET tags[0]``, are not holes."""
+    found: list[Place] = []
+    _find(request, (), found)
+    return found
+
+
+def _find(message: Any, path: tuple[str | int, ...], found: list[Place]) -> None:
+    if type(message) is pb.Expression:  # most messages are, and to list their fields takes long
+        if message.HasField("constants") and not _is_position(message):
+            found.append(Place(message, "constants", path))
+        return
     for field, value in message.ListFields():
-        name = field.name
-        if name in _HOLES and not (name == "constants" and _is_position(message)):
-            yield Place(message, name, path)
-        if field.message_type is None or name in _FIXED or name == "constants":
-            continue
-        if field.is_repeated:
+        name, has_holes, leads_on, is_repeated = _role(field)
+        if has_holes:
+            found.append(Place(message, name, path))
+        if leads_on and is_repeated:
             for at, one in enumerate(value):
-                yield from places(one, (*path, name, at))
-        else:
-            yield from places(value, (*path, name))
+                _find(one, (*path, name, at), found)
+        elif leads_on:
+            _find(value, (*path, name), found)
+
+
+@cache
+def _role(field: Any) -> tuple[str, bool, bool, bool]:
+    """Return the name of a field, whether it has holes, whether its messages may have some, and whether it repeats."""
+    leads_on = field.message_type is not None and field.name not in _FIXED
+    return field.name, field.name in _HOLES, leads_on, field.is_repeated
 
 
 def _is_position(expression: pb.Expression) -> bool:
@@ -83,7 +99,7 @@ def _is_position(expression: pb.Expression) -> bool:
 def taken(request: pb.Request) -> list[Any]:
     """Return the values of all holes, and remove them from the request. The types of constants stay."""
     out: list[Any] = []
-    for place in list(places(request)):
+    for place in places(request):
         values, held = place.read(), getattr(place.message, place.name)
         out += values
         if place.name in ("constants", "values"):

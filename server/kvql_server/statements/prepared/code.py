@@ -151,7 +151,7 @@ class Code:
         """The holes whose parameters no code reads yet."""
         self._values: list[Any] = []
         self._first: dict[tuple[int, str], int] = {}
-        self._places = list(holes.places(call.request))
+        self._places = holes.places(call.request)
         for place in self._places:
             self._first[id(place.message), place.name] = len(self._values)
             self._values += place.read()

@@ -142,7 +142,7 @@ class KeptPlan:
             command = own.request.select
             with ExitStack() as closing:
                 try:
-                    places = [*holes.places(own.request)]
+                    places = holes.places(own.request)
                     numbers = _tag(places, values, changing, ties=ties)
                     bounds = _number_bounds(places, changing, numbers)
                     known = {n: Known(f"p{n}", values[at], is_fixed=False) for at, n in numbers.items()}
