@@ -260,13 +260,26 @@ def _decode_mixed(values: pb.Values, kinds: set[int], trusted: bool) -> Iterator
         yield payload if reader[1] is None else reader[1](payload)
 
 
+_HEADERS_MAX: Final = 64
+_headers: dict[tuple[object, ...], pb.RowsHeader] = {}
+"""The latest headers, because most results have the same columns as an earlier one."""
+
+
 def encode_header(columns: Sequence[ResultColumn]) -> pb.RowsHeader:
+    """Return the message with the names and types of the columns. It may be shared, so do not change it."""
     declared = [column.declared for column in columns]
-    return pb.RowsHeader(
+    key = *columns, *declared
+    if (found := _headers.get(key)) is not None:
+        return found
+    made = pb.RowsHeader(
         names=[column.name for column in columns],
         types=bytes([CODE_OF_TYPE[column.type] for column in columns]),
         declared=declared if any(declared) else (),
     )
+    if len(_headers) >= _HEADERS_MAX:
+        _headers.clear()
+    _headers[key] = made
+    return made
 
 
 def decode_header(header: pb.RowsHeader) -> tuple[ResultColumn, ...]:

@@ -260,9 +260,9 @@ class Key:
         if result.columns is not None:
             reply.rows_header.CopyFrom(encode_header(result.columns))
         if result.columns is not None and isinstance(result.rows, list):  # only large rows come in pages
-            rows = encode_rows(result.rows, len(result.columns))
-            if self._has_room(rows.ByteSize()):
-                reply.rows.CopyFrom(rows)
+            encode_rows(result.rows, len(result.columns), reply.rows)
+            if not self._has_room(reply.rows.ByteSize()):
+                reply.ClearField("rows")
         encode_notices(result.notices, reply.done.notices)
         reply.done.committed = result.committed
         reply.done.failed = result.failed

@@ -23,6 +23,7 @@ import grpc
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.protocol.codec import encode_header
 from kvql.protocol.commands import COMMANDS
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
@@ -50,7 +51,6 @@ from kvql_server.frontends.shared.answers import (
     fill_error,
     fill_progress,
     fill_rows,
-    header,
 )
 from kvql_server.frontends.shared.backend import unforeseen
 from kvql_server.request.context import Changed, pages_of
@@ -435,7 +435,7 @@ class Session(OpenSession):
             size = ANSWER_BYTES
             if columns is not None:
                 try:
-                    response.rows_header.CopyFrom(header(columns))
+                    response.rows_header.CopyFrom(encode_header(columns))
                     size += fill_rows(response, rows, len(columns), self._settings.message_bytes_max)  # type: ignore[arg-type]  # a list
                 except Error:
                     del self._filling.responses[-1]
@@ -462,7 +462,7 @@ class Session(OpenSession):
             self._unfinished.end(request.id)
         self._saw(work)
         response = self._filling.responses.add(id=request.id, statement=number)
-        response.rows_header.CopyFrom(header(columns))
+        response.rows_header.CopyFrom(encode_header(columns))
         self._filled(ANSWER_BYTES)
         count = 0
         async for page in pages_of(result):

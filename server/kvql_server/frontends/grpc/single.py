@@ -11,6 +11,7 @@ import grpc
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.protocol.codec import encode_header
 from kvql.protocol.commands import COMMANDS
 from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
@@ -26,7 +27,6 @@ from kvql_server.frontends.shared.answers import (
     chunks,
     fill_done,
     fill_rows,
-    header,
     write_in_time,
 )
 from kvql_server.request.context import pages_of
@@ -142,7 +142,7 @@ class SingleCall(OwnCall):
         response = reply.responses.add(statement=number)
         count, size = result.row_count, ANSWER_BYTES
         if result.columns is not None:
-            response.rows_header.CopyFrom(header(result.columns))
+            response.rows_header.CopyFrom(encode_header(result.columns))
             size += response.rows_header.ByteSize()
             count = counted = 0
             async for page in pages_of(result):
@@ -212,7 +212,7 @@ class SingleCall(OwnCall):
     async def _begin(self, columns: tuple[ResultColumn, ...]) -> None:
         """Wait until the commits that the query reads are on the disk, and then send the names of its columns."""
         await self._service.durable(self._work.revision)
-        await self._context.write(pb.Response(id=self._request.id, rows_header=header(columns)))
+        await self._context.write(pb.Response(id=self._request.id, rows_header=encode_header(columns)))
 
 
 def _hold_until_sent(lane: Lane, size: int) -> None:

@@ -8,20 +8,13 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.protocol.codec import encode_header
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.executor import Lane, Work
 from kvql_server.frontends.grpc.single import OwnCall
 from kvql_server.frontends.shared import text
-from kvql_server.frontends.shared.answers import (
-    COPIES,
-    LARGE_BYTES,
-    chunks,
-    fill_progress,
-    fill_rows,
-    header,
-    write_in_time,
-)
+from kvql_server.frontends.shared.answers import COPIES, LARGE_BYTES, chunks, fill_progress, fill_rows, write_in_time
 from kvql_server.statements.watching.events import Rows
 from kvql_server.statements.watching.positions import Progress
 from kvql_server.statements.watching.watcher import Watching
@@ -71,7 +64,7 @@ class WatchCall(OwnCall):
             for response, size in self._messages(request, rows, len(result.columns), watching.progress):
                 # the first message contains no event, only the position in the history at which the watch begins
                 if not begun:
-                    response.rows_header.CopyFrom(header(result.columns))
+                    response.rows_header.CopyFrom(encode_header(result.columns))
                     begun = True
                 if size > LARGE_BYTES:
                     unsent.take(COPIES * size)

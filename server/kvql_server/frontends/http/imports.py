@@ -23,7 +23,7 @@ import msgspec
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.protocol.codec import decode_error, decode_notices, decode_rows, encode_rows
+from kvql.protocol.codec import decode_error, decode_notices, decode_rows, encode_header, encode_rows
 from kvql.protocol.origin import Claims
 from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
@@ -32,7 +32,7 @@ from kvql_server.executor import Pages
 from kvql_server.frontends.http.answers import Results
 from kvql_server.frontends.http.importer import DONE, HEAD, Task
 from kvql_server.frontends.http.store_access import Caller, Row
-from kvql_server.frontends.shared.answers import fill_done, fill_error, header
+from kvql_server.frontends.shared.answers import fill_done, fill_error
 from kvql_server.frontends.shared.text import TextStatement
 from kvql_server.request.context import pages_of
 from kvql_server.system.settings import Settings
@@ -151,7 +151,7 @@ async def _carry_out(request: pb.Request, caller: Caller) -> pb.Response:
     try:
         result = await caller.run(TextStatement(None, request, None))
         if result.columns is not None:
-            response.rows_header.CopyFrom(header(result.columns))
+            response.rows_header.CopyFrom(encode_header(result.columns))
             rows = [row async for page in pages_of(result) for row in page]
             response.rows.CopyFrom(encode_rows(rows, len(result.columns)))
         fill_done(response, result, result.row_count, 0)

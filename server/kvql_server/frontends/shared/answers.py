@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.protocol.codec import encode_changes, encode_error, encode_header, encode_notices, encode_rows
-from kvql.result import Result, ResultColumn
+from kvql.protocol.codec import encode_changes, encode_error, encode_notices, encode_rows
+from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.executor import Work
@@ -31,19 +31,6 @@ LARGE_BYTES: Final = 65_536
 COPIES: Final = 3
 """The number of copies of an answer in memory while it is sent: the message, its encoded bytes, and the buffers of
 gRPC."""
-_headers: dict[tuple[object, ...], pb.RowsHeader] = {}
-
-
-def header(columns: tuple[ResultColumn, ...]) -> pb.RowsHeader:
-    """Return the message with the names and types of the columns. Up to 64 such messages are kept in memory and used
-    again, because most results have the same columns."""
-    key = columns, *[column.declared for column in columns]
-    found = _headers.get(key)
-    if found is None:
-        found = encode_header(columns)
-        if len(_headers) < 64:
-            _headers[key] = found
-    return found
 
 
 def chunks(rows: Sequence[tuple[Any, ...]], bytes_max: int) -> Iterator[Sequence[tuple[Any, ...]]]:
