@@ -238,7 +238,10 @@ class Expressions:
         dice = self.dice
         # the text of a source's row is that of an object, and whatever is computed from it differs
         if scope.sources and type != "text" and dice.chance(0.6):
-            row = sql(dice.pick(scope.sources).alias + dice.pick(("", "", ".*")), label="row of a source")
+            name = dice.pick(scope.sources).alias + dice.pick(("", "", ".*"))
+            first = scope.sources[0]
+            is_existing = scope.sources[-1].alias == "excluded" and any(one.name == name for one in first.columns)
+            row = sql(name, label=f"{EXISTING}{first.alias}" if is_existing else "row of a source")
         else:
             row = sql(
                 "ROW(", listed(self.of(self.near_type(scope), scope, 0) for _ in dice.times(1, 3)), ")", label="ROW"
