@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from copy import copy
+from functools import partial
 from typing import Any, Final
 
 from kvql import errors
@@ -25,6 +27,7 @@ from kvql_server.sql.planning.flow import Flow
 from kvql_server.transaction import Transaction
 
 _NAMES: Final = ("json_to_record", "jsonb_to_record", "json_to_recordset", "jsonb_to_recordset")
+_BYTES_LITERAL: Final = re.compile(r"x'((?:[0-9a-f]{2})*)'")
 _WITHOUT_LENGTH: Final = {"character": "bpchar", "character[]": "bpchar[]"}
 """In a statement, ``character`` has the length 1, but not in the definition of a view."""
 
@@ -63,9 +66,17 @@ def _caster(definition: pb.FieldDefinition, rules: Rules) -> Conversion | None:
     sql = named(definition.type, definition.type_arguments)
     if sql.name in ("json", "jsonb"):
         return None
+    if sql.stored is Type.BYTES and not rules.dialect.has_exact_types:
+        return partial(_bytes_of, casts.caster(sql.key, (), rules))
     if "bpchar" in definition.type and implicit.carries_padding(sql.element or sql, rules):  # ``char`` has a length
         sql = named("text[]" if sql.element else "text")
     return casts.caster(sql.key, sql.arguments, rules)
+
+
+def _bytes_of(cast: Conversion, text: str | None) -> Any:
+    """Read bytes also as a literal, which is how KVQL's functions write them into JSON."""
+    found = _BYTES_LITERAL.fullmatch(text or "")
+    return bytes.fromhex(found[1]) if found else cast(text)
 
 
 def records(flow: Flow, call: Node, source: pb.Source) -> Producer:
