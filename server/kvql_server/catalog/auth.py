@@ -402,7 +402,13 @@ class Access:
             raise _rights_changed(name)
 
     async def no_such(
-        self, transaction: Transaction, principal: Principal, name: str, *, is_table: bool = False
+        self,
+        transaction: Transaction,
+        principal: Principal,
+        name: str,
+        *,
+        is_table: bool = False,
+        made_by: str = "CREATE TABLE",
     ) -> Error:
         """Return the error 3F000 for a namespace that was not found. Its hint says how to restore it, or suggests a
         similar name. ``is_table`` means that the statement has asked for a table."""
@@ -418,7 +424,7 @@ class Access:
                     error.hint = f"schema {schema_of(name)} does not exist, and other names have no dot"
                 return error.about(specific_sqlstate=errors.UNKNOWN_TABLE)
             is_table = is_table or await self._means_table(transaction, principal, near)
-            creates = CREATES if name.isalnum() and not is_table else "CREATE TABLE creates it"
+            creates = CREATES if name.isalnum() and not is_table else f"{made_by} creates it"
             advice = f"did you mean {near}?" if near else f"{creates};"
             hint = f"{advice} SHOW {'TABLES' if is_table else 'NAMESPACES'} lists yours"
         message = f"{'table' if is_table else 'namespace'} {name} does not exist"

@@ -12,6 +12,7 @@ from kvql.language.names import counted
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
+from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import Namespace
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions.access_path import point
@@ -25,8 +26,11 @@ def missing_columns(record: Namespace) -> list[str]:
     return [name for name in queues.COLUMNS if name not in names]
 
 
-def check_take(call: Call, namespace: str, record: Namespace) -> None:
-    """Raise 42809 if the table is not a queue, and 25001 in a transaction."""
+async def check_take(transaction: Transaction, call: Call, namespace: str) -> None:
+    """Check the right to write. Raise 42809 if it is not a queue, and 25001 in a transaction."""
+    record = await call.access.find(transaction, call.principal, namespace, WRITE)
+    if record is None:
+        raise await call.access.no_such(transaction, call.principal, namespace, is_table=True, made_by="CREATE QUEUE")
     if missing := missing_columns(record):
         message = f"{record.noun} {namespace} is not a queue: it has no column {missing[0]}"
         hint = "make a queue with CREATE QUEUE; to take an item of a list, write POP"

@@ -74,11 +74,12 @@ class Change:
         """Check the user's rights, and plan the statement. ``closing`` closes what is opened. A plan ``of_history``
         only filters the earlier states that the caller passes to ``found``."""
         namespace, has_batches = call.namespace(command.namespace), command.HasField("batch_size")
-        record = await call.access.existing(transaction, call.principal, namespace, WRITE)
         if isinstance(command, pb.UpdateRowsCommand) and command.lease_ms:
             from kvql_server.statements import jobs
 
-            jobs.check_take(call, namespace, record)
+            await jobs.check_take(transaction, call, namespace)
+        else:
+            await call.access.existing(transaction, call.principal, namespace, WRITE)
         if has_batches and (call.request.queries or command.sources):
             hint = "leave out BATCHES: each commit would change what the other sources return"
             raise errors.error(
