@@ -63,6 +63,16 @@ from bench import (
 from bench.measure import Figure
 
 LOADED = "durable (sync = always) over TLS, process start included; redis AOF everysec, plain TCP."
+QUEUED = (
+    "CPU time; all sync each write. Lists: only the servers, plain TCP, items of 100 bytes. Jobs: also the client; "
+    "KVQL over TLS, PostgreSQL on a Unix socket."
+)
+
+
+def _queues(*, with_large: bool) -> list[Figure]:
+    return queues.measure(with_large=with_large) + jobs.measure(with_large=with_large)
+
+
 ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
     "load": (load.measure, LOADED),
     "import": (
@@ -79,11 +89,8 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
     "repeats": (etcd.repeat_keys, "over TLS, the store in one member of etcd 3.4 without TLS."),
     "redis": (redis_clients.measure, "both over TLS; KVQL durable, redis-server AOF everysec."),
     "commands": (redis_clients.commands, "CPU time of the server and its Lua processes; durable over TLS; 1,000 keys."),
-    "collections": (
-        lambda: [*queues.measure(), *jobs.measure()],
-        "CPU time of the servers, plain TCP; both sync each write; items of 100 bytes. Jobs also count the client.",
-    ),
-    "jobs": (jobs.measure, "CPU time of client and server; all sync each write; PostgreSQL on a Unix socket."),
+    "queues": (partial(_queues, with_large=False), QUEUED),
+    "collections": (partial(_queues, with_large=True), QUEUED),
     "foreign": (foreign.measure, "a million pairs in redis-server, plain TCP; the peer is SCAN and MGET in Python."),
     "parse": (language.parse, "no two statements of one shape."),
     "shape": (language.shape, "the same tokens with other literals; sqlglot parses each anew."),

@@ -1,4 +1,4 @@
-"""Measure the CPU time of one job: its push, its take and its done (ROW=jobs, and a part of ROW=collections).
+"""Measure the CPU time of one job: its push, its take and its done (a part of ROW=queues and ROW=collections).
 
 The peers run the same three durable statements. The sizes are set as for ``bench.queues``.
 """
@@ -155,5 +155,8 @@ def on_server() -> Iterator[Figure]:
         yield _compared(f"a job, {WORKERS} waiting workers", {"kvql": many, "one worker": one})
 
 
-def measure() -> list[Figure]:
-    return [in_folder(), *on_server(), *among_many()]
+def measure(*, with_large: bool) -> list[Figure]:
+    figures = [in_folder(), *on_server()]
+    if with_large:
+        figures += among_many()
+    return figures

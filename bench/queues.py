@@ -1,4 +1,5 @@
 """Measure the server's CPU time for lists, sets and sorted sets on the Redis port (ROW=collections).
+ROW=queues leaves out the large ones, which take most of the time.
 
 ``KVQL_BENCH_MEMBERS`` sets the size of the large collections, and ``KVQL_BENCH_CALLS`` the calls of one round.
 """
@@ -261,8 +262,11 @@ def _large(small: Store, redis: Side) -> Iterator[Figure]:
             yield _against_ten(kind, side, small, f"after {MEMBERS:,} pops")
 
 
-def measure() -> list[Figure]:
+def measure(*, with_large: bool) -> list[Figure]:
     durable = "--appendonly", "yes", "--appendfsync", "always", "--save", "", "--auto-aof-rewrite-percentage", "0"
     with _store() as kvql, peers.redis(None, *durable) as peer:
         redis = Side(peer.process.pid, port=peer.port)
-        return [*_short_queues(kvql, redis), *_large(kvql, redis)]
+        figures = list(_short_queues(kvql, redis))
+        if with_large:
+            figures += _large(kvql, redis)
+        return figures
