@@ -64,6 +64,9 @@ def spelt_out(statement: Sql, label: str, template: str) -> Sql:
 
 
 def _qualified(statement: Sql) -> Sql:
+    # a column with its table's name hides the row, and only ``to_json`` takes both in PostgreSQL
+    calls = [node for node in tree.walk(statement) if node.label == "row_to_json(row)"]
+    statement = tree.rewritten(statement, {node: sql("to_json", *node.parts[1:]) for node in calls})
     bare = [node for node in tree.walk(statement) if node.label.startswith(EXISTING)]
     return tree.rewritten(statement, {node: sql(node.label.removeprefix(EXISTING), ".", *node.parts) for node in bare})
 
