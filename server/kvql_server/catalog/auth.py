@@ -250,14 +250,16 @@ class Access:
             raise await self.no_such(transaction, principal, name) if record is None else of_view(name)
         return record
 
-    async def existing(self, transaction: Transaction, principal: Principal, name: str, right: int = READ) -> Namespace:
+    async def existing(
+        self, transaction: Transaction, principal: Principal, name: str, right: int = READ, *, is_queue: bool = False
+    ) -> Namespace:
         """Return the namespace ``name``. Raises error 3F000 if it does not exist or the user may not read it, and 42501
         if the user lacks the ``right``."""
         if right > READ and is_of_catalog(name) and await self.catalog.namespace(transaction, name) is None:
             raise refused(short(name), _READ_ONLY)
         record = await self.find(transaction, principal, name, right)
         if record is None:
-            raise await self.no_such(transaction, principal, name)
+            raise await self.no_such(transaction, principal, name, is_table=is_queue, is_queue=is_queue)
         return record
 
     async def find(
@@ -408,10 +410,10 @@ class Access:
         name: str,
         *,
         is_table: bool = False,
-        made_by: str = "CREATE TABLE",
+        is_queue: bool = False,
     ) -> Error:
         """Return the error 3F000 for a namespace that was not found. Its hint says how to restore it, or suggests a
-        similar name. ``is_table`` means that the statement has asked for a table."""
+        similar name. ``is_table`` and ``is_queue`` say what the statement has asked for."""
         if (dropped := await anext(self.dropped(transaction, principal, name), None)) is not None:
             is_table = bool(dropped[1].namespace.fields)
             hint = f"it was dropped; restore it with {restoring(name)}"
@@ -424,7 +426,9 @@ class Access:
                     error.hint = f"schema {schema_of(name)} does not exist, and other names have no dot"
                 return error.about(specific_sqlstate=errors.UNKNOWN_TABLE)
             is_table = is_table or await self._means_table(transaction, principal, near)
-            creates = CREATES if name.isalnum() and not is_table else f"{made_by} creates it"
+            creates = CREATES if name.isalnum() and not is_table else "CREATE TABLE creates it"
+            if is_queue:
+                creates = "CREATE QUEUE creates it"
             advice = f"did you mean {near}?" if near else f"{creates};"
             hint = f"{advice} SHOW {'TABLES' if is_table else 'NAMESPACES'} lists yours"
         message = f"{'table' if is_table else 'namespace'} {name} does not exist"

@@ -27,10 +27,8 @@ def missing_columns(record: Namespace) -> list[str]:
 
 
 async def check_take(transaction: Transaction, call: Call, namespace: str) -> None:
-    """Check the right to write. Raise 42809 if it is not a queue, and 25001 in a transaction."""
-    record = await call.access.find(transaction, call.principal, namespace, WRITE)
-    if record is None:
-        raise await call.access.no_such(transaction, call.principal, namespace, is_table=True, made_by="CREATE QUEUE")
+    """Check the right to write. Raise 42809 if the table is not a queue, and 25001 in a transaction."""
+    record = await call.access.existing(transaction, call.principal, namespace, WRITE, is_queue=True)
     if missing := missing_columns(record):
         message = f"{record.noun} {namespace} is not a queue: it has no column {missing[0]}"
         hint = "make a queue with CREATE QUEUE; to take an item of a list, write POP"
