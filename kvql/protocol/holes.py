@@ -70,7 +70,7 @@ def places(request: pb.Request) -> list[Place]:
 
 
 def _find(message: Any, path: tuple[str | int, ...], found: list[Place]) -> None:
-    if type(message) is pb.Expression:  # most messages are, and to list their fields takes long
+    if type(message) is pb.Expression:  # only its constants are holes, so skip the slow ListFields
         if message.HasField("constants") and not _is_position(message):
             found.append(Place(message, "constants", path))
         return
