@@ -75,9 +75,9 @@ def defined(source):
 def program(tmp_path):
     """Return a function that opens the cache as a new program would. It returns a call's result, and the hits."""
 
-    def run(source, name=None, **options):
+    def run(source, name=None, key=None, **options):
         with kvql.Cache(tmp_path, **options) as cache:
-            return cache.memoize(name=name)(defined(source))(), cache.stats()["hits"]
+            return cache.memoize(name=name, key=key)(defined(source))(), cache.stats()["hits"]
 
     return run
 
@@ -249,6 +249,11 @@ def test_a_name_for_other_code_warns_once(program):
     with pytest.warns(kvql.CacheWarning, match="last used with other code"):
         assert program("def f(): return 2", "f") == (1, 1)
     assert program("def f(): return 2", "f") == (1, 1)
+
+
+def test_a_name_and_a_key_keep_the_hits_if_captured_data_differs_in_each_run(program):
+    source = "def outer(clock):\n def f(): return len(clock)\n return f\nf = outer([%d])"
+    assert [program(source % now, "f", key=lambda: 0) for now in range(3)] == [(1, 0), (1, 1), (1, 1)]
 
 
 def test_two_objects_that_each_open_the_cache(tmp_path):
