@@ -69,6 +69,19 @@ def pytest_collection() -> Iterator[None]:
         gc.enable()
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Function) -> Iterator[None]:
+    """Pause the collector in a test that records warnings, or it gets those for what earlier tests have left open."""
+    names = {*item.function.__code__.co_names, *item.fixturenames}
+    if names.isdisjoint({"warns", "catch_warnings", "recwarn"}):
+        return (yield)
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.enable()
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
     """Run a test with the mark ``alone`` in a new process."""

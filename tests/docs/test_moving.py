@@ -43,6 +43,7 @@ def read_and_overtake(con, connect):
 def warnings_of(work):
     with warnings.catch_warnings(record=True) as said:
         warnings.simplefilter("always")
+        warnings.simplefilter("ignore", ResourceWarning)  # for the garbage of earlier tests
         work()
     return len(said)
 

@@ -20,6 +20,7 @@ def shown(code, *filters):
         warnings.resetwarnings()
         for arguments in filters:
             warnings.filterwarnings(*arguments)
+        warnings.simplefilter("ignore", ResourceWarning)  # for the garbage of earlier tests
         for _ in range(2):
             doubts.warn([Notice("look", "here", code)], None)
     return [(one.category, str(one.message), one.filename) for one in caught]

@@ -237,7 +237,7 @@ def test_an_open_reader_keeps_its_snapshot_but_no_file(folder):
     assert not folder("VACUUM") and not folder.holders("secret")
 
 
-@pytest.mark.filterwarnings("error")
+@pytest.mark.filterwarnings("error", "ignore::ResourceWarning")
 @pytest.mark.parametrize(
     ("story", "field", "hint"),
     [
