@@ -5,6 +5,7 @@ from __future__ import annotations
 import faulthandler
 import os
 import re
+import signal
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -30,7 +31,13 @@ def open_terminal(tmp_path: Path) -> Iterator[Callable[[], pexpect.spawn]]:
 
     def make() -> pexpect.spawn:
         terminal = pexpect.spawn(
-            "bash", ["--norc", "--noprofile"], cwd=ROOT, env=environment, timeout=WAIT_S, encoding="utf-8"
+            "bash",
+            ["--norc", "--noprofile"],
+            cwd=ROOT,
+            env=environment,
+            timeout=WAIT_S,
+            encoding="utf-8",
+            preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),  # a test run in the background ignores it
         )
         terminal.expect_exact("$ ")
         opened.append(terminal)
