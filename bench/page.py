@@ -99,8 +99,10 @@ def origin(results: Results) -> str:
     ]
     if any(result.run.commit.endswith("-dirty") for result in results.values()):
         paragraphs.append("`-dirty` means that a tracked file differed from the commit.")
-    if disturbed := [f"`{name}`" for name, result in results.items() if result.steal > 0.01]:
-        paragraphs.append(f"The host took more than 1 % of this virtual machine's time during {', '.join(disturbed)}.")
+    disturbed = [f"`{name}` {100 * result.steal:.0f} %" for name, result in results.items() if result.steal > 0.01]
+    if disturbed:
+        sentence = "This virtual machine also waited for its host, which lengthens the times of both sides"
+        paragraphs.append(f"{sentence}. As a share of its computing time: {', '.join(disturbed)}.")
     return "\n\n".join(paragraphs)
 
 
