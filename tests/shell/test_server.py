@@ -20,6 +20,7 @@ import pytest
 from kvql import connect
 from tests.servers import PASSWORDS, WAIT_S
 from tests.servers import Server as PlainServer
+from tools.processes import free_ports
 
 Kvql = Callable[..., "subprocess.CompletedProcess[str]"]
 Environ = Callable[..., dict[str, str]]
@@ -273,12 +274,12 @@ def test_dev_shell_where_the_usual_port_is_taken(when: str, tmp_path: Path, envi
     names = ["first"] if when == "before" else ["first", "second"]
     for name in names:
         (tmp_path / name).mkdir()
-    command = [sys.executable, str(ROOT / "tools" / "dev_shell.py")]
+    (port,) = free_ports(1)  # other tests take and release 7443 at any time
+    program = f"import dev_shell; dev_shell.PORT = {port}; raise SystemExit(dev_shell.main([]))"
+    command = [sys.executable, "-c", f"import sys; sys.path.append({str(ROOT / 'tools')!r}); {program}"]
     with contextlib.ExitStack() as stack:
         if when == "before":
-            taken = stack.enter_context(socket.socket())
-            with contextlib.suppress(OSError):  # another test may already use the port
-                taken.bind(("127.0.0.1", 7443))
+            stack.enter_context(socket.create_server(("127.0.0.1", port)))
         shells = [
             subprocess.Popen(
                 command,
@@ -291,9 +292,11 @@ def test_dev_shell_where_the_usual_port_is_taken(when: str, tmp_path: Path, envi
             )
             for name in names
         ]
+        # no shell may end before each server has tried the port
+        first_lines = [process.stderr.readline() for process in shells]
         done = [process.communicate("PUT a 1; GET a;", timeout=WAIT_S) for process in shells]
     assert [out for out, _ in done] == ["key\tvalue\na\t1\n"] * len(names), done
-    assert any("port 7443 is in use, taking a free one" in err for _, err in done)
+    assert f"port {port} is in use, taking a free one\n" in first_lines
 
 
 @pytest.mark.long
