@@ -127,7 +127,7 @@ grammar: $(STAMP) ## generate kvql/_gen from grammar/kvql.lark
 sync: $(STAMP) ## generate kvql/_sync from kvql/_async
 	@$(RUN) tools/make_sync.py
 
-reference: $(STAMP) ## write docs/reference from the grammar and by running its examples, and docs/server/settings.md
+reference: $(STAMP) ## write docs/reference from the grammar and by running its examples, and docs/reference/settings.md
 	@$(RUN) tools/make_types.py
 	@$(RUN) tools/make_reference.py
 	@$(RUN) tools/make_settings.py
@@ -156,7 +156,7 @@ golden: $(STAMP) ## rewrite the transcripts in tests/golden and tests/shell/sess
 		tests/shell/test_sessions.py --golden-rewrite -p no:xdist
 	@git --no-pager diff --stat -- tests/golden tests/shell/sessions || true
 
-bench: $(STAMP) ## measure, and write docs/benchmarks.md: ROW=page for all of that page, ROW=all also for the others, or names from bench/__main__.py
+bench: $(STAMP) ## measure, and write docs/reference/benchmarks.md: ROW=page for all of that page, ROW=all also for the others, or names from bench/__main__.py
 	@$(RUN) -m bench $(ROW)
 
 twin: $(STAMP) ## compare N=20000 generated statements with a real PostgreSQL, with jq, across the ports, and on every road; SEED= repeats a run, FOCUS=queries, crossing, own, roads or documents narrows it

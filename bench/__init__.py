@@ -1,7 +1,7 @@
 """Benchmarks: ``make bench ROW=…`` compares KVQL with other databases (its peers).
 
 ROW is the name of a benchmark; ``__main__`` lists all of them. Each module measures one kind of work. ``record`` keeps
-the results in ``figures.json``, and ``page`` writes ``docs/benchmarks.md`` from them.
+the results in ``figures.json``, and ``page`` writes ``docs/reference/benchmarks.md`` from them.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""Run benchmarks, print and record the results, and write ``docs/benchmarks.md``: ``python -m bench ROW…``.
+"""Run benchmarks, print and record the results, and write ``docs/reference/benchmarks.md``: ``python -m bench ROW…``.
 
 ``page`` stands for the benchmarks that this page shows, and ``all`` also for those that only developers need.
 """

@@ -1,4 +1,4 @@
-"""Write ``docs/benchmarks.md``, its charts and the table in README from the recorded figures: ``python -m bench.page``.
+"""Write ``docs/reference/benchmarks.md``, its charts and the table in README from the recorded figures: ``python -m bench.page``.
 
 ``page.toml`` has the text of the page, and chooses its rows. ``figures.json`` has the figures.
 """
@@ -132,7 +132,7 @@ def files(results: Results) -> dict[Path, str]:
         parts += [table(rows), section.get("advice", "").strip(), command]
     shown = {name: results[name] for name in benchmarks_of(PLAN["section"]) if name in results}
     parts += [PLAN["method"].strip(), origin(shown)]
-    made[ROOT / "docs" / "benchmarks.md"] = "\n\n".join(filter(None, parts)) + "\n"
+    made[ROOT / "docs" / "reference" / "benchmarks.md"] = "\n\n".join(filter(None, parts)) + "\n"
     made[ROOT / "README.md"] = readme(all_rows)
     return made
 

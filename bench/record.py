@@ -17,7 +17,7 @@ from bench.measure import Figure
 
 ROOT = Path(__file__).parent.parent
 FIGURES = ROOT / "bench" / "figures.json"
-_WRITTEN = ("bench/figures.json", "docs/benchmarks.md", "docs/charts", "README.md")
+_WRITTEN = ("bench/figures.json", "docs/reference/benchmarks.md", "docs/charts", "README.md")
 """A run changes these files, so they do not make the next run dirty."""
 
 

@@ -27,9 +27,8 @@ html_show_copyright = False
 html_copy_source = False
 
 INDEXES = {
-    "index": r"(?!operations/)\w[\w/-]*",
-    "operations": r"operations/[\w-]+",
-    "upgrading": r"upgrading/[\d.]+",
+    "index": r"\w[\w/-]*",
+    "reference/upgrading": r"\.\./releases/[\d.]+",
     "reference/index": r"[\w-]+",
     "internals/index": r"[\w/-]+",
     "internals/adr/README": r"\d[\w-]+",

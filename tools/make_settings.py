@@ -1,4 +1,4 @@
-"""Generate ``docs/server/settings.md`` from the class ``Settings`` and the options of ``kvql-server start``.
+"""Generate ``docs/reference/settings.md`` from the class ``Settings`` and the options of ``kvql-server start``.
 
     python tools/make_settings.py            write the page
     python tools/make_settings.py --check    fail if it is out of date
@@ -20,7 +20,7 @@ import msgspec
 from kvql_server.main import start
 from kvql_server.system.settings import RELOADED, Settings
 
-PAGE: Final = Path(__file__).parent.parent / "docs/server/settings.md"
+PAGE: Final = Path(__file__).parent.parent / "docs/reference/settings.md"
 HEAD: Final = """\
 <!-- Made by tools/make_settings.py from the docstrings of Settings. Never edit: run `make reference`. -->
 
@@ -79,7 +79,7 @@ def page() -> str:
     rows = []
     for field in msgspec.structs.fields(Settings):
         if field.name not in texts:
-            raise SystemExit(f"the setting {field.name} needs a docstring, for docs/server/settings.md")
+            raise SystemExit(f"the setting {field.name} needs a docstring, for docs/reference/settings.md")
         default = f"{field.default:_}" if type(field.default) is int else json.dumps(field.default)
         reloads = "yes" if field.name in RELOADED else ""
         cells = f"`{field.name}`", options.get(field.name, ""), f"`{default}`", reloads, texts[field.name]
@@ -94,7 +94,7 @@ def main(arguments: list[str]) -> int:
     if not arguments:
         PAGE.write_text(page(), encoding="utf-8")
     elif PAGE.read_text(encoding="utf-8") != page():
-        print("docs/server/settings.md is not up to date: run `make reference`", file=sys.stderr)
+        print("docs/reference/settings.md is not up to date: run `make reference`", file=sys.stderr)
         return 1
     return 0
 

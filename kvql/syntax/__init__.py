@@ -1,4 +1,4 @@
-"""The public functions for programs that read or change statements (``docs/guides/syntax-trees.md``).
+"""The public functions for programs that read or change statements (``docs/reference/syntax-trees.md``).
 
 ``kvql`` exports them. The nodes are in ``kvql.ast``, and their methods in ``kvql.node``.
 """

@@ -29,7 +29,7 @@ from tests.servers import BIN, PASSWORD, WAIT_S, Server, wait_until
 pytestmark = pytest.mark.long
 
 
-PAGE = (Path(__file__).parents[2] / "docs/server/cluster.md").read_text(encoding="utf-8")
+PAGE = (Path(__file__).parents[2] / "docs/reference/etcd.md").read_text(encoding="utf-8")
 
 
 def tool(*arguments: str, code: int = 0) -> str:
@@ -69,7 +69,7 @@ def test_the_tools_while_the_servers_run_and_afterwards(tmp_path: Path, monkeypa
 
 
 def test_a_role_for_one_prefix(tmp_path: Path) -> None:
-    """Run the commands of docs/server/cluster.md, and use a store with this role."""
+    """Run the commands of docs/reference/etcd.md, and use a store with this role."""
     if shutil.which("etcdctl") is None:
         pytest.skip("etcdctl is not installed; on Debian: apt-get install etcd-client")
     (commands,) = re.findall(r"^```sh role\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)

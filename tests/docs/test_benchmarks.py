@@ -1,4 +1,4 @@
-"""docs/benchmarks.md, its charts and the table in README are made from the recorded figures."""
+"""docs/reference/benchmarks.md, its charts and the table in README are made from the recorded figures."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def test_each_benchmark_of_the_page_and_of_the_figures_can_be_run() -> None:
 
 @pytest.mark.skipif(not shutil.which("git"), reason="needs git")
 def test_a_rewritten_page_does_not_make_the_next_run_dirty(tmp_path: Path) -> None:
-    written = tmp_path / "docs" / "benchmarks.md"
+    written = tmp_path / "docs" / "reference" / "benchmarks.md"
     code = tmp_path / "code.py"
     written.parent.mkdir()
     written.touch()

@@ -1,4 +1,4 @@
-"""docs/server/scaling.md, "Features by engine": run each cell, through two servers where there can be two."""
+"""docs/reference/mongodb.md, "Features by engine": run each cell, through two servers where there can be two."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tests.server.frontends.postgres.test_statements import fails, firsts
 from tests.servers import ADMIN, BIN, PASSWORD, WAIT_S, Server, TwoServers, wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("engines-table")]
-PAGE = (checkout.ROOT / "docs/server/scaling.md").read_text(encoding="utf-8")
+PAGE = (checkout.ROOT / "docs/reference/mongodb.md").read_text(encoding="utf-8")
 SECTION = PAGE.partition("## Features by engine")[2].partition("\n## ")[0]
 HEAD, *ROWS = [line.split(" | ") for line in re.findall(r"^\| (.*) \|$", SECTION, re.MULTILINE)]
 CELLS = {(HEAD[at].lower(), row[0]): row[at] for at in (1, 2, 3) for row in ROWS}

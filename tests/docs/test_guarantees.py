@@ -1,4 +1,4 @@
-"""docs/internals/proofs.md: every promise of docs/how/guarantees.md names tests, and every test that is named
+"""docs/internals/proofs.md: every promise of docs/reference/guarantees.md names tests, and every test that is named
 exists."""
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import pytest
 
 ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "docs/internals/proofs.md").read_text(encoding="utf-8")
-PROMISES = (ROOT / "docs/how/guarantees.md").read_text(encoding="utf-8")
+PROMISES = (ROOT / "docs/reference/guarantees.md").read_text(encoding="utf-8")
 TEST = re.compile(r"`(tests/[\w/]+\.py)::(\w+(?:::\w+)?)`")
 MODULE = re.compile(r"`(tests/[\w/]+\.py|tests/[\w/]+/)`")
 

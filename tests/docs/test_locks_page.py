@@ -1,4 +1,4 @@
-"""Run the transactions that docs/guides/locks.md shows side by side.
+"""Run the transactions that docs/reference/locks.md shows side by side.
 
 Each column of such a table is a connection. A cell has a statement and its outcome: nothing for a success, ``gives N``,
 ``fails with CODE`` or ``waits``. A cell that begins with ``goes on`` has the outcome of the statement that has waited.
@@ -17,7 +17,7 @@ import kvql
 from tests.checkout import ROOT
 from tests.servers import Server
 
-PAGE = (ROOT / "docs/guides/locks.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/reference/locks.md").read_text(encoding="utf-8")
 (SETUP,) = re.findall(r"^```kvql\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
 STORIES = re.findall(r"^\| (Ann.*) \| (Bob.*) \|\n\|---\|---\|\n((?:\|.*\n)+)", PAGE, re.MULTILINE)
 CELL = re.compile(r"(?:`(.*)`|goes on(?:, and)?) ?\**(.*?)\**")

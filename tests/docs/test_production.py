@@ -1,4 +1,4 @@
-"""Runs the commands of docs/server/production.md in a temporary folder, on loopback, and with SeaweedFS as S3.
+"""Runs the commands of docs/guides/server.md in a temporary folder, on loopback, and with SeaweedFS as S3.
 
 Functions of the shell stand in for systemd and for the commands that need root or install packages.
 """
@@ -18,7 +18,7 @@ from tests.server.tools.continuous import seaweed
 from tests.servers import BIN
 from tools.processes import free_ports
 
-PAGE = (ROOT / "docs/server/production.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/guides/server.md").read_text(encoding="utf-8")
 STAND_INS = r"""
 set -e -o pipefail
 useradd() { :; }

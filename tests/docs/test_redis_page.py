@@ -1,4 +1,4 @@
-"""Runs the examples of ``docs/clients/redis.md`` in their order, and compares its list of commands with the
+"""Runs the examples of ``docs/guides/redis.md`` in their order, and compares its list of commands with the
 server's."""
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from tests.golden.harness import KVQL
 from tests.server.frontends.redis.redis_server import redis_server
 from tests.servers import ADMIN, PASSWORD, PASSWORDS, Server
 
-PAGE = (ROOT / "docs/clients/redis.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/guides/redis.md").read_text(encoding="utf-8")
 BLOCKS = re.findall(r"^ *```(redis-cli|kvql-server|sh)(?: user=(\w+))?\n(.*?)^ *```", PAGE, re.MULTILINE | re.DOTALL)
 START, COPY = "kvql-server start ", "kvql copy "
 SHOWN = {

@@ -1,4 +1,4 @@
-"""Types the commands of ``docs/server/start.md`` into two terminals, in their order."""
+"""Types the commands of ``docs/guides/server.md`` into two terminals, in their order."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.servers import BIN, WAIT_S
 from tools.processes import free_ports
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs/server/start.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/guides/server.md").read_text(encoding="utf-8")
 BLOCKS = re.findall(r"^```(sh server|sh|kvql)\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
 PORT = "7443"
 PASSWORD = "battery staple"

@@ -1,4 +1,4 @@
-"""docs/server/settings.md lists every setting, and the server accepts its example."""
+"""docs/reference/settings.md lists every setting, and the server accepts its example."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Types ``docs/operations/undo.md`` at a prompt."""
+"""Types ``docs/guides/undo.md`` at a prompt."""
 
 from __future__ import annotations
 

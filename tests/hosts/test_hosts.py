@@ -1,4 +1,4 @@
-"""The table of hosts in ``docs/guides/platforms.md``: ``service.py`` runs under each of the real programs."""
+"""The table of hosts in ``docs/reference/limits.md``: ``service.py`` runs under each of the real programs."""
 
 from __future__ import annotations
 

@@ -48,7 +48,7 @@ def far_name_of(host):
 
 def printed(label):
     """Return an example of the manual."""
-    page = (ROOT / "docs/server/network.md").read_text("utf-8")
+    page = (ROOT / "docs/guides/troubleshooting.md").read_text("utf-8")
     return re.search(rf"^```{label}\n(.*?)^```", page, re.MULTILINE | re.DOTALL)[1]
 
 

@@ -1,4 +1,4 @@
-"""Try the settings of docs/server/network.md as they are printed, while the leader's host falls silent."""
+"""Try the settings of docs/guides/troubleshooting.md as they are printed, while the leader's host falls silent."""
 
 import psycopg
 import redis

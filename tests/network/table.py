@@ -1,4 +1,4 @@
-"""Let all kinds of waits meet one failure together. Run as a program, print the table for docs/guides/retries.md."""
+"""Let all kinds of waits meet one failure together. Run as a program, print the table for docs/guides/transactions.md."""
 
 import random
 import traceback

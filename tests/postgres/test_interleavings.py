@@ -1,6 +1,6 @@
 """PostgreSQL and KVQL play the same interleavings at READ COMMITTED, with the same rows, errors and waits.
 
-The statements avoid the differences that ``docs/guides/locks.md`` lists. ``test_locks.py`` of
+The statements avoid the differences that ``docs/reference/locks.md`` lists. ``test_locks.py`` of
 the port shows those.
 """
 

@@ -9,7 +9,7 @@ import tempfile
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-_INDEX = ROOT / "docs/upgrading.md"
+_INDEX = ROOT / "docs/reference/upgrading.md"
 
 
 def commits():
@@ -18,8 +18,8 @@ def commits():
 
 
 def newest_page():
-    """Return the page for upgrading to today's code, which ``docs/upgrading.md`` lists first."""
-    return ROOT / "docs" / re.findall(r"\]\((upgrading/[\d.]+\.md)\)", _INDEX.read_text("utf-8"))[0]
+    """Return the page for upgrading to today's code."""
+    return _INDEX
 
 
 def tree_of(commit):

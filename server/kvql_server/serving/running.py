@@ -1,6 +1,6 @@
 """Run a server: open the store, create users and keys, listen, handle signals, and shut down.
 
-If the server cannot start, its exit code says why (``docs/operations/messages.md``).
+If the server cannot start, its exit code says why (``docs/reference/cli.md``).
 """
 
 from __future__ import annotations

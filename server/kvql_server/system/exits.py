@@ -1,4 +1,4 @@
-"""Define the exit codes of ``kvql-server``. ``docs/operations/messages.md`` explains them."""
+"""Define the exit codes of ``kvql-server``. ``docs/reference/cli.md`` explains them."""
 
 from __future__ import annotations
 

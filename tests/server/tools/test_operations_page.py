@@ -140,7 +140,7 @@ def test_the_examples(tmp_path: Path) -> None:
 
 
 def served(folder: Path, port: int) -> subprocess.Popen[str]:
-    """Start a server as docs/server/start.md does, and wait until it prints the command that connects."""
+    """Start a server as docs/guides/server.md does, and wait until it prints the command that connects."""
     command = ["kvql-server", "start", "--listen", f"localhost:{port}"]  # another process may use the default port
     server = subprocess.Popen(
         command, cwd=folder, env=environment(folder), text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT

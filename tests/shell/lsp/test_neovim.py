@@ -1,4 +1,4 @@
-"""The set-up for Neovim in ``docs/guides/editors.md`` works."""
+"""The set-up for Neovim in ``docs/guides/shell.md`` works."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Offer a store by HTTP and JSON, and serve the console (``docs/clients/http.md``, ADR 40).
+"""Offer a store by HTTP and JSON, and serve the console (``docs/guides/http.md``, ADR 40).
 
 A request passes through ``listener`` (the connection), ``guard`` (host and origin) and ``routes``. The routes get a
 ``Caller`` from ``store_access`` for the request's credentials, and carry out statements with it. In a server it comes

@@ -1,4 +1,4 @@
-"""Serve the clients of PostgreSQL, with version 3.0 of its protocol (``docs/clients/postgres.md``).
+"""Serve the clients of PostgreSQL, with version 3.0 of its protocol (``docs/guides/postgres.md``).
 
 ``server`` accepts a client, and ``connection`` logs it in and moves its bytes. ``dialogue`` answers its messages: it
 makes ``prepared`` statements and ``portals``, and leaves SET, cursors and the like to ``commands``. ``session`` has the

@@ -1,4 +1,4 @@
-"""Runs the examples of docs/clients/http.md against a server, and compares the output."""
+"""Runs the examples of docs/guides/http.md against a server, and compares the output."""
 
 import re
 import subprocess
@@ -23,7 +23,7 @@ def test_the_examples_print_what_the_page_shows(admin, web):
         command = [part.replace("localhost:8080", f"127.0.0.1:{web.http_port}") for part in command]
         return subprocess.run(command, env=web.environment, capture_output=True, text=True, timeout=WAIT_S).stdout
 
-    blocks = [block for block in BLOCKS if block.page == ROOT / "docs/clients/http.md"]
+    blocks = [block for block in BLOCKS if block.page == ROOT / "docs/guides/http.md"]
     assert {block.label for block in blocks} == {"text", "console", "js"}
     for block in blocks:
         if block.label == "js":

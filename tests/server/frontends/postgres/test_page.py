@@ -1,4 +1,4 @@
-"""Run the examples of ``docs/clients/postgres.md``."""
+"""Run the examples of ``docs/guides/postgres.md``."""
 
 import re
 import shlex
@@ -12,7 +12,7 @@ from tests.checkout import ROOT
 from tests.server.frontends.postgres.port import environment
 from tests.servers import PASSWORD, WAIT_S, Server
 
-PAGE = (ROOT / "docs/clients/postgres.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/guides/postgres.md").read_text(encoding="utf-8")
 
 
 @pytest.mark.long
