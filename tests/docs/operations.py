@@ -1,11 +1,19 @@
-"""Read the pages of ``docs/operations`` as one text. Their examples build on each other, in the order of the index."""
+"""Read the pages about operating a server as one text. Their examples build on each other, in this order."""
 
 from __future__ import annotations
 
-import re
 from pathlib import Path
 
 DOCS = Path(__file__).parents[2] / "docs"
-INDEX = DOCS / "operations.md"
-PAGES = [DOCS / link for link in re.findall(r"\]\((operations/[\w-]+\.md)\)", INDEX.read_text(encoding="utf-8"))]
-TEXT = "\n".join(page.read_text(encoding="utf-8") for page in [INDEX, *PAGES])
+NAMES = [
+    "guides/server.md",
+    "guides/security.md",
+    "guides/backup.md",
+    "guides/monitoring.md",
+    "guides/troubleshooting.md",
+    "reference/storage.md",
+    "reference/recovery.md",
+    "reference/cli.md",
+]
+PAGES = [DOCS / name for name in NAMES]
+TEXT = "\n".join(page.read_text(encoding="utf-8") for page in PAGES)

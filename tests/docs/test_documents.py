@@ -4,8 +4,8 @@
 - ``kvql-session``: run the statements and compare the output. ``setup=put`` first runs the hidden part of the example
   ``put`` in ``docs/reference``. ``setup=page`` first runs the page's first ``kvql`` block.
 - ``text results``: see ``test_results.py``.
-- ``kvql-server user=ann``: run the statements as this user of a server, and compare the output. All blocks of
-  ``docs/operations`` use one server, in their order.
+- ``kvql-server user=ann``: run the statements as this user of a server, and compare the output. The pages listed
+  in ``operations.py`` share one server, in that order.
 - ``python``: run the program in an empty folder.
 - Targets of ``make`` must exist everywhere.
 """
@@ -80,8 +80,8 @@ def logged_in(server: Server, user: str, password: str) -> Callable[[str], Any]:
     return lambda _: server.connect(user=user, password=password)
 
 
-def test_the_index_of_operations_lists_every_page() -> None:
-    assert sorted(operations.PAGES) == sorted((ROOT / "docs" / "operations").glob("*.md"))
+def test_every_page_with_server_examples_is_run() -> None:
+    assert {block.page for block in BLOCKS if block.label == "kvql-server"} <= set(operations.PAGES)
 
 
 @pytest.mark.long
