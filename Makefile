@@ -186,6 +186,8 @@ examples: $(STAMP) ## write examples/unicode.kvql, examples/manifest.kvql and ex
 	@$(RUN) examples/make_unicode.py examples/unicode.kvql
 	@$(RUN) examples/make_manifest.py examples/manifest.kvql
 
+# the release of grpcio-tools that has the lowest protobuf version that pyproject.toml allows
+GENERATOR := 1.73.1
 COMPILE = $(VENV)/bin/uv pip compile pyproject.toml --universal --python-version 3.11 --generate-hashes --no-header \
 	--no-emit-index-url --no-emit-find-links --quiet
 
@@ -193,6 +195,7 @@ lock: $(STAMP) ## write requirements/ anew from pyproject.toml
 	@$(COMPILE) --extra dev --extra bench --upgrade -o $(LOCK)
 	@$(COMPILE) --constraint $(LOCK) --no-annotate --upgrade -o $(RUN_LOCK)
 	@$(COMPILE) --extra docs --constraint $(LOCK) --no-annotate --upgrade -o $(DOCS_LOCK)
+	@echo 'grpcio-tools==$(GENERATOR)' | $(subst pyproject.toml,-,$(COMPILE)) --no-deps --no-annotate -o requirements/proto.txt
 
 dist: $(STAMP) ## wheel and sdist in dist/
 	@$(RUN) -m build --no-isolation --outdir dist . >/dev/null && ls dist

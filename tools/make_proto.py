@@ -1,23 +1,38 @@
 """Generate messages, gRPC stubs and their types from the files in proto/: those of KVQL's own protocol, and the
 messages of etcd.
 
-``--check`` generates into a temporary folder, and fails if the committed files differ. pyproject.toml pins the versions
-of the generators, so that the output is always the same.
+``--check`` generates into a temporary folder, and fails if the committed files differ.
+
+Generated code refuses a protobuf library that is older than its generator. So the generator is deliberately old: it
+matches the lowest protobuf version in pyproject.toml. requirements/proto.txt pins it, and it gets a folder of its own,
+because it can't be installed beside the current protobuf.
 """
 
 from __future__ import annotations
 
 import argparse
+import hashlib
+import os
+import subprocess
 import sys
 import tempfile
-from importlib import resources
 from pathlib import Path
 
-from grpc_tools import protoc
-
 ROOT = Path(__file__).resolve().parent.parent
+LOCK = ROOT / "requirements/proto.txt"
 MESSAGES = ("_pb2.py", "_pb2.pyi")
 STUBS = ("_pb2_grpc.py", "_pb2_grpc.pyi")
+
+
+def _generator() -> Path:
+    """Return the folder with the pinned grpcio-tools, and install it there on first use."""
+    version = hashlib.sha256(LOCK.read_bytes() + sys.version.encode()).hexdigest()[:12]
+    folder = ROOT / "build/protoc" / version
+    if not (folder / "installed").exists():
+        install = [sys.executable, "-m", "uv", "pip", "install", "--quiet", "--python", sys.executable]
+        subprocess.run([*install, "--no-deps", "--require-hashes", "--target", folder, "-r", LOCK], check=True)
+        (folder / "installed").touch()
+    return folder
 
 
 def generate(out: Path) -> dict[str, bytes]:
@@ -34,9 +49,8 @@ def _run(out: Path, folder: str, source: str, *more: str) -> None:
     # let protoc find the plugins of mypy-protobuf, which are in the folder of this Python
     scripts = Path(sys.executable).parent
     arguments = [
-        "protoc",
+        *(sys.executable, "-m", "grpc_tools.protoc"),
         f"-I{ROOT / folder}",
-        f"-I{resources.files('grpc_tools') / '_proto'}",
         f"--plugin=protoc-gen-mypy={scripts / 'protoc-gen-mypy'}",
         f"--plugin=protoc-gen-mypy_grpc={scripts / 'protoc-gen-mypy_grpc'}",
         f"--python_out={out}",
@@ -44,7 +58,7 @@ def _run(out: Path, folder: str, source: str, *more: str) -> None:
         *(f"{option}{':' if '=' in option else '='}{out}" for option in more),
         source,
     ]
-    if protoc.main(arguments) != 0:
+    if subprocess.run(arguments, env={**os.environ, "PYTHONPATH": str(_generator())}).returncode != 0:
         sys.exit("protoc failed")
 
 

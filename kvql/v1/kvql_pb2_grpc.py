@@ -5,7 +5,7 @@ import warnings
 
 from kvql.v1 import kvql_pb2 as kvql_dot_v1_dot_kvql__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.73.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in kvql/v1/kvql_pb2_grpc.py depends on'
+        + f' but the generated code in kvql/v1/kvql_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class KvqlStub:
+class KvqlStub(object):
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -71,7 +71,7 @@ class KvqlStub:
                 _registered_method=True)
 
 
-class KvqlServicer:
+class KvqlServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def Login(self, request, context):
@@ -179,7 +179,7 @@ def add_KvqlServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Kvql:
+class Kvql(object):
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod
