@@ -16,6 +16,7 @@ FORBIDDEN = re.compile(
 )
 WHEEL_NEEDS = (
     "kvql/__init__.py", "kvql/py.typed", "kvql/v1/kvql_pb2.py", "kvql/_gen/__init__.py", "kvql/_gen/kvql.lark",
+    "kvql/_pyinstaller/hook-kvql.py",
     "kvql_server/main.py", "kvql_shell/main.py", "kvql_server/frontends/http/openapi.json",
     "kvql_server/frontends/http/console/index.html", "kvql_server/frontends/http/console/vendor/codemirror-licence.txt",
 )  # fmt: skip

@@ -47,7 +47,9 @@ def load_pandas() -> Any:
     except ModuleNotFoundError as e:
         if e.name != "pandas":
             raise
-        raise ModuleNotFoundError("df() needs pandas; run: pip install pandas", name="pandas") from None
+        from kvql.support.packages import install_hint
+
+        raise ModuleNotFoundError(f"df() needs pandas; {install_hint('pandas')}", name="pandas") from None
 
 
 def as_frame(

@@ -10,6 +10,7 @@ from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple, Protocol
 
 from kvql import errors
+from kvql.support.packages import install_hint
 
 
 class Machine(NamedTuple):
@@ -73,7 +74,7 @@ def chosen_package() -> _Package:
 
         return parquet_pyarrow
     message = "Parquet files need the Python package duckdb, or pyarrow 21 or later"
-    raise errors.error(errors.NOT_SUPPORTED, message, hint="pip install duckdb")
+    raise errors.error(errors.NOT_SUPPORTED, message, hint=install_hint("duckdb"))
 
 
 def opened(path: str, name: str) -> tuple[ParquetFile, _Package]:

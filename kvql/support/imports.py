@@ -27,6 +27,7 @@ from kvql.hosts import process
 _PACKAGES: Final = ("kvql", "kvql_server", "kvql_shell")
 _LEFT_OUT: Final = (
     # these need a large or optional package, such as numpy or gRPC
+    "kvql._pyinstaller",
     "kvql.client.files",
     "kvql.django",
     "kvql.files",

@@ -6,7 +6,10 @@ from importlib.resources import files
 from typing import Any
 from unittest.mock import patch
 
-from lark import Lark
+from kvql.support.packages import needed_for
+
+with needed_for("kvql.grammar()"):
+    from lark import Lark
 
 
 def grammar(start: str = "script", **options: Any) -> Lark:

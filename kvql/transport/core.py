@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql import errors
 from kvql.hosts import greenlets, process
 from kvql.protocol.grpc_threads import experiments
+from kvql.support.packages import needed_for
 
 if TYPE_CHECKING:
     import grpc as grpc
@@ -91,7 +92,7 @@ def _first_instance() -> ModuleType:
             # No second instance could be loaded, so use the instance of the program. Then forked children cannot
             # connect, but all else works.
             pass
-    with _settings():
+    with _settings(), needed_for("connecting to a server"):
         return importlib.import_module("grpc")
 
 

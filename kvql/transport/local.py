@@ -80,13 +80,20 @@ def opener() -> Opener:
         # finding it by an entry point would take a tenth of the time in which the shell starts
         loaded: Opener = import_module(f"{SERVER}.frontends.local").open_folder
     except ModuleNotFoundError as e:
-        missing = "are not installed" if e.name == SERVER else f"need the package {e.name}"
-        raise _missing(f"stores in process {missing}") from None
+        raise _missing(e) from None
     return loaded
 
 
-def _missing(message: str) -> Error:
-    return errors.error(errors.NOT_SUPPORTED, message, hint="run: pip install kvql")
+def _missing(cause: ModuleNotFoundError) -> Error:
+    from kvql.support import packages
+
+    if package := packages.package_of(cause):
+        message = f"embedded mode needs the package {package}"
+        hint = packages.install_hint(package)
+    else:
+        message = f"embedded mode needs the module {cause.name}, which is missing from this installation of KVQL"
+        hint = "install KVQL again; a bundled program must include the whole package kvql_server"
+    return errors.error(errors.NOT_SUPPORTED, message, hint=hint)
 
 
 def _system_user() -> str:

@@ -49,7 +49,9 @@ def zone_named(name: str) -> tzinfo:
 def _unknown(name: str) -> errors.Error:
     hint = "write a name such as 'Europe/Berlin', or an offset as an interval: INTERVAL '2 hours'"
     if not _names():
-        hint = "this system has no time zone database; run: pip install tzdata"
+        from kvql.support.packages import install_hint
+
+        hint = f"this system has no time zone database; {install_hint('tzdata')}"
     return errors.error(errors.INVALID, f"time zone {shorten(name)} not recognized", hint=hint)
 
 

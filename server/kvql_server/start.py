@@ -9,6 +9,11 @@ def main() -> None:
     if is_service and sys.platform != "win32":
         # The imports take some tenths of a second. A SIGHUP in this time waits for ``hangup.listen``.
         signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP})
-    from kvql_server.main import main as command
+    try:
+        from kvql_server.main import main as command
 
-    command()
+        command()
+    except ModuleNotFoundError as e:
+        from kvql.support import packages
+
+        sys.exit(packages.report_missing("kvql-server", e))

@@ -394,7 +394,9 @@ def _lsp(options: Arguments) -> int:
     from importlib.util import find_spec
 
     if find_spec("pygls") is None:
-        raise Misuse("the language server needs pygls; pip install 'kvql[lsp]'")
+        from kvql.support.packages import install_hint
+
+        raise Misuse(f"the language server needs pygls; {install_hint('pygls')}")
     from kvql_shell.lsp.server import Server
 
     return Server(_named_store(options, Output.standard(None)), options.table, alone=options.alone).serve()

@@ -19,6 +19,10 @@ def main() -> int:
         return main()
     except KeyboardInterrupt:
         return 130  # the exit code for Ctrl-C, as in ``exits``
+    except ModuleNotFoundError as e:
+        from kvql.support import packages
+
+        return packages.report_missing("kvql", e)
     except Exception as e:
         if not lacks_memory(e):
             raise

@@ -95,6 +95,6 @@ def test_everything_public_is_there() -> None:
 
 def test_without_the_server_folders_are_refused_by_name(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(local, "SERVER", "kvql_nothing")
-    with pytest.raises(kvql.NotSupportedError) as caught:
+    with pytest.raises(kvql.NotSupportedError, match="needs the module kvql_nothing") as caught:
         kvql.connect(":memory:")
-    assert caught.value.hint == "run: pip install kvql"
+    assert "install KVQL again" in caught.value.hint

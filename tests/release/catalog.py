@@ -39,7 +39,7 @@ def of_release(tree):
     yield from _examples(tree)
     tasks = _operations(tree)  # they come last, because they change the users of the server
     sessions = [(user, _statements(text)) for user, text in tasks]
-    yield Program("docs/index.md", "operations", sessions, tasks == _operations(ROOT))
+    yield Program("docs/operations.md", "operations", sessions)
 
 
 def _redis_commands(tree):
@@ -97,7 +97,7 @@ def _setup(tree, page, name):
 
 
 def _operations(tree):
-    index = tree / "docs/index.md"
+    index = tree / "docs/operations.md"
     links = re.findall(r"\]\((operations/[\w-]+\.md)\)", index.read_text("utf-8"))
     pages = [index, *(tree / "docs" / link for link in links)]
     return [(user, text) for page in pages for label, user, text in _blocks(page) if label == "kvql-server"]

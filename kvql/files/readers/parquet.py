@@ -31,6 +31,7 @@ from kvql.files.pages import (
 from kvql.files.parquet import Machine, converted_errors, opened
 from kvql.files.source import Source
 from kvql.language.names import VALUE, short
+from kvql.support.packages import install_hint
 from kvql.values import Json, as_json
 from kvql.values.date_texts import TimeForm
 from kvql.values.times import timestamp_or_infinity
@@ -69,7 +70,7 @@ class ParquetRows:
         findings.times = {name: TimeForm(kind, spelling=types[name]) for name, kind in self._file.times.items()}
         for name in self._file.rounded:
             message = f"column {short(name)} has decimals of more than 38 digits, which DuckDB rounds to floats"
-            findings.warn(message, "to read them exactly: pip install pyarrow")
+            findings.warn(message, f"to read them exactly, {install_hint('pyarrow')}")
         self._kinds = findings.types = types
         if len(self._kinds) < len(self._file.columns):
             raise errors.error(errors.DUPLICATE_COLUMN, f"{source.name}: several columns have the same name")

@@ -24,6 +24,7 @@ from kvql.files.readers.blocks import Block, Row, SheetText, block_of
 from kvql.files.readers.header import SAMPLE_ROWS
 from kvql.files.source import Source
 from kvql.language.names import counted, listed
+from kvql.support.packages import install_hint
 from kvql.values import display, quote
 
 if TYPE_CHECKING:
@@ -56,7 +57,7 @@ class Sheet:
             import python_calamine as calamine
         except ImportError:
             message = "Excel workbooks need the Python package python-calamine"
-            hint = "pip install python-calamine, or save the sheet as CSV"
+            hint = f"save the sheet as CSV, or {install_hint('python-calamine')}"
             raise errors.error(errors.NOT_SUPPORTED, message, hint=hint) from None
         self._source, self._mark = source, options.decimal or "."
         try:

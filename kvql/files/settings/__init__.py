@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple, Protocol, cast
 from kvql import errors
 from kvql.errors import Error
 from kvql.files.settings.remarks import Remarks
+from kvql.support.packages import install_hint
 
 BYTES_MAX: Final = 16 << 20
 """The maximum size of a settings file, which is read as a whole."""
@@ -45,4 +46,5 @@ def module_of(form: str) -> Format:
 
 def needs_extra(subject: str) -> Error:
     message = f"{subject} needs a Python package that is not installed"
-    return errors.error(errors.NOT_SUPPORTED, message, hint="pip install 'kvql[settings]'")
+    hint = install_hint("javaproperties", "python-dotenv", "'ruamel.yaml<0.20'", "tomli-w")
+    return errors.error(errors.NOT_SUPPORTED, message, hint=hint)

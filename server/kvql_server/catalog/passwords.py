@@ -19,12 +19,14 @@ import secrets
 from concurrent import futures  # ``ThreadPoolExecutor`` cannot be imported while Python exits
 from typing import Final
 
-import argon2
-from argon2.exceptions import InvalidHashError, VerificationError
-
 from kvql import errors
+from kvql.support.packages import needed_for
 from kvql.support.recent import Recent
 from kvql_server.catalog import scram
+
+with needed_for("hashing passwords"):
+    import argon2
+    from argon2.exceptions import InvalidHashError, VerificationError
 
 PASSWORD_BYTES_MAX: Final = 1024
 # the minimum that OWASP recommends for Argon2id: 19 MiB of memory, two passes, one thread

@@ -124,11 +124,13 @@ def in_foreign_store(address: str, clock: Clock) -> tuple[ManagedEngine, Foreign
     try:
         store = getattr(import_module(module), name)(address)
     except ModuleNotFoundError as e:
+        from kvql.support.packages import install_hint
+
         package = (e.name or "").partition(".")[0]
         raise errors.error(
             errors.NOT_SUPPORTED,
             f"addresses with redis:// need the package {package}",
-            hint="run: pip install redis hiredis",
+            hint=install_hint("redis", "hiredis"),
         ) from None
     return ForeignEngine(store, clock), store
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+from kvql.support.packages import install_hint
 from kvql_server.frontends.grpc import listening
 from kvql_server.frontends.grpc.calls import Service
 from kvql_server.frontends.grpc.certificate_reload import Certificates
 from kvql_server.frontends.grpc.urls import local_url
-from kvql_server.frontends.http import INSTALL
+from kvql_server.frontends.http import PACKAGES
 from kvql_server.frontends.shared.listener import listen
 from kvql_server.system import certs, exits
 from kvql_server.system.config import address, is_loopback
@@ -25,7 +26,7 @@ def check(settings: Settings) -> None:
         try:
             import kvql_server.frontends.http.routes  # noqa: F401 - only to see whether it loads
         except ModuleNotFoundError as e:
-            raise StartError(f"--http needs {e.name}; {INSTALL}", exits.USAGE) from None
+            raise StartError(f"--http needs {e.name}; {install_hint(*PACKAGES)}", exits.USAGE) from None
 
 
 class HttpPort:

@@ -14,6 +14,7 @@ from importlib.util import find_spec
 from typing import Final
 from urllib.parse import parse_qsl, unquote, urlsplit
 
+from kvql.support.packages import install_hint
 from kvql_server.system.config import SettingsError, history_ms
 
 FILE: Final = "file://"
@@ -132,7 +133,7 @@ def _in_s3(url: str) -> S3Address:
     if not re.fullmatch(r"[\w-]+", region, re.ASCII):
         raise SettingsError("the region of S3 must be a name, such as eu-west-1")
     if find_spec("obstore") is None:
-        raise SettingsError("s3:// needs obstore; install it with: pip install 'kvql[s3]'")
+        raise SettingsError(f"s3:// needs obstore; {install_hint('obstore')}")
     has_keys = _variable("AWS_ACCESS_KEY_ID") and _variable("AWS_SECRET_ACCESS_KEY")
     # without keys, obstore would ask the metadata service of a cloud, and report only that this does not answer
     if not (has_keys or _variable(*_CREDENTIALS) or "credentials" in options):

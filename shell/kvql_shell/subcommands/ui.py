@@ -10,6 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from importlib import import_module
 
+from kvql.support.packages import install_hint
 from kvql.support.redaction import redact
 from kvql_shell import exits
 from kvql_shell.display.output import Output
@@ -25,7 +26,8 @@ def server(port: int) -> Callable[..., None]:
     try:
         return partial(import_module("kvql_server.frontends.http.ui").serve, port=port)
     except ModuleNotFoundError as e:
-        raise Misuse(f"the console needs {e.name}; {import_module('kvql_server.frontends.http').INSTALL}") from None
+        packages = import_module("kvql_server.frontends.http").PACKAGES
+        raise Misuse(f"the console needs {e.name}; {install_hint(*packages)}") from None
 
 
 def run(serve: Callable[..., None], session: Session, file: str | None, output: Output, *, opens: bool) -> int:

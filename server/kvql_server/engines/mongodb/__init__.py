@@ -13,6 +13,7 @@ from __future__ import annotations
 from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
+from kvql.support.packages import install_hint
 from kvql_server.engines.base import BadAddress
 from kvql_server.engines.mongodb import address
 
@@ -24,7 +25,7 @@ def connected(url: str) -> Database:
     """Return the database that a URL names. Raises BadAddress if the URL is wrong, or PyMongo is missing."""
     found = address.read(url)
     if find_spec("pymongo") is None:
-        raise BadAddress("a store in MongoDB needs the package pymongo; run: pip install 'kvql[mongodb]'")
+        raise BadAddress(f"a store in MongoDB needs the package pymongo; {install_hint('pymongo')}")
     from kvql_server.engines.mongodb.driver import Driver
 
     return Driver(found)

@@ -13,6 +13,7 @@ import click
 
 from kvql.errors import Error
 from kvql.support import imports
+from kvql.support.packages import install_hint
 from kvql_server.system import audit, config, event_loop, hangup, systemd
 from kvql_server.system.exits import FAILED, PORT_IN_USE, USAGE, fail
 
@@ -67,7 +68,7 @@ def gateway(
     try:
         from kvql_server.frontends.gateway import http
     except ModuleNotFoundError as e:
-        fail(f"the gateway needs {e.name}; install it with: pip install uvicorn httptools", FAILED)
+        fail(f"the gateway needs {e.name}; {install_hint('uvicorn', 'httptools')}", FAILED)
     from kvql_server.frontends.gateway.answers import Answers
     from kvql_server.frontends.gateway.copies import Memory, ServerClock
     from kvql_server.frontends.gateway.memcached import Memcached

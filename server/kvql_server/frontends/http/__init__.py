@@ -17,4 +17,5 @@ requests, the values and ``el``, which builds every element from text. ``results
 
 from typing import Final
 
-INSTALL: Final = "install it with: pip install starlette uvicorn httptools prometheus-client"
+PACKAGES: Final = ("starlette", "uvicorn", "httptools", "prometheus-client")
+"""The packages of the extra ``http``."""

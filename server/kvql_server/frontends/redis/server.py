@@ -10,6 +10,7 @@ import time
 from collections import defaultdict
 from typing import Final
 
+from kvql.support.packages import install_hint
 from kvql.support.recent import Recent
 from kvql_server.frontends.redis.commands import COMMANDS
 from kvql_server.frontends.redis.connection import Connection
@@ -18,7 +19,6 @@ from kvql_server.frontends.redis.messages import Hub
 from kvql_server.frontends.redis.rewrites import RewriteLog
 from kvql_server.frontends.redis.scan import USERS_MAX, Cursors
 from kvql_server.frontends.redis.scripts.pool import Pool
-from kvql_server.frontends.redis.scripts.process import INSTALL
 from kvql_server.frontends.redis.sync_line import SyncLine
 from kvql_server.frontends.redis.unsupported import RefusalLog
 from kvql_server.frontends.shared.backend import Backend
@@ -51,8 +51,8 @@ class RedisServer(Listener[Connection]):
         if sockets and self.scripts.packages is None:
             _LOG.warning(
                 "Redis clients cannot run Lua scripts, which many libraries for locks, counters and rate limits need;"
-                " to allow them, run %s, and restart the server",
-                INSTALL,
+                " to allow them, %s, and restart the server",
+                install_hint("lupa"),
             )
 
     def connection(self, number: int, peer: str) -> Connection:

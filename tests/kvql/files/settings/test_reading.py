@@ -121,4 +121,4 @@ def test_the_size_is_limited(load):
 def test_a_missing_library_names_the_extra(load, monkeypatch):
     monkeypatch.delitem(sys.modules, "kvql.files.settings.env_format", raising=False)
     monkeypatch.setitem(sys.modules, "dotenv.parser", None)
-    assert "kvql[settings]" in load.fails("a=1", name="a.env")
+    assert "pip install javaproperties python-dotenv" in load.fails("a=1", name="a.env")

@@ -12,8 +12,9 @@ from collections import OrderedDict
 from typing import Final
 
 from kvql import errors
+from kvql.support.packages import install_hint
 from kvql_server.catalog.auth import Principal
-from kvql_server.frontends.redis.scripts.process import INSTALL, Process, lupa_folder
+from kvql_server.frontends.redis.scripts.process import Process, lupa_folder
 from kvql_server.request.context import Work
 from kvql_server.system.accounts import Account, Held
 from kvql_server.system.settings import MEBIBYTE, Settings
@@ -80,7 +81,9 @@ class Pool:
         """Return a process of the user, as soon as one is free. The caller must give it back."""
         if self.packages is None:
             raise errors.error(
-                errors.NOT_SUPPORTED, "this server cannot run scripts", hint=f"run {INSTALL}, and restart the server"
+                errors.NOT_SUPPORTED,
+                "this server cannot run scripts",
+                hint=f"{install_hint('lupa')}, and restart the server",
             )
         while True:
             work.check()

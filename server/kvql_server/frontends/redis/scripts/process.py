@@ -17,7 +17,6 @@ from kvql.errors import Error
 from kvql_server.frontends.redis.replies import Refusal
 from kvql_server.frontends.redis.requests import Requests
 
-INSTALL: Final = "pip install 'kvql[lua]' (or pip install lupa)"
 _LOG: Final = logging.getLogger("kvql.server")
 _PROGRAM: Final = Path(__file__).with_name("child.py")
 _OUT_OF_MEMORY: Final = 3

@@ -159,10 +159,12 @@ def _library() -> Any:
     try:
         import re2
     except ImportError:
+        from kvql.support.packages import install_hint
+
         raise errors.error(
             errors.NOT_SUPPORTED,
             "regular expressions need the package google-re2, which is not installed",
-            hint="run: pip install google-re2, or use LIKE",
+            hint=f"use LIKE, or {install_hint('google-re2')}",
         ) from None
     return re2
 

@@ -255,10 +255,10 @@ async def test_without_the_extra(door: Door, monkeypatch: pytest.MonkeyPatch, ca
     monkeypatch.setattr(pool, "lupa_folder", lambda: None)
     with caplog.at_level(logging.WARNING):
         bare = Door(door.here, RedisServer(door.here.service, listen("127.0.0.1", 0), None, 10))
-    assert "pip install 'kvql[lua]'" in caplog.text
+    assert "pip install lupa" in caplog.text
     wire = await bare.log_in()
     for command in (("EVAL", "return 1", 0), ("EVALSHA", "0" * 40, 0), ("SCRIPT", "LOAD", "return 1")):
-        assert "pip install 'kvql[lua]'" in await wire(*command)
+        assert "pip install lupa" in await wire(*command)
     bare.close()
     bare.server.close()
 

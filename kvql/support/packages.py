@@ -1,0 +1,82 @@
+"""Tell the user how to install a missing package.
+
+KVQL isn't published on a package index, so a hint never says ``pip install kvql[extra]``. It names the missing
+packages themselves, in a command for the tool that manages this installation.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+_PACKAGE_OF_MODULE: Final = {
+    "argon2": "argon2-cffi",
+    "dotenv": "python-dotenv",
+    "google": "protobuf",
+    "google.protobuf": "protobuf",
+    "google.rpc": "googleapis-common-protos",
+    "grpc": "grpcio",
+    "grpc_health": "grpcio-health-checking",
+    "grpc_reflection": "grpcio-reflection",
+    "jwt": "PyJWT",
+    "ruamel": "ruamel.yaml",
+    "tomli_w": "tomli-w",
+}
+"""The packages whose name differs from that of the module that they provide."""
+
+
+def install_hint(*packages: str) -> str:
+    """Return advice that ends with the command that installs ``packages``, such as ``run: pip install pandas``."""
+    names = " ".join(packages)
+    if getattr(sys, "frozen", False):
+        return f"build this program again after running: pip install {names}"
+    return f"run: {_installer()} {names}"
+
+
+def _installer() -> str:
+    # pipx and `uv tool` each leave a file in the environments that they create, and neither puts pip there
+    name = os.path.basename(sys.prefix)
+    if os.path.exists(os.path.join(sys.prefix, "pipx_metadata.json")):
+        return f"pipx inject {name}"
+    if os.path.exists(os.path.join(sys.prefix, "uv-receipt.toml")):
+        return f'uv pip install --python "$(uv tool dir)/{name}"'
+    from importlib.util import find_spec
+
+    return "pip install" if find_spec("pip") else "uv pip install"
+
+
+def package_of(error: ModuleNotFoundError) -> str | None:
+    """Return the package that provides the missing module, or None if the module is a part of KVQL."""
+    module = error.name or ""
+    top = module.partition(".")[0]
+    if not top or top == "kvql" or top.startswith("kvql_"):
+        return None
+    return _PACKAGE_OF_MODULE.get(module) or _PACKAGE_OF_MODULE.get(top, top)
+
+
+@contextmanager
+def needed_for(purpose: str) -> Iterator[None]:
+    """Explain a failed import of a package that only a minimal installation of KVQL lacks."""
+    try:
+        yield
+    except ModuleNotFoundError as e:
+        package = package_of(e)
+        if package is None:
+            raise
+        raise ModuleNotFoundError(f"{purpose} needs the package {package}; {_advice(package)}", name=e.name) from None
+
+
+def _advice(package: str) -> str:
+    return f"install KVQL again without --no-deps, or {install_hint(package)}"
+
+
+def report_missing(command: str, error: ModuleNotFoundError) -> int:
+    """Print which package a command lacks, and return its exit code. Raise ``error`` if KVQL itself is incomplete."""
+    package = package_of(error)
+    if package is None:
+        raise error
+    sys.stderr.write(f"{command}: the package {package} is missing; {_advice(package)}\n")
+    return 1
