@@ -18,82 +18,81 @@ from kvql_shell.exits import Misuse
 from kvql_shell.render import Format
 
 SUBCOMMANDS: Final = {
-    "run": "run the statements of a file",
-    "check": "report the statements of files that can never run",
-    "fmt": "print files in the standard format",
-    "migrate": "apply each numbered script of a folder once",
-    "schema": "print the statements that create the tables of a store",
+    "run": "run a script",
+    "check": "check scripts for errors without running them",
+    "fmt": "format scripts",
+    "migrate": "apply or undo migrations",
+    "schema": "print the statements that recreate a store's schema",
     "ping": "test the connection and the login",
-    "copy": "copy a namespace or all of them, also from Redis",
-    "ui": "open the console for a store or a file in the browser",
-    "lsp": "serve an editor by the Language Server Protocol",
+    "copy": "copy a namespace or a whole store, including from Redis",
+    "ui": "open the web console for a store or a file",
+    "lsp": "run the language server for an editor",
 }
 _EPILOG: Final = "\n".join(
     [
-        "subcommands (for a folder of the same name, write ./run):",
+        "subcommands (to open a folder with one of these names, use a path like ./run):",
         *(f"  kvql {name:<7} {what}" for name, what in SUBCOMMANDS.items()),
-        "to reach a store from other machines, run: kvql-server start --data FOLDER",
+        "to access a store from other machines, run: kvql-server start --data FOLDER",
         "",
     ]
 )
 _SHELL: Final = """\
-The KVQL shell. TARGET is kvql://user@host:7443/namespace, a folder, :memory:,
-a Redis such as redis://localhost:6379/0, or a name from the configuration file,
-such as @prod.
+Open the KVQL shell. TARGET can be a folder, :memory:, a server such as
+kvql://user@host:7443/namespace, a Redis server such as redis://localhost:6379/0,
+or a name from the configuration file, such as @prod.
 
-TARGET can also be a data file, such as orders.csv. Its rows are read into a
-namespace in memory, and the file is not changed:
+TARGET can also be a data file. You can then query it without modifying it:
   kvql orders.csv -c 'SELECT city, count(*) GROUP BY city'
 
-Without -c and -f, kvql opens a prompt on a terminal. Otherwise it runs the
-statements of standard input."""
+If you don't use -c or -f, kvql opens an interactive prompt, or runs the
+statements from standard input if that isn't a terminal."""
 _RUN: Final = """\
-Run the statements of FILE, which may have any size. - is standard input.
+Run a script of any size. Use - as FILE to read standard input.
 
-Statements run in order, and each one commits. The first error ends the script,
-also a syntax error. The statements before it stay in effect, and the last line
-shows how many there were."""
+Statements run in order, and each one is committed separately. The script stops
+at the first error, including a syntax error. Earlier statements remain in
+effect, and the last line of output tells you how many were run."""
 
 _CHECK: Final = """\
-Report the statements that can never run, and exit with 4 if there are any. No
-store is changed. A folder means all files below it that end in .kvql or .sql.
+Check scripts for errors without running them, and exit with code 4 if there are
+any. If FILE is a folder, check all the .kvql and .sql files under it.
 
-A numbered script, such as 002_orders.kvql, is checked after the earlier ones of
-its folder. With --store, those that the store has had are left out."""
+A numbered script, such as 002_orders.kvql, is checked in the context of the
+earlier scripts in its folder. With --store, applied scripts are skipped."""
 
 _SCHEMA: Final = """\
-Print the statements that create the schemas, types, sequences, tables, indexes
-and views of TARGET, in an order in which they run. The store is only read."""
+Print the statements that recreate TARGET's schemas, types, sequences, tables,
+indexes and views, in dependency order. The store isn't modified."""
 
 _FMT: Final = """\
-Print the files in the standard format. Only white space and the letter case of
-keywords change. A folder means all files below it that end in .kvql or .sql."""
+Print scripts in the standard format. Only whitespace and the case of keywords
+are changed. If FILE is a folder, format all the .kvql and .sql files under it."""
 
 _COPY: Final = """\
-Copy the pairs and the definition of a namespace from SOURCE to TARGET, and
-compare both. Each is an address with a namespace, such as
-redis://localhost:6379/0 and kvql://ann@localhost/shop. A folder means its
-namespace main. SOURCE can also be a data file with keys, such as app.env.
+Copy a namespace's pairs and definition from SOURCE to TARGET, and verify the
+copy. Both are URLs that include a namespace, such as redis://localhost:6379/0
+or kvql://ann@localhost/shop. A folder refers to its main namespace. SOURCE can
+also be a data file that has keys, such as app.env.
 
-Pairs that cannot be copied exactly are written to a file, with the reason. Then
-the exit code is 3. --user and --password-file concern only TARGET."""
+If any pairs can't be copied exactly, they are saved to a file along with the
+reason, and the exit code is 3. --user and --password-file apply only to TARGET."""
 
 _MIGRATE: Final = """\
-Apply the scripts of FOLDER that TARGET has not had yet, in the order of their
-numbers: 001_users.kvql, 002_orders.kvql, ...
+Apply the pending scripts in FOLDER to TARGET, in numerical order:
+001_users.kvql, 002_orders.kvql, ...
 
-Each script runs in one transaction, which also records it in a table. If a
-recorded script has changed, nothing runs.
+Each script runs in its own transaction, which also records the script in a
+table. Nothing runs if a script has changed since it was applied.
 
---undo takes back the script that was applied last, and makes it pending. If
-later writes conflict with that, nothing changes. --dry-run only tries it."""
+--undo reverts the most recently applied script and marks it as pending. If later
+writes conflict with the undo, nothing is changed. Add --dry-run to test it."""
 
 _UI: Final = """\
-Open the console for TARGET in the browser: a folder, a data file such as
-orders.csv, or the address of a server or a Redis. Ctrl-C ends it.
+Open the web console in your browser. TARGET can be a folder, a data file such as
+orders.csv, or the URL of a KVQL or Redis server. Press Ctrl-C to stop.
 
-Only this machine can reach the page, and only by the link that is printed. Each
-link works once; then the next one is printed."""
+The console is only accessible from this machine, using the link that is printed.
+Each link works once, and a new one is printed after you use it."""
 
 
 @dataclass
@@ -236,35 +235,43 @@ class _Completion(argparse.Action):
 
 def _connection(parser: _Parser) -> None:
     add = parser.add_argument
-    add("--ca", metavar="FILE", help="the certificate authority to trust (or set KVQL_CA)")
-    add("--plain-text", action="store_true", help="connect without TLS to a server on this machine that has none")
-    add("--user", "--username", metavar="NAME", help="the user, instead of the one in TARGET")
-    add("--password-file", metavar="FILE", help="a file with the password, mode 0600 (or set KVQL_PASSWORD)")
+    add("--ca", metavar="FILE", help="the CA certificate to trust (or set KVQL_CA)")
+    add("--plain-text", action="store_true", help="connect to a local server without TLS")
+    add("--user", "--username", metavar="NAME", help="log in as this user instead of the one in TARGET")
+    add("--password-file", metavar="FILE", help="read the password from FILE, mode 0600 (or set KVQL_PASSWORD)")
     add("--password", help=argparse.SUPPRESS)
 
 
 def _origin(parser: _Parser) -> None:
     add = parser.add_argument
-    add("--application-name", metavar="NAME", help="the name that SHOW HISTORY VERBOSE shows for the commits")
-    add("--comment", metavar="TEXT", help="the comment of commits whose statements have none")
+    add("--application-name", metavar="NAME", help="the application name to record with each commit")
+    add("--comment", metavar="TEXT", help="the default comment to record with each commit")
 
 
 def _scripts(parser: _Parser) -> None:
     add = parser.add_argument
     add("--set", action="append", metavar="NAME=VALUE", help="set the parameter :NAME; may be repeated")
     add(
-        "--set-json", action="append", metavar="NAME=JSON", help="set it to JSON; @FILE reads a file, @- standard input"
+        "--set-json",
+        action="append",
+        metavar="NAME=JSON",
+        help="set :NAME to JSON; @FILE reads a file and @- reads standard input",
     )
-    add("--set-file", action="append", metavar="NAME=FILE", help="set it to the text or bytes of FILE, which may be -")
+    add(
+        "--set-file",
+        action="append",
+        metavar="NAME=FILE",
+        help="set :NAME to the contents of FILE (- for standard input)",
+    )
     add(
         "--files",
         dest="folders",
         action="append",
         type=_folder,
         metavar="FOLDER",
-        help="let scripts read the files in FOLDER, too; may be repeated",
+        help="also let scripts read files in FOLDER; may be repeated",
     )
-    add("--strict", action="store_true", help="fail at a notice that an answer may be wrong, such as for rejected rows")
+    add("--strict", action="store_true", help="treat warnings about wrong results or rejected rows as errors")
 
 
 def _folder(name: str) -> str:
@@ -281,23 +288,23 @@ def _statements(parser: _Parser) -> None:
         dest="form",
         choices=[str(f) for f in Format],
         metavar="NAME",
-        help=f"the output format: {', '.join(Format)}; by default table on a terminal, else tsv",
+        help=f"the output format: {', '.join(Format)}; default: table on a terminal, otherwise tsv",
     )
-    add("--no-header", action="store_true", help="omit the names of the columns (table, csv, tsv)")
-    add("--escape-formulas", action="store_true", help="keep spreadsheets from running texts (csv, tsv)")
-    add("--declared-types", action="store_true", help="write dates without midnight in all formats and exports")
+    add("--no-header", action="store_true", help="omit the column names (table, csv, tsv)")
+    add("--escape-formulas", action="store_true", help="escape strings that look like formulas (csv, tsv)")
+    add("--declared-types", action="store_true", help="write dates without a time of day in output and exports")
     _scripts(parser)
-    add("--read-only", action="store_true", help="open the folder TARGET without changing any file")
+    add("--read-only", action="store_true", help="open the store without modifying any files")
     add("--continue", dest="carry_on", action="store_true", help="continue after errors")
 
 
 def _own_store(parser: _Parser) -> None:
-    parser.add_argument("--create", action="store_true", help="create a store in the folder TARGET if it has none")
+    parser.add_argument("--create", action="store_true", help="create the store if it doesn't exist")
     parser.add_argument(
         "--limit",
         action="append",
         metavar="NAME=VALUE",
-        help="set a limit of a store without a server, such as memory_bytes=1GB or statement_timeout_s=30",
+        help="set a resource limit in embedded mode, such as memory_bytes=1GB or statement_timeout_s=30",
     )
 
 
@@ -313,7 +320,7 @@ def _shell() -> _Parser:
     _statements(parser)
     _origin(parser)
     _connection(parser)
-    parser.add_argument("--completion", action=_Completion, nargs=0, help="print the command for completion in bash")
+    parser.add_argument("--completion", action=_Completion, nargs=0, help="print the Bash completion command")
     parser.add_argument("--version", action="version", version=f"kvql {kvql.__version__}", help="show the version")
     return parser
 
@@ -326,7 +333,7 @@ def _run() -> _Parser:
         "--from",
         dest="start",
         metavar="LINE",
-        help="go on in this line; of the statements before it, run only USE and LET",
+        help="resume at this line, skipping earlier statements except USE and LET",
     )
     _own_store(parser)
     _statements(parser)
@@ -345,12 +352,12 @@ def _check() -> _Parser:
 
 
 def _records(parser: _Parser) -> None:
-    parser.add_argument("--table", metavar="NAME", help="the table that records the migrations (kvql_migrations)")
+    parser.add_argument("--table", metavar="NAME", help="the table that records migrations (default: kvql_migrations)")
 
 
 def _numbered(parser: _Parser) -> None:
     _records(parser)
-    parser.add_argument("--alone", action="store_true", help="check a numbered script without the earlier ones")
+    parser.add_argument("--alone", action="store_true", help="check each numbered script independently")
 
 
 def _schema() -> _Parser:
@@ -364,9 +371,12 @@ def _schema() -> _Parser:
 def _fmt() -> _Parser:
     parser = _Parser("kvql fmt", _FMT)
     parser.add_argument("files", nargs="+", metavar="FILE")
-    parser.add_argument("-w", "--write", action="store_true", help="change the files instead of printing them")
+    parser.add_argument("-w", "--write", action="store_true", help="rewrite the files instead of printing them")
     parser.add_argument(
-        "--check", dest="only_check", action="store_true", help="only list the files that would change, and exit with 4"
+        "--check",
+        dest="only_check",
+        action="store_true",
+        help="list the files that need formatting, and exit with code 4 if there are any",
     )
     return parser
 
@@ -379,12 +389,12 @@ def _migrate() -> _Parser:
     only("--status", action="store_true", help="list the scripts as applied, pending, changed or missing")
     only("--dry-run", action="store_true", help="run the pending scripts in one transaction, and roll it back")
     only("--baseline", type=int, metavar="NUMBER", help="record the scripts up to NUMBER without running them")
-    only("--accept", type=int, metavar="NUMBER", help="accept the changed text of an applied script; run nothing")
-    parser.add_argument("--undo", action="store_true", help="take back the last applied script with its data")
-    parser.add_argument("--sql", action="store_true", help="also take numbered scripts that end in .sql")
+    only("--accept", type=int, metavar="NUMBER", help="accept a change to an applied script without running it")
+    parser.add_argument("--undo", action="store_true", help="undo the last applied script, including its data changes")
+    parser.add_argument("--sql", action="store_true", help="include numbered scripts that end in .sql")
     _records(parser)
     parser.add_argument(
-        "--format", dest="form", choices=[str(f) for f in Format], metavar="NAME", help="the format of rows"
+        "--format", dest="form", choices=[str(f) for f in Format], metavar="NAME", help="the output format"
     )
     _scripts(parser)
     _own_store(parser)
@@ -394,7 +404,7 @@ def _migrate() -> _Parser:
 
 
 def _ping() -> _Parser:
-    parser = _Parser("kvql ping", "Log in at TARGET, run one statement, and print how long each took.")
+    parser = _Parser("kvql ping", "Log in to TARGET, run one statement, and print how long each step took.")
     parser.add_argument("target", nargs="?", metavar="TARGET")
     _connection(parser)
     return parser
@@ -405,16 +415,22 @@ def _copy() -> _Parser:
     parser.add_argument("source", metavar="SOURCE")
     parser.add_argument("target", metavar="TARGET")
     add = parser.add_argument
-    add("--follow", action="store_true", help="copy changes until you press Enter, or until SIGTERM")
-    add("--replace", action="store_true", help="also if TARGET has pairs; those that SOURCE does not have are deleted")
-    add("--all", action="store_true", help="copy all namespaces that you may read, each under its own name")
-    add("--allow-empty", action="store_true", help="also if SOURCE has no pairs; with --replace, this empties TARGET")
-    add("--dry-run", action="store_true", help="print the differences, and change nothing")
-    add("--exit-code", action="store_true", help="with --dry-run: exit with 6 if there is a difference")
-    add("--format", dest="form", choices=[str(f) for f in Format], metavar="NAME", help="the format of the differences")
+    add("--follow", action="store_true", help="keep copying changes until you press Enter or send SIGTERM")
+    add("--replace", action="store_true", help="overwrite TARGET, deleting pairs that aren't in SOURCE")
+    add("--all", action="store_true", help="copy every namespace that you can read, keeping its name")
+    add("--allow-empty", action="store_true", help="allow an empty SOURCE; with --replace, this empties TARGET")
+    add("--dry-run", action="store_true", help="print the differences without changing anything")
+    add("--exit-code", action="store_true", help="with --dry-run, exit with code 6 if there are differences")
+    add(
+        "--format",
+        dest="form",
+        choices=[str(f) for f in Format],
+        metavar="NAME",
+        help="the output format for --dry-run",
+    )
     add("--strict", action="store_true", help="copy everything in one commit, or nothing")
-    add("--source-password-file", metavar="FILE", help="a file with the password for SOURCE, mode 0600")
-    add("--rejected", metavar="FILE", help="the file for pairs that were not copied (copy.rejected.jsonl)")
+    add("--source-password-file", metavar="FILE", help="read the password for SOURCE from FILE, mode 0600")
+    add("--rejected", metavar="FILE", help="where to save rejected pairs (default: copy.rejected.jsonl)")
     _own_store(parser)
     _origin(parser)
     _connection(parser)
@@ -425,18 +441,18 @@ def _ui() -> _Parser:
     parser = _Parser("kvql ui", _UI)
     add = parser.add_argument
     add("target", nargs="?", metavar="TARGET")
-    add("--port", type=int, metavar="PORT", help="the port of the page; by default a free one")
-    add("--no-browser", action="store_true", help="only print the link")
-    add("--read-only", action="store_true", help="open the folder TARGET without changing any file")
+    add("--port", type=int, metavar="PORT", help="the port to listen on (default: any free port)")
+    add("--no-browser", action="store_true", help="print the link without opening a browser")
+    add("--read-only", action="store_true", help="open the store without modifying any files")
     _own_store(parser)
     _connection(parser)
     return parser
 
 
 def _lsp() -> _Parser:
-    parser = _Parser("kvql lsp", "Serve an editor by the Language Server Protocol, on standard input and output.")
+    parser = _Parser("kvql lsp", "Run a language server (LSP) on standard input and output.")
     add = parser.add_argument
-    add("--store", dest="target", metavar="TARGET", help="also check and complete the names of this store")
+    add("--store", dest="target", metavar="TARGET", help="also check and complete names from this store")
     add("--stdio", action="store_true", help="start the server even if there is a folder called lsp")
     _numbered(parser)
     _connection(parser)

@@ -1,4 +1,4 @@
-"""The exit codes of ``kvql``. Users' scripts depend on them (``docs/guides/shell.md``)."""
+"""The exit codes of ``kvql``. Users' scripts depend on them (``docs/reference/cli.md``)."""
 
 from __future__ import annotations
 

@@ -17,6 +17,7 @@ PAGES = [
     ROOT / "README.md",
     ROOT / "docs/guides/files.md",
     ROOT / "docs/guides/shell.md",
+    ROOT / "docs/guides/scripts.md",
     ROOT / "docs" / "guides" / "json.md",
     ROOT / "docs" / "reference" / "scripts.md",
 ]
@@ -37,11 +38,12 @@ def test_commands_print_what_the_page_shows(page, tmp_path):
         if command.startswith("cat ") and not (tmp_path / command[4:]).exists():
             (tmp_path / command[4:]).write_text(shown, encoding="utf-8")
         done = subprocess.run(
-            ["sh", "-c", f"{command} 2>&1"],
+            ["sh", "-c", command],
             cwd=tmp_path,
             env=environment,
             stdin=subprocess.DEVNULL,
-            capture_output=True,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
             encoding="utf-8",
         )
         assert (timeless(done.stdout), done.returncode) == (shown, 0), command

@@ -191,5 +191,7 @@ def test_ci_runs_the_commands_of_the_readme() -> None:
 def test_the_exit_codes_of_the_shell_are_documented() -> None:
     from kvql_shell import exits
 
-    listed = re.findall(r"^\| (\d+) \|", (ROOT / "docs/guides/shell.md").read_text(encoding="utf-8"), re.MULTILINE)
+    page = (ROOT / "docs/reference/cli.md").read_text(encoding="utf-8")
+    section = page.split("## Exit codes of `kvql`\n")[1].split("\n## ")[0]
+    listed = re.findall(r"^\| (\d+) \|", section, re.MULTILINE)
     assert set(map(int, listed)) == {value for value in vars(exits).values() if isinstance(value, int)}

@@ -1,4 +1,4 @@
-"""Types ``docs/guides/undo.md`` at a prompt."""
+"""Types the examples of ``docs/guides/undo.md`` and ``docs/guides/shell.md`` at a prompt."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ from kvql_shell.session import Access, Session
 from tests.docs.test_tutorial import ROOT, compare, steps
 from tests.golden.harness import KVQL
 
-PAGE = (ROOT / "docs" / "operations" / "undo.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs" / "guides" / "undo.md").read_text(encoding="utf-8")
 FIRST, SECOND = [
     re.findall(r"^```\w.*?\n(.*?)^```", story, re.MULTILINE | re.DOTALL)
-    for story in PAGE.split("## A release was wrong")
+    for story in PAGE.split("## Undo a bad release")
 ]
 
 
@@ -48,3 +48,8 @@ def test_the_story_of_a_release_works_as_printed(tmp_path: Path) -> None:
     for command in SECOND[0].splitlines():
         subprocess.run([KVQL, *shlex.split(command)[1:]], cwd=tmp_path, check=True, capture_output=True)
     type_in(str(tmp_path / "shop"), "", SECOND[1:])
+
+
+def test_the_guide_to_the_shell_works_as_printed() -> None:
+    page = (ROOT / "docs" / "guides" / "shell.md").read_text(encoding="utf-8")
+    type_in(":memory:", "", re.findall(r"^```kvql-prompt\n(.*?)^```", page, re.MULTILINE | re.DOTALL))

@@ -81,7 +81,8 @@ def test_every_message_is_on_the_page() -> None:
 
 
 def test_every_exit_code_is_on_the_page() -> None:
-    listed = {int(code) for code in re.findall(r"^\| (\d+) \|", PAGE, re.MULTILINE)}
+    section = PAGE.split("## Exit codes of `kvql-server`\n")[1].split("\n#")[0]
+    listed = {int(code) for code in re.findall(r"^\| (\d+) \|", section, re.MULTILINE)}
     assert listed == {0, *(value for value in vars(exits).values() if isinstance(value, int))}
 
 

@@ -35,7 +35,7 @@ io.stdout:write(vim.json.encode(seen))
 
 def test_neovim(tmp_path: Path) -> None:
     nvim = needs.program("nvim", "conda-forge has the package nvim")
-    page = (ROOT / "docs" / "guides" / "editors.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / "guides" / "shell.md").read_text(encoding="utf-8")
     (setup,) = re.findall(r"```lua\n(.*?)```", page, re.DOTALL)
     (tmp_path / "init.lua").write_text(setup)
     (tmp_path / "session.lua").write_text(SESSION)
