@@ -17,7 +17,8 @@ import hmac
 import re
 import secrets
 from concurrent import futures  # ``ThreadPoolExecutor`` cannot be imported while Python exits
-from typing import Final
+from functools import partial
+from typing import Final, NamedTuple
 
 from kvql import errors
 from kvql.support.packages import needed_for
@@ -93,6 +94,18 @@ def _matches(expected: str, secret: bytes) -> bool:
         return False
 
 
+class _Login(NamedTuple):
+    """Identifies the logins that can share a check.
+
+    The user name is included because unknown users have no hash to tell them apart. If two unknown names shared a
+    check and two existing names didn't, the response time would reveal which users exist.
+    """
+
+    user: str
+    hashed: str | None
+    quick_hash: bytes
+
+
 class Verifier:
     """Verifies passwords in threads. Remembers correct passwords, so that later logins are fast."""
 
@@ -102,32 +115,40 @@ class Verifier:
 
     def __init__(self, threads: int, queue_max: int) -> None:
         self._pool = futures.ThreadPoolExecutor(threads, thread_name_prefix="kvql-login")
-        self._waiting = 0
-        self._waiting_max = queue_max
+        self._checks: dict[_Login, asyncio.Future[bool]] = {}
+        """The checks that are queued or running."""
+        self._checks_max = queue_max
         self._known: Recent[str, bytes] = Recent(self.KNOWN_MAX)
         """Maps the stored hash of each correct password, which is slow to verify, to a fast hash. The next login is
         verified with the fast hash."""
         self._key = secrets.token_bytes(32)
 
-    async def verify(self, password: str, hashed: str | None) -> bool:
+    async def verify(self, password: str, hashed: str | None, user: str = "") -> bool:
         """Return whether the password matches the hash, which is None for a user that does not exist.
 
-        Raises error 53400 if too many logins are waiting.
+        Concurrent logins with the same user name and password share one check, and one place in the queue. Raises error
+        53400 if too many different logins are waiting.
         """
         quick = hashlib.blake2b(password.encode()[: PASSWORD_BYTES_MAX + 1], key=self._key).digest()
         if hashed is not None and hmac.compare_digest(self._known.get(hashed, b""), quick):
             self._known.move_to_end(hashed)
             return True
-        if self._waiting >= self._waiting_max:
-            raise errors.busy("too many logins at once", hint="try again in a few seconds")
-        self._waiting += 1
-        try:
-            right = await asyncio.get_running_loop().run_in_executor(self._pool, verify, password, hashed)
-        finally:
-            self._waiting -= 1
-        if right and hashed is not None:
-            self._known[hashed] = quick
-        return right
+        login = _Login(user, hashed, quick)
+        check = self._checks.get(login)
+        if check is None:
+            if len(self._checks) >= self._checks_max:
+                raise errors.busy("too many logins at once", hint="try again in a few seconds")
+            check = asyncio.get_running_loop().run_in_executor(self._pool, verify, password, hashed)
+            check.add_done_callback(partial(self._finish, login))
+            self._checks[login] = check
+        # a caller that is cancelled must not cancel the check for the others
+        return await asyncio.shield(check)
+
+    def _finish(self, login: _Login, check: asyncio.Future[bool]) -> None:
+        del self._checks[login]
+        is_correct = not check.cancelled() and check.exception() is None and check.result()
+        if is_correct and login.hashed is not None:
+            self._known[login.hashed] = login.quick_hash
 
     def close(self) -> None:
         self._pool.shutdown(wait=False, cancel_futures=True)

@@ -81,3 +81,26 @@ async def test_the_cache_is_limited(monkeypatch: pytest.MonkeyPatch, counted: Ca
         assert await verifier.verify(str(n), hashes[n])
     assert counted() == 4
     verifier.close()
+
+
+@pytest.mark.long
+async def test_concurrent_logins_with_one_password_share_a_check(counted: Callable[[], int]) -> None:
+    verifier, hashed = Verifier(1, 2), hash_password("correct horse")
+    logins = [asyncio.ensure_future(verifier.verify("correct horse", hashed, "ann")) for _ in range(150)]
+    wrong = asyncio.ensure_future(verifier.verify("wrong", hashed, "ann"))
+    await asyncio.sleep(0)
+    logins[0].cancel()
+    assert all(await asyncio.gather(*logins[1:])) and not await wrong
+    assert counted() == 2
+    verifier.close()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("users", "checks"), [("aaa", 1), ("abc", 3)])
+async def test_concurrent_logins_cost_the_same_for_unknown_users(counted: Callable[[], int], users, checks) -> None:
+    verifier = Verifier(1, 4)
+    for hashes in ({user: hash_password("correct horse") for user in users}, {}):
+        before = counted()
+        assert not any(await asyncio.gather(*[verifier.verify("wrong", hashes.get(user), user) for user in users]))
+        assert counted() - before == checks
+    verifier.close()

@@ -70,7 +70,7 @@ class Backend:
             nonlocal record
             await self.catch_up()
             record = await self.user(user)
-            return await self._verifier.verify(password, None if record is None else record.hash)
+            return await self._verifier.verify(password, None if record is None else record.hash, user)
 
         right = await self._throttle.attempt(user, address_of(peer), check)
         if not right or record is None:
