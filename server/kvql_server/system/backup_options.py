@@ -48,6 +48,8 @@ class S3Address:
     endpoint: str
     """It is empty for Amazon."""
     region: str
+    ca_bundle: str = ""
+    """The path of a PEM file with CA certificates to trust in addition to those of the system, if there is one."""
 
     @property
     def name(self) -> str:
@@ -138,7 +140,24 @@ def _in_s3(url: str) -> S3Address:
     # without keys, obstore would ask the metadata service of a cloud, and report only that this does not answer
     if not (has_keys or _variable(*_CREDENTIALS) or "credentials" in options):
         raise SettingsError(f"there are no credentials for S3; {_USE_VARIABLES}")
-    return S3Address(bucket, "/".join(parts), endpoint.rstrip("/"), region)
+    return S3Address(bucket, "/".join(parts), endpoint.rstrip("/"), region, _ca_bundle())
+
+
+def _ca_bundle() -> str:
+    """Return the absolute path in ``AWS_CA_BUNDLE``, if it is set. Raises SettingsError if the file is unusable."""
+    path = _variable("AWS_CA_BUNDLE")
+    if not path:
+        return ""
+    import ssl  # it is slow to load
+
+    path = os.path.abspath(os.path.expanduser(path))
+    try:
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(path)
+    except ssl.SSLError:
+        raise SettingsError(f"AWS_CA_BUNDLE must name a file of certificates in PEM format, not {path}") from None
+    except OSError as e:
+        raise SettingsError(f"cannot read {path}, which AWS_CA_BUNDLE names: {e.strerror}") from None
+    return path
 
 
 def _variable(*names: str) -> str:

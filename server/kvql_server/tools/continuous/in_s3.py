@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from datetime import timedelta
+from pathlib import Path
 from typing import Any, Final, Literal
 
 from obstore.exceptions import AlreadyExistsError, BaseError, PermissionDeniedError, UnauthenticatedError
@@ -26,6 +27,7 @@ _LASTING: Final = re.compile(r"30\d|40[013-7]|501")
 _PASSING: Final = ("RequestTimeout", "BadDigest", "IncompleteBody", "XAmzContentSHA256Mismatch")
 """The codes of S3 that come with such a status, but mean that a request was harmed on its way."""
 _SHORT_BYTES: Final = 1 << 16
+_UNTRUSTED_HINT: Final = "; if the provider uses a private CA, set AWS_CA_BUNDLE to a file with the CA's certificate"
 
 
 class _Unsupported(Denied):
@@ -34,6 +36,13 @@ class _Unsupported(Denied):
     def __init__(self, message: str, *, is_unimplemented: bool) -> None:
         super().__init__(message)
         self.is_unimplemented = is_unimplemented
+
+
+def _read_bundle(path: str) -> bytes:
+    try:
+        return Path(path).read_bytes()
+    except OSError as e:  # callers would take a FileNotFoundError for a missing object
+        raise Away(f"cannot read {path}, which AWS_CA_BUNDLE names: {e.strerror}") from None
 
 
 class InS3:
@@ -60,6 +69,8 @@ class InS3:
             "allow_http": address.endpoint.startswith("http:"),
             "timeout": timedelta(seconds=objects.TRANSFER_BYTES_MAX / objects.RATE_MIN),
         }
+        if address.ca_bundle:
+            options["root_certificate"] = _read_bundle(address.ca_bundle)
         if not is_long_upload:  # obstore counts the time of an upload as silence
             options["read_timeout"] = timedelta(seconds=objects.LIMIT_S)
         client = S3Store(
@@ -98,7 +109,8 @@ class InS3:
         if status is None:
             causes = re.findall(r'message: "([^"]+)"|(InvalidCertificate|IncompleteMessage)', text)
             cause = "".join(causes[-1]) if causes else re.sub(r" in [\d.]+\w?s\b", "", text.partition("\n")[0])
-            return Away(f"cannot reach {self._where}: {cause[:_CAUSE_LENGTH_MAX]}")
+            hint = _UNTRUSTED_HINT if "UnknownIssuer" in text else ""
+            return Away(f"cannot reach {self._where}: {cause[:_CAUSE_LENGTH_MAX]}{hint}")
         answer = status[0].removeprefix("status code: ") + (f" ({code[1]})" if code else "")
         if isinstance(error, PermissionDeniedError | UnauthenticatedError) or status[1] in ("401", "403"):
             return Denied(f"access to {self._where} is denied: {answer}; check the credentials and their rights")

@@ -14,11 +14,13 @@ class FakeS3(ThreadingHTTPServer):
 
     request_queue_size = 100
 
-    def __init__(self):
+    def __init__(self, tls=None):
         super().__init__(("127.0.0.1", 0), Request)
         self.objects = {}
         self.before = lambda request: None
-        self.endpoint = f"http://127.0.0.1:{self.server_port}"
+        if tls is not None:
+            self.socket = tls.wrap_socket(self.socket, server_side=True)
+        self.endpoint = f"{'https' if tls else 'http'}://127.0.0.1:{self.server_port}"
         self.url = f"s3://bucket/shop?endpoint={self.endpoint}"
         threading.Thread(target=self.serve_forever, args=(0.02,), daemon=True).start()
 

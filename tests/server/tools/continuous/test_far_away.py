@@ -5,11 +5,12 @@ import hashlib
 import random
 import shutil
 import signal
+import ssl
 import threading
 from contextlib import closing
 
 import pytest
-from kvql_server.system import backup_options
+from kvql_server.system import backup_options, certs
 from kvql_server.tools.continuous import far_end, in_folder, objects, sending
 from kvql_server.tools.continuous.points import Points, point_name
 
@@ -138,3 +139,28 @@ def test_a_backup_of_format_1_is_restored_and_continued(name, key, data, tmp_pat
         assert {piece.number for piece in writer.sender.newest.pieces} >= {1, 3}
     backup.restore(tmp_path / "back")
     assert rows(tmp_path / "back") == rows(tmp_path / "earlier") == table
+
+
+def test_a_private_ca_is_trusted_through_aws_ca_bundle(s3, con, data, tmp_path, monkeypatch):
+    monkeypatch.setattr(far_end, "PAUSES_S", (0,) * 9)
+    monkeypatch.setattr(far_end, "PATIENCE_S", 0.05)
+    monkeypatch.delenv("AWS_CA_BUNDLE", raising=False)
+    for name in ("ours", "other"):
+        certs.make(tmp_path / name, ["127.0.0.1"])
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(tmp_path / "ours/server.pem", tmp_path / "ours/server.key")
+    bundle = tmp_path / "bundle.pem"
+    with closing(FakeS3(tls)) as private:
+        backup = ("backup", data, private.url, "--no-encryption")
+        assert "set AWS_CA_BUNDLE" in run(*backup).output
+        monkeypatch.setenv("AWS_CA_BUNDLE", str(bundle))
+        assert f"cannot read {bundle}" in run(*backup).output
+        bundle.write_text("not a certificate")
+        assert "in PEM format" in run(*backup).output
+        bundle.write_text((tmp_path / "other/ca.pem").read_text())
+        assert "InvalidCertificate" in run(*backup).output and not private.objects
+
+        bundle.write_text(bundle.read_text() + (tmp_path / "ours/ca.pem").read_text())
+        succeeds(*backup)
+        succeeds("restore", private.url, tmp_path / "back")
+    assert rows(tmp_path / "back") == rows(data)
