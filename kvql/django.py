@@ -7,16 +7,18 @@ from __future__ import annotations
 
 import atexit
 import os
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from datetime import timedelta
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, cast
 
 from asgiref.sync import sync_to_async
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 from django.core.exceptions import ImproperlyConfigured
 
 from kvql import errors
+from kvql._sync.upserts import upsert_all
+from kvql.cache.invalidation import StaleKeys, delete_keys
 from kvql.cache.namespace import is_loss
 from kvql.cache.store import Cache as Pairs
 from kvql.mapping.coding import pickled, unpickled
@@ -29,6 +31,8 @@ _RETRIES: Final = 100
 _LONGEST_S: Final = 50 * 365 * 86_400
 _opened: Final[dict[str, Pairs[Any, Any]]] = {}
 """Django makes a backend for each thread and task. Those with the same settings share their connections."""
+_stale_keys: Final[dict[str, StaleKeys]] = {}
+_DAMAGED: Final = object()
 
 
 class Cache(BaseCache):  # type: ignore[misc]  # Django has no annotations
@@ -45,8 +49,9 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no annotations
             if self._options.pop(name, None) is not None:
                 warn_of_no_effect(name, "in kvql.django.Cache; set max_bytes")
         self._settings = repr((location, sorted(self._options.items())))
+        self._stale = _stale_keys.setdefault(self._settings, StaleKeys())
 
-    def _run(self, work: Callable[[Pairs[Any, Any]], T]) -> T:
+    def _open(self) -> Pairs[Any, Any]:
         pairs = _opened.get(self._settings)
         if pairs is None:
             made: Pairs[Any, Any] = Pairs(
@@ -57,14 +62,45 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no annotations
                 atexit.register(_close, self._settings)
             else:
                 made.close()
+        return pairs
+
+    def _run(self, work: Callable[[Pairs[Any, Any]], T], if_damaged: Any = None) -> T:
+        """Return ``work(pairs)``. If the cache is damaged, warn once and return ``if_damaged`` instead."""
+        pairs = self._open()
+        if not (pairs._home.is_damaged and pairs._home.absence()):
+            try:
+                if self._stale:
+                    _retry_after_loss(pairs, self._stale.delete)
+                return _retry_after_loss(pairs, work)
+            except errors.DatabaseError as e:
+                if e.sqlstate != errors.CORRUPTED:
+                    raise
+                pairs._home.warn(e.message)
+        return cast("T", if_damaged)
+
+    def _replace(self, keys: Collection[str], work: Callable[[Pairs[Any, Any]], T]) -> T | None:
+        """Run ``work``, which overwrites or deletes ``keys``. If it fails, don't let their old values survive.
+
+        Django's memcached backend does the same, because callers such as ``cached_db`` sessions only log the error.
+        Return None if the cache is damaged.
+        """
         try:
-            return work(pairs)
-        except errors.DatabaseError as e:
-            has_recovered = is_loss(e) and not pairs._home.absence()
-            # a write with an unknown outcome may have happened, unless the cache is a new and empty one
-            if not has_recovered or (e.sqlstate == errors.OUTCOME_UNKNOWN and len(pairs)):
-                raise
-        return work(pairs)
+            result = self._run(work, _DAMAGED)
+        except Exception as e:
+            self._stale.add(keys)
+            # a second attempt to reach a lost server would double the caller's wait
+            if not (isinstance(e, errors.Error) and is_loss(e)):
+                self._delete_stale()
+            raise
+        if result is not _DAMAGED:
+            return result
+        self._stale.add(keys)
+        self._delete_stale()
+        return None
+
+    def _delete_stale(self) -> None:
+        with suppress(errors.Error):  # the next operation tries again
+            self._run(self._stale.delete)
 
     def _ttl(self, timeout: Any) -> timedelta | None:
         """Return None for a pair that never expires, and zero for one that expires at once."""
@@ -75,52 +111,110 @@ class Cache(BaseCache):  # type: ignore[misc]  # Django has no annotations
 
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
         text = self.make_and_validate_key(key, version)
-        return self._run(lambda pairs: pairs.get(text, default))
+        return self._run(lambda pairs: pairs.get(text, default), default)
 
     def has_key(self, key: Any, version: int | None = None) -> bool:
         text = self.make_and_validate_key(key, version)
-        return self._run(lambda pairs: text in pairs)
+        return self._run(lambda pairs: text in pairs, False)
 
     def set(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> None:
         text = self.make_and_validate_key(key, version)
         ttl = self._ttl(timeout)
         if ttl == timedelta():
-            self._run(lambda pairs: pairs.delete(text))
+            self._replace([text], lambda pairs: pairs.delete(text))
         else:
-            self._run(lambda pairs: pairs.set(text, value, ttl))
+            self._replace([text], lambda pairs: pairs.set(text, value, ttl))
+
+    def set_many(
+        self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
+    ) -> list[Any]:
+        """Store many values with few commits. Return the keys that weren't stored because the cache is damaged."""
+        values = {self.make_and_validate_key(key, version): value for key, value in data.items()}
+        ttl = self._ttl(timeout)
+        if not values or ttl == timedelta():
+            self._delete_many(list(values))
+            return []
+        try:
+            is_stored = self._replace(values, lambda pairs: _set_many(pairs, values, ttl))
+        except Exception as e:
+            if isinstance(e, errors.Error) and is_loss(e):
+                raise
+            # All the keys have been deleted. As in Django's base class, those before the failing one are stored.
+            for key, value in data.items():
+                self.set(key, value, timeout, version)
+            return []
+        return [] if is_stored else list(data)
 
     def add(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         text = self.make_and_validate_key(key, version)
         ttl = self._ttl(timeout)
-        return self._run(lambda pairs: text not in pairs if ttl == timedelta() else pairs.add(text, value, ttl))
+        return self._run(lambda pairs: text not in pairs if ttl == timedelta() else pairs.add(text, value, ttl), False)
 
     def touch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         text = self.make_and_validate_key(key, version)
         ttl = self._ttl(timeout)
-        return self._run(lambda pairs: pairs.delete(text) if ttl == timedelta() else pairs.touch(text, ttl))
+        if ttl == timedelta():
+            return bool(self._replace([text], lambda pairs: pairs.delete(text)))
+        return self._run(lambda pairs: pairs.touch(text, ttl), False)
 
     def delete(self, key: Any, version: int | None = None) -> bool:
         text = self.make_and_validate_key(key, version)
-        return self._run(lambda pairs: pairs.delete(text))
+        return bool(self._replace([text], lambda pairs: pairs.delete(text)))
+
+    def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
+        self._delete_many([self.make_and_validate_key(key, version) for key in keys])
+
+    def _delete_many(self, texts: list[str]) -> None:
+        if texts:
+            self._replace(texts, lambda pairs: delete_keys(pairs, texts))
 
     def incr(self, key: Any, delta: Any = 1, version: int | None = None) -> Any:
         text = self.make_and_validate_key(key, version)
-        return self._run(lambda pairs: _increment(pairs, text, delta))
+        total = self._run(lambda pairs: _increment(pairs, text, delta), _DAMAGED)
+        if total is _DAMAGED:
+            raise ValueError(f"key {text!r} not found")
+        return total
 
     def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
         wanted = {self.make_and_validate_key(key, version): key for key in keys}
-        found = self._run(lambda pairs: pairs.get_many(wanted))
+        found = self._run(lambda pairs: pairs.get_many(wanted), {})
         return {wanted[text]: value for text, value in found.items()}
 
     def clear(self) -> None:
         self._run(lambda pairs: pairs.clear())
 
-    # Django's own versions of these two take several steps
+    # Django's own versions of these take several steps
     async def aincr(self, key: Any, delta: Any = 1, version: int | None = None) -> Any:
         return await sync_to_async(self.incr)(key, delta, version)
 
     async def aget_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
         return await sync_to_async(self.get_many)(keys, version)
+
+    async def aset_many(
+        self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
+    ) -> list[Any]:
+        return await sync_to_async(self.set_many)(data, timeout, version)
+
+    async def adelete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
+        await sync_to_async(self.delete_many)(keys, version)
+
+
+def _retry_after_loss(pairs: Pairs[Any, Any], work: Callable[[Pairs[Any, Any]], T]) -> T:
+    """Return ``work(pairs)``. Run it again if it has failed because the cache was lost, and the cache is back."""
+    try:
+        return work(pairs)
+    except errors.DatabaseError as e:
+        has_recovered = is_loss(e) and not pairs._home.absence()
+        # a write with an unknown outcome may have happened, unless the cache is a new and empty one
+        if not has_recovered or (e.sqlstate == errors.OUTCOME_UNKNOWN and len(pairs)):
+            raise
+    return work(pairs)
+
+
+def _set_many(pairs: Pairs[Any, Any], values: Mapping[str, Any], ttl: timedelta | None) -> bool:
+    rows = [(pairs._stored_key(key), _encode(value)) for key, value in values.items()]
+    pairs._call(upsert_all, rows, ttl)
+    return True
 
 
 def _increment(pairs: Pairs[Any, Any], key: str, delta: Any) -> Any:

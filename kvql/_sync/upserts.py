@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from datetime import timedelta
 from typing import Any, Final
 
 from kvql import ast, errors
@@ -23,22 +24,29 @@ _OF_PAIRS: Final = ("21", "22", "23", "42", "53", "54")
 """The classes of errors that some of the pairs may not have."""
 _FINAL: Final = ("08", "57", errors.OUTCOME_UNKNOWN)
 """After these errors, nothing more is sent: the connection is lost, or the statement was cancelled."""
-_ONE: Final = "UPSERT ? ?"
 
 
-def upsert_all(connection: Connection, rows: Sequence[tuple[str, Any]]) -> None:
+def upsert_all(connection: Connection, rows: Sequence[tuple[str, Any]], ttl: timedelta | None = None) -> None:
     if not connection.autocommit or connection.transaction_state != "none":
-        connection.executemany(_ONE, rows)
+        connection.executemany(*_singly(rows, ttl))
         return
     connection._check_open()
     with connection._for_script() as own:
-        _Upserts(own._client, rows).write()
+        _Upserts(own._client, rows, ttl).write()
+
+
+def _singly(rows: Sequence[tuple[str, Any]], ttl: timedelta | None) -> tuple[str, Sequence[tuple[Any, ...]]]:
+    """Return the statement that stores one pair, and its parameters for each of the rows."""
+    if ttl is None:
+        return "UPSERT ? ?", rows
+    return "UPSERT ? ? TTL ?", [(key, value, ttl) for key, value in rows]
 
 
 class _Upserts:
-    def __init__(self, client: Client, rows: Sequence[tuple[str, Any]]) -> None:
+    def __init__(self, client: Client, rows: Sequence[tuple[str, Any]], ttl: timedelta | None) -> None:
         self._client = client
         self._rows = rows
+        self._ttl = ttl
         self._values: list[Any] = []
         """The converted values by their positions. Those of earlier batches are None."""
         self._failures = Tally()
@@ -82,8 +90,9 @@ class _Upserts:
 
     def _together(self, part: range) -> Error | None:
         keys = [key for key, _ in self._rows[part.start : part.stop]]
+        model = ast.Upsert((), ttl=None if self._ttl is None else ast.Literal(self._ttl))
         try:
-            self._client.run(compiled_pairs(ast.Upsert(()), keys, self._values[part.start : part.stop]))
+            self._client.run(compiled_pairs(model, keys, self._values[part.start : part.stop]))
         except Error as e:
             if e.sqlstate.startswith(_OF_PAIRS):
                 return e
@@ -93,8 +102,8 @@ class _Upserts:
         return None
 
     def _each(self, part: range) -> int:
-        rows = self._rows[part.start : part.stop]
-        tally = self._client.run_rows(self._client.parse_one(_ONE), rows, carry_on=True, timeout=None, source=_ONE)
+        text, rows = _singly(self._rows[part.start : part.stop], self._ttl)
+        tally = self._client.run_rows(self._client.parse_one(text), rows, carry_on=True, timeout=None, source=text)
         if tally.error is not None:
             self._failures.blame(tally.error, part.start + (tally.error.statement or 0))
             self._failures.failed += tally.failed - 1

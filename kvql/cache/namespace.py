@@ -11,6 +11,7 @@ import kvql
 from kvql import ast, errors
 from kvql.cache.records import Records
 from kvql.cache.statements import run
+from kvql.client.doubts import advise
 from kvql.dbapi import Connection
 from kvql.language.names import in_quotes
 from kvql.mapping.values import MISSING
@@ -48,6 +49,9 @@ class Namespace:
         """False if ``absence`` has nothing to report. This saves each hit a call."""
         self.max_bytes = MAX_BYTES
         self.records = Records(name)
+        self.is_damaged = False
+        """True from a failed attempt to open a damaged store until an attempt succeeds."""
+        self._has_reported_damage = False
 
     def open(self, max_bytes: int | None) -> None:
         """Create the namespace if it is absent. Without ``max_bytes``, an existing one keeps its limit."""
@@ -116,11 +120,30 @@ class Namespace:
                     self._close_idle()
                 self.open(None)
                 self._paused_until_s = 0.0
+                self.is_damaged = False
+                self._has_reported_damage = False
                 return True
+        self.is_damaged = cannot_open
+        self._pause(began_s)
+        return False
+
+    def open_unless_damaged(self, max_bytes: int | None) -> None:
+        """Call ``open``. If the store is damaged, warn instead of raising: a cache must not stop an application."""
+        began_s = time.monotonic()
+        try:
+            self.open(max_bytes)
+        except errors.DatabaseError as e:
+            if e.sqlstate != errors.CORRUPTED:
+                raise
+            self.is_damaged = True
+            self._pause(began_s)
+            self.warn(e.message)
+
+    def _pause(self, began_s: float) -> None:
+        """Leave the store alone after an attempt that has failed, for at least as long as the attempt took."""
         now_s = time.monotonic()
         self.may_be_absent = True
         self._paused_until_s = now_s + max(PAUSE_S, now_s - began_s)
-        return False
 
     def _close_idle(self) -> None:
         """Let the pool open the folder again. A connection that is in use now fails later, and leads here again."""
@@ -143,6 +166,14 @@ class Namespace:
         """Return the warning for a failure, or an empty text if this outage has had one."""
         last_s = self._failed_s
         now_s = self._failed_s = time.monotonic()
-        if now_s - last_s < _OUTAGE_S:
+        # damage lasts until someone repairs it, so it is one outage however rarely the cache is used
+        is_repeated = self.is_damaged and self._has_reported_damage
+        self._has_reported_damage = self.is_damaged
+        if is_repeated or now_s - last_s < _OUTAGE_S:
             return ""
         return f"the cache in {self._pool._parsed.address} has failed, so results are computed again: {reason}"
+
+    def warn(self, reason: str) -> None:
+        """Emit the warning for a failure, unless this outage has had one."""
+        if message := self.warning_for(reason):
+            advise(errors.CacheWarning(message))

@@ -108,7 +108,7 @@ class Cache(Store[V, K]):
         if os.fspath(target) == MEMORY:
             options.setdefault("max_size", 1)
         with options_of("kvql.Cache", options):
-            pool = ConnectionPool(target, namespace=namespace, autocommit=True, **options)
+            pool = _open_pool(target, namespace, options)
         try:
             super().__init__(
                 pool,
@@ -143,7 +143,7 @@ class Cache(Store[V, K]):
         self._names = FunctionNames(None if pool._parsed.kind == "memory" else (address, self._namespace))
 
     def _create_namespace(self) -> None:
-        self._home.open(self._max_bytes)
+        self._home.open_unless_damaged(self._max_bytes)
 
     # ── the dict: it raises the error of a lost cache, and creates the cache again for the next operation ─────────
 
@@ -250,6 +250,18 @@ class Cache(Store[V, K]):
 
     def __enter__(self) -> Self:
         return self
+
+
+def _open_pool(target: str | os.PathLike[str], namespace: str, options: dict[str, Any]) -> ConnectionPool:
+    """Return a pool. If the store is damaged, return one without connections, which tries again when it is used."""
+    try:
+        return ConnectionPool(target, namespace=namespace, autocommit=True, **options)
+    except errors.DatabaseError as e:
+        if e.sqlstate != errors.CORRUPTED:
+            raise
+    pool = ConnectionPool(target, namespace=namespace, autocommit=True, **(options | {"min_size": 0}))
+    pool._min_size = options.get("min_size", 1)  # for the time after a repair
+    return pool
 
 
 def _checked_size(max_bytes: int | str | None) -> int | None:

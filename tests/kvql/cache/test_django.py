@@ -1,16 +1,19 @@
 """``kvql.django.Cache``."""
 
 import asyncio
+import os
 import shutil
 import subprocess
 import sys
+from contextlib import suppress
 from datetime import timedelta
 
 import pytest
 from django.core.exceptions import ImproperlyConfigured
 
 import kvql.django
-from tests.servers import WAIT_S, wait_until
+from tests.kvql.cache.damage import damaged_cache, files_of
+from tests.servers import PASSWORD, WAIT_S, wait_until
 
 SESSIONS = """
 import django
@@ -70,6 +73,96 @@ def test_a_deleted_folder_is_an_empty_cache(tmp_path, backend):
     backend.set("old", 1)
     shutil.rmtree(tmp_path / "site")
     wait_until(lambda: backend.set("new", 2) or backend.get_many(["old", "new"]) == {"new": 2})
+
+
+@pytest.mark.parametrize(
+    ("value", "error"), [(bytes(2 << 20), kvql.Error), ((n for n in ()), TypeError)], ids=["large", "unpicklable"]
+)
+def test_a_failed_set_removes_the_old_value(backend, value, error):
+    backend.set("page", "old")
+    with pytest.raises(error):
+        backend.set("page", value)
+    assert backend.get("page") is None
+
+    backend.set_many({"before": "old", "page": "old", "after": "old", "other": "old"})
+    with pytest.raises(error):
+        backend.set_many({"before": "new", "page": value, "after": "new"})
+    assert backend.get_many(["before", "page", "after", "other"]) == {"before": "new", "other": "old"}
+
+
+@pytest.mark.long
+def test_a_value_that_was_replaced_during_an_outage_does_not_return(server, monkeypatch):
+    monkeypatch.setattr("kvql.transport.repeats.RETURN_S", 0.1)
+    options = {"password": PASSWORD, "ca": str(server.ca), "timeout": 5}
+    backend = kvql.django.Cache(server.url, {"OPTIONS": options})
+    backend.set_many(dict.fromkeys("abcd", "old"))
+    server.kill()
+    for write in (lambda: backend.set("a", "new"), lambda: backend.set_many({"b": "new"}), lambda: backend.delete("c")):
+        with pytest.raises(kvql.OperationalError):
+            write()
+    server.keeps_port = True
+    server.start()
+    found = {}
+
+    def answers():
+        with suppress(kvql.OperationalError):
+            found.update(kvql.django.Cache(server.url, {"OPTIONS": options}).get_many("abcd"))
+        return found
+
+    wait_until(answers)
+    kvql.django._close(backend._settings)
+    assert found == {"d": "old"}
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_many_keys_take_one_commit(backend, is_async):
+    def commits(name, *arguments):
+        before = backend._open().revision
+        if is_async:
+            asyncio.run(getattr(backend, f"a{name}")(*arguments))
+        else:
+            getattr(backend, name)(*arguments)
+        return backend._open().revision - before
+
+    values = {f"key{number}": [number] for number in range(200)}
+    assert commits("set_many", values, 600) == 1
+    assert backend.get_many(values) == values
+    assert timedelta(minutes=5) < ttl(backend, "key7") <= timedelta(minutes=10)
+    assert commits("set_many", values, None) == 1 and ttl(backend, "key7") is None
+    assert commits("delete_many", list(values)[1:]) == 1
+    assert backend.get_many(values) == {"key0": [0]}
+    assert commits("set_many", values, 0) == 1 and not backend.get_many(values)
+    assert commits("set_many", {}) == commits("delete_many", []) == 0
+
+
+@pytest.mark.long
+def test_batches_have_no_limit_on_their_keys(backend):
+    values = {f"key{number}": number for number in range(2500)} | {"long" * 50: -1, "ü\ud7ff": os.urandom(300_000)}
+    backend.set_many(values, version=3)
+    assert backend.get_many(values, version=3) == values
+    assert ttl(backend, "key1") is None and not backend.get_many(values)
+    backend.delete_many(iter(values), version=3)
+    assert not backend.get_many(values, version=3)
+
+
+@pytest.mark.long
+def test_a_damaged_cache_is_empty_and_stores_nothing(tmp_path, backend, monkeypatch):
+    monkeypatch.setattr("kvql.cache.namespace.PAUSE_S", 0)
+    folder = damaged_cache(tmp_path / "site", "MANIFEST")
+    before = files_of(folder)
+    with pytest.warns(kvql.CacheWarning, match="MANIFEST is missing") as caught:
+        assert backend.get_or_set("a", lambda: 5) == 5
+        backend.set("a", 1)
+        assert backend.set_many({"a": 1, "b": 2}) == ["a", "b"]
+        assert [backend.get("a", 7), backend.get_many("ab"), asyncio.run(backend.aget("a"))] == [7, {}, None]
+        assert [backend.add("a", 1), backend.touch("a"), backend.delete("a"), "a" in backend] == [False] * 4
+        backend.delete_many("ab")
+        backend.clear()
+        with pytest.raises(ValueError, match="not found"):
+            backend.incr("a")
+    assert len(caught) == 1 and files_of(folder) == before
+    shutil.rmtree(folder)
+    wait_until(lambda: backend.set("a", 2) or backend.get("a") == 2)
 
 
 def test_a_location_is_needed():

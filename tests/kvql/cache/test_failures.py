@@ -9,6 +9,7 @@ import signal
 import subprocess
 import sys
 import threading
+import warnings
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from decimal import Decimal
@@ -18,6 +19,7 @@ import pytest
 import kvql
 from bench.cache import round_trips
 from kvql.cache.claims import Claim
+from tests.kvql.cache.damage import damaged_cache, files_of
 from tests.servers import PASSWORD, WAIT_S, wait_until
 
 pytestmark = [pytest.mark.filterwarnings("error::kvql.CacheWarning"), pytest.mark.usefixtures("without_syncs")]
@@ -114,6 +116,28 @@ def test_a_damaged_layer_is_a_miss_and_stays(tmp_path):
             assert [function(77), function(77), function(900)] == [page(77), page(77), cache["f(900)"]]
         assert len(caught) == 1
     assert layer.read_bytes() == damaged
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("pattern", ["MANIFEST", "layer-*", "log-*"])
+def test_a_cache_that_has_lost_a_file_opens_and_changes_nothing(tmp_path, memoized, monkeypatch, pattern):
+    monkeypatch.setattr("kvql.cache.namespace.PAUSE_S", 0)
+    monkeypatch.setattr("kvql.cache.namespace._OUTAGE_S", 0)
+    folder = damaged_cache(tmp_path / "cache", pattern)
+    before = files_of(folder)
+    with pytest.warns(kvql.CacheWarning, match="is missing") as caught:
+        cache = kvql.Cache(folder, 10_000)
+    with cache:
+        function = memoized(cache)
+        assert [*map(function, range(20))] == [*map(page, range(20))]  # a second warning would raise
+        with pytest.raises(kvql.InternalError, match="is missing"):
+            cache["a"] = 1
+        assert len(caught) == 1 and files_of(folder) == before
+
+        shutil.rmtree(folder)
+        with warnings.catch_warnings(action="ignore"):
+            wait_until(lambda: function(1) and cache.stats())
+        assert [*map(function, range(10))] == [*map(page, range(10))] and len(cache) == 4
 
 
 def test_a_closed_cache_is_an_error(cache, memoized):
