@@ -23,7 +23,7 @@ SECONDS ?= 1800
 # without the compiled files of tests and of changed modules, each process compiles them again
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install shell cluster cluster-down shards shards-down edge edge-down test test-long test-all costly check check-release check-types check-others format proto grammar sync reference docs pictures console check-console golden bench twin fuzz logictest soak soak-kill mutants examples lock dist clean
+.PHONY: help install shell cluster cluster-down shards shards-down edge edge-down test test-long test-all test-changed times check check-release check-types check-others format proto grammar sync reference docs pictures console check-console golden bench twin fuzz logictest soak soak-kill mutants examples lock dist clean
 
 help: ## this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## (.*)/  make \1\t\2/' | expand -t 20
@@ -82,12 +82,16 @@ test: $(STAMP) ## the quick tests of every part: under three minutes on two core
 test-long: $(STAMP) ## the other tests: slow ones, and those that need root, etcd, Redis, nginx or another program
 	@$(TESTS) -m long $(PYTEST)
 
-test-all: $(STAMP) ## both
+test-all: $(STAMP) ## every test, quick and long; a release requires it
 	@$(TESTS) $(PYTEST)
 
-costly: $(STAMP) ## time the tests that could be quick, and write tests/costly.txt, which `make test` leaves out
-	@$(TESTS) -m 'not long or costly' --times=build/times/costly.jsonl
-	@$(RUN) -m tests.costly build/times/costly.jsonl
+test-changed: $(STAMP) ## all tests, also long ones, of the packages changed since BASE=HEAD~ (the last commit and uncommitted changes)
+	@tests=$$($(RUN) -m tests.changed $(BASE)) || exit; \
+	if [ -z "$$tests" ]; then echo "no package has changed"; else echo "running: $$tests"; $(TESTS) $$tests $(PYTEST); fi
+
+times: $(STAMP) ## run the tests (all, or PYTEST=…), and record their times in tests/times.txt, which chooses the quick and the rotated ones
+	@$(TESTS) $(PYTEST) --times=build/times/recorded.jsonl
+	@$(RUN) -m tests.recorded build/times/recorded.jsonl
 
 check: $(STAMP) ## format, lint, types, layers, drift of generated code, golden coverage, house rules
 	@$(MAKE) --no-print-directory --jobs=2 check-types check-others

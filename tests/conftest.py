@@ -19,12 +19,13 @@ from hypothesis import settings
 from hypothesis.internal.conjecture import providers
 
 from kvql.support import imports
-from tests import preloaded
+from tests import preloaded, recorded
 from tests.cluster.members import EtcdCluster
 from tests.failures import EarlyFailures
 from tests.folders import Opener
 from tests.hash_tables import killed_store
 from tests.repetitions import IN_SOAK
+from tests.selection import Selection
 from tests.server_pool import ServerPool
 from tests.servers import Server, TwoServers
 from tests.timing import Timing
@@ -37,7 +38,7 @@ os.environ.setdefault("KVQL_SERVER_LOCK_IDLE_S", "0.02")
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--golden-rewrite", action="store_true", help="write the golden transcripts anew")
-    parser.addoption("--sample", metavar="SEED", help="run only a share of the cases of tests with the mark `sampled`")
+    parser.addoption("--rotation", metavar="N", type=int, help="run only the third of the slow cases whose turn it is")
     parser.addoption("--times", metavar="FILE", help="record the time of each case, and print the costliest tests")
 
 
@@ -49,7 +50,7 @@ def pytest_configure(config: pytest.Config) -> None:
     # Hypothesis also takes examples from the constants of loaded modules, and these depend on the tests before
     providers._get_local_constants = providers.Constants
     config.pluginmanager.import_plugin("tests.openers")
-    config.pluginmanager.import_plugin("tests.selection")
+    config.pluginmanager.register(Selection(recorded.read()))
     if path := config.getoption("--times"):
         config.pluginmanager.register(Timing(path))
     config.pluginmanager.register(EarlyFailures(config))

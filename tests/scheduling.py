@@ -15,6 +15,8 @@ from pathlib import Path
 import pytest
 from xdist.scheduler import LoadScopeScheduling
 
+from tests.timing import is_marked
+
 _PLAN = pytest.StashKey[Path]()
 """The file in which the first worker names the unit of each test. The controller knows only their ids."""
 
@@ -24,9 +26,8 @@ def unit_of(item: pytest.Function) -> str:
     if group := item.get_closest_marker("xdist_group"):
         return group.args[0]
     fixtures = item._fixtureinfo.name2fixturedefs.values()
-    is_slow = item.get_closest_marker("long") and not item.get_closest_marker("costly")
-    if is_slow and all(found[-1].scope != "module" for found in fixtures):
-        return item.nodeid.partition("[")[0] if item.get_closest_marker("quick") else item.nodeid
+    if is_marked(item) and all(found[-1].scope != "module" for found in fixtures):
+        return item.nodeid
     engine = item.callspec.params.get("engine", "") if hasattr(item, "callspec") else ""
     return f"{item.path} {engine}"
 

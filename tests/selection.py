@@ -1,73 +1,158 @@
-"""Decide which cases are long, beside those with that mark, and which of them a sample leaves out."""
+"""Choose the cases that ``make test`` and CI run, from the recorded times in ``times.txt``.
+
+``make test`` runs the cheap tests, and spends at most about a second on each. All other cases count as long.
+
+With ``--rotation N``, as in CI, slow cases take turns: each N runs about a third of them, and three consecutive
+numbers cover them all. A test with a great many cases is spread over more turns. Old stores, the comparison with the
+last release and one test for each guarantee run every time.
+"""
 
 from __future__ import annotations
 
-import random
+import math
+import re
+import zlib
+from collections import defaultdict
 
 import pytest
 
-from tests import costly
+from tests import recorded
+from tests.checkout import ROOT
+from tests.timing import is_marked
 
-_COSTLY = costly.listed()
+QUICK_CASE_S = 0.07
+"""A test is too costly for ``make test`` if its cases take more CPU seconds than this, on average."""
+QUICK_FILE_CASE_S = 0.12
+"""The same for a whole file. Its cheap tests would otherwise pay for the fixtures that the costly ones have made."""
+QUICK_TEST_S = 1.0
+"""How much ``make test`` spends on all the cases of one test."""
+ALWAYS_QUICK = "tests/golden/test_golden.py::test_in_a_folder"
+"""This test runs each kind of statement, so it reaches the packages that have no cheap tests of their own."""
 
-
-def pytest_ignore_collect(collection_path, config):
-    """Spare ``make test`` the import of files without quick cases."""
-    if config.getoption("markexpr") != "not long" or not collection_path.is_relative_to(config.rootpath):
-        return None
-    is_listed = collection_path.relative_to(config.rootpath).as_posix() in _COSTLY
-    return is_listed or None  # False would overrule the other plugins
-
-
-def pytest_itemcollected(item: pytest.Item) -> None:
-    """Mark the cases that run on a real etcd, MongoDB or Redis as long."""
-    parameters = getattr(getattr(item, "callspec", None), "params", {})
-    on_redis = item.path.parent.name == "foreign" and {"redis_process", "start"} & {*getattr(item, "fixturenames", ())}
-    if on_redis or parameters.get("engine") in ("etcd", "mongodb"):
-        item.add_marker(pytest.mark.long)
-
-
-def _shuffled_cases(items, mark_name, seed):
-    """Yield the argument of the mark and the cases, for each test or class with this mark."""
-    tests = {}
-    for item in items:
-        if (mark := item.get_closest_marker(mark_name)) is not None:
-            test = item.getparent(pytest.Class) or item
-            tests.setdefault((test.nodeid.partition("[")[0], mark.args[0]), []).append(item)
-    for (_, argument), cases in tests.items():
-        random.Random(seed).shuffle(cases)
-        yield argument, cases
+SLOW_CASE_S = 1.0
+"""Cases that take longer than this take turns."""
+TURNS = 3
+TURN_TEST_S = 15.0
+"""How much one turn spends on all the cases of one test. It still runs at least one of them."""
+IN_EVERY_TURN = ("tests/stores/", "tests/release/")
+PROOFS = ROOT / "docs/internals/proofs.md"
 
 
-def _is_long(item):
-    return item.get_closest_marker("long") is not None
+def _group(things, key_of):
+    groups = defaultdict(list)
+    for thing in things:
+        groups[key_of(thing)].append(thing)
+    return groups
 
 
-def _keep_a_few_quick(items):
-    for count, cases in _shuffled_cases([item for item in items if not _is_long(item)], "quick", 0):
-        for item in cases[count:]:
+def quick_tests(times):
+    """Return the recorded tests that ``make test`` runs. Each folder keeps at least its cheapest one."""
+
+    def total_s(key):
+        return times[key].mean_s * times[key].cases
+
+    quick = {ALWAYS_QUICK}
+    unmarked = [key for key in times if not key.is_marked]
+    for in_folder in _group(unmarked, lambda key: key.file.rpartition("/")[0]).values():
+        cheap = []
+        for in_file in _group(in_folder, lambda key: key.file).values():
+            if sum(map(total_s, in_file)) <= QUICK_FILE_CASE_S * sum(times[key].cases for key in in_file):
+                cheap += [key for key in in_file if times[key].mean_s <= QUICK_CASE_S]
+        quick.update(key.test for key in cheap or [min(in_folder, key=total_s)])
+    return quick
+
+
+def turns_of(mean_s, cases):
+    """Return over how many turns the cases of a test are spread."""
+    for_budget = min(math.ceil(mean_s * cases / TURN_TEST_S), cases)
+    return max(for_budget, TURNS if mean_s > SLOW_CASE_S else 1)
+
+
+def guarantees():
+    """Return the names of the tests of each guarantee."""
+    rows = [line for line in PROOFS.read_text(encoding="utf-8").splitlines() if line.startswith("|")]
+    return [names for row in rows if (names := re.findall(r"`(tests/[\w/]+\.py::[\w:]+)`", row))]
+
+
+def _key(item):
+    return recorded.Key(item.nodeid.partition("[")[0], is_marked(item))
+
+
+def _stable_hash(text):
+    return zlib.crc32(text.encode())
+
+
+def _shuffled(items):
+    return sorted(items, key=lambda item: _stable_hash(item.nodeid))
+
+
+class Selection:
+    """The pytest plugin that applies these rules."""
+
+    def __init__(self, times):
+        self._times = times
+        self._quick_tests = quick_tests(times)
+        quick_files = {test.partition("::")[0] for test in self._quick_tests}
+        self._long_files = {key.file for key in times} - quick_files
+
+    def pytest_ignore_collect(self, collection_path, config):
+        """Spare ``make test`` the import of files without quick cases."""
+        if config.getoption("markexpr") != "not long" or not collection_path.is_relative_to(config.rootpath):
+            return None
+        is_long = collection_path.relative_to(config.rootpath).as_posix() in self._long_files
+        return is_long or None  # False would overrule the other plugins
+
+    def pytest_itemcollected(self, item):
+        """Mark the cases that run on a real etcd, MongoDB or Redis as long."""
+        parameters = getattr(getattr(item, "callspec", None), "params", {})
+        fixtures = set(getattr(item, "fixturenames", ()))
+        on_redis = item.path.parent.name == "foreign" and fixtures & {"redis_process", "start"}
+        if on_redis or parameters.get("engine") in ("etcd", "mongodb"):
             item.add_marker(pytest.mark.long)
 
+    @pytest.hookimpl(tryfirst=True)  # before -m and -k choose, so that both halves see the same cases
+    def pytest_collection_modifyitems(self, config, items):
+        for key, cases in _group(items, _key).items():
+            if not key.is_marked:
+                for item in _shuffled(cases)[self._count_quick(key, len(cases)) :]:
+                    item.add_marker(pytest.mark.costly)
+                    item.add_marker(pytest.mark.long)
+        if (rotation := config.getoption("--rotation")) is not None:
+            chosen = self._in_turn(items, rotation)
+            chosen |= self._for_guarantees(items, chosen, rotation)
+            config.hook.pytest_deselected(items=[item for item in items if item not in chosen])
+            items[:] = [item for item in items if item in chosen]
 
-def _take_sample(config, items, seed):
-    dropped = set()
-    for share, cases in _shuffled_cases(filter(_is_long, items), "sampled", seed):
-        dropped.update(cases[-(-len(cases) // share) :])
-    config.hook.pytest_deselected(items=[item for item in items if item in dropped])
-    items[:] = [item for item in items if item not in dropped]
+    def _mean_s(self, key):
+        return self._times[key].mean_s if key in self._times else 0
 
+    def _count_quick(self, key, cases):
+        if key.file in self._long_files or (key in self._times and key.test not in self._quick_tests):
+            return 0
+        if key.test == ALWAYS_QUICK or self._mean_s(key) == 0:
+            return cases
+        return max(int(QUICK_TEST_S / self._mean_s(key)), 1)
 
-def _mark_costly(items):
-    for item in items:
-        names = item.nodeid.partition("::")[0], item.nodeid.partition("[")[0]
-        if not _COSTLY.isdisjoint(names) and not _is_long(item):
-            item.add_marker(pytest.mark.costly)
-            item.add_marker(pytest.mark.long)
+    def _in_turn(self, items, rotation):
+        chosen = {item for item in items if not item.get_closest_marker("long")}
+        chosen |= {item for item in items if item.nodeid.startswith(IN_EVERY_TURN)}
+        for key, cases in _group([item for item in items if item not in chosen], _key).items():
+            turns = turns_of(self._mean_s(key), len(cases))
+            # the hash spreads the tests with a single case over the turns
+            first = (rotation + _stable_hash(key.test)) % turns
+            chosen.update(_shuffled(cases)[first::turns])
+        return chosen
 
-
-@pytest.hookimpl(tryfirst=True)  # before -m and -k choose, so that both halves see the same cases
-def pytest_collection_modifyitems(config, items):
-    _keep_a_few_quick(items)
-    if (seed := config.getoption("--sample")) is not None:
-        _take_sample(config, items, seed)
-    _mark_costly(items)  # last, so that no sample leaves out a case for its cost
+    def _for_guarantees(self, items, chosen, rotation):
+        """Return a case of the cheapest test of each guarantee that has none among the ``chosen`` ones."""
+        by_name = _group(items, lambda item: _key(item).test)
+        for item in items:
+            if parent := item.getparent(pytest.Class):  # a guarantee may name a whole class
+                by_name[parent.nodeid].append(item)
+        added = set()
+        for names in guarantees():
+            tests = [by_name[name] for name in names if by_name[name]]
+            if tests and not any(item in chosen or item in added for cases in tests for item in cases):
+                cheapest = _shuffled(min(tests, key=lambda cases: self._mean_s(_key(cases[0]))))
+                added.add(cheapest[rotation % len(cheapest)])
+        return added

@@ -22,6 +22,8 @@ class Case(NamedTuple):
     id: str
     cpu_s: float
     elapsed_s: float
+    is_marked: bool
+    """Whether the case has the mark ``long`` whatever its time."""
 
     @property
     def test(self):
@@ -34,6 +36,11 @@ class Case(NamedTuple):
     @property
     def folder(self):
         return self.file.rpartition("/")[0]
+
+
+def is_marked(item):
+    """Return whether a case is long whatever its time."""
+    return item.get_closest_marker("long") is not None and item.get_closest_marker("costly") is None
 
 
 def read(path):
@@ -86,7 +93,7 @@ class Timing:
             cpu_s, began_s = item.stash[_BEGAN]
             spent_s = max(_cpu_so_far() - cpu_s, 0)  # a process that outlives its parent takes its time with it
             # pytest-xdist sends the attributes of a report to the process that prints
-            report.times = [round(spent_s, 3), round(time.monotonic() - began_s, 3)]
+            report.times = [round(spent_s, 3), round(time.monotonic() - began_s, 3), is_marked(item)]
         return report
 
     def pytest_runtest_logreport(self, report):

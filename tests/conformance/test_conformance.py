@@ -166,7 +166,6 @@ def connection(server_of: Callable[[str], Server]) -> Iterator[Connection]:
     made.close()
 
 
-@pytest.mark.quick(21)
 @pytest.mark.parametrize("alone", [False, True], ids=["session", "call"])
 @pytest.mark.parametrize("case", CASES)
 def test_case(connection: Connection, case: Mapping[str, Any], alone: bool) -> None:

@@ -27,7 +27,6 @@ def timeless(text):
     return re.sub(r" in [0-9.]+ s\b", " in 0.0 s", text)
 
 
-@pytest.mark.quick(1)
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_commands_print_what_the_page_shows(page, tmp_path):
     (tmp_path / "examples").symlink_to(ROOT / "examples")

@@ -58,7 +58,6 @@ def compare(script: str, tmp_path: Path) -> dict[str, Any]:
 @pytest.mark.parametrize(
     "path", [one for one in REFERENCE if not NEEDS_SERVER.search(one.read_text("utf-8"))], ids=lambda path: path.stem
 )
-@pytest.mark.sampled(3)
 def test_an_example_of_the_manual(path: Path, tmp_path: Path) -> None:
     compare(BEFORE.get(path.stem, "") + path.read_text("utf-8"), tmp_path)
 

@@ -48,7 +48,6 @@ def test_what_runs_passes_check(folder: str) -> None:
 
 
 @pytest.mark.parametrize("folder", FOLDERS)
-@pytest.mark.sampled(6)
 def test_what_runs_passes_check_without_its_tables(folder: str) -> None:
     with closing(Checker()) as checker:
         texts = dict.fromkeys(text for script in _scripts(folder) for text in _running(script))
@@ -74,7 +73,6 @@ def _formatted(text: str) -> str:
     return reformat(iter([text]))[1]
 
 
-@pytest.mark.sampled(8)
 @pytest.mark.parametrize("folder", FOLDERS)
 def test_fmt_keeps_the_results(folder: str, monkeypatch: pytest.MonkeyPatch) -> None:
     for script in [one for one in _scripts(folder) if not (one.server or one.sessions)]:

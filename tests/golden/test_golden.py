@@ -85,8 +85,6 @@ def test_in_a_folder(path: Path, tmp_path: Path, request: pytest.FixtureRequest)
     _check(script, harness.through_api(script, lambda _: kvql.connect(tmp_path / "store", autocommit=True)), request)
 
 
-@pytest.mark.quick(4)
-@pytest.mark.sampled(8)
 @pytest.mark.parametrize("path", LOCAL, ids=name)
 def test_with_bulk_commits(path: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each transaction with several writes moves them to a file, and commits them as layers."""
@@ -96,8 +94,6 @@ def test_with_bulk_commits(path: Path, tmp_path: Path, monkeypatch: pytest.Monke
     assert harness.transcript(blocks) == script.expected()
 
 
-@pytest.mark.quick(8)
-@pytest.mark.sampled(16)
 @pytest.mark.parametrize("engine", ENGINES)
 @pytest.mark.parametrize("path", LOCAL, ids=name)
 def test_in_memory_and_by_the_command(path: Path, engine: str, tmp_path: Path) -> None:
@@ -139,7 +135,6 @@ def sharing() -> Iterator[subprocess.Popen[str]]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("path", LOCAL + SESSIONS, ids=name)
-@pytest.mark.sampled(8)
 def test_beside_another_program(path: Path, sharing: subprocess.Popen[str], tmp_path: Path) -> None:
     """Another process has opened the folder, too."""
     assert sharing.stdin is not None and sharing.stdout is not None
@@ -157,7 +152,6 @@ def test_beside_another_program(path: Path, sharing: subprocess.Popen[str], tmp_
 @pytest.mark.parametrize(
     ("path", "engine"), [*zip(LOCAL, cycle(ENGINES), strict=False), *in_etcd(LOCAL), *in_mongodb(LOCAL)], ids=name
 )
-@pytest.mark.sampled(16)
 def test_the_same_over_tls(path: Path, engine: str, server_of: Callable[[str], Server]) -> None:
     """Scripts that run in process must give exactly the same output on a server. Half of them run on each engine,
     because other tests compare the engines."""
@@ -177,7 +171,6 @@ def test_on_a_server(path: Path, server_of: Callable[[str], Server], request: py
 
 
 @pytest.mark.long
-@pytest.mark.sampled(8)
 @pytest.mark.parametrize(
     ("path", "engine"), [*product(REMOTE, ENGINES), *in_etcd(REMOTE), *in_mongodb(REMOTE)], ids=name
 )

@@ -33,8 +33,6 @@ WEB_SERVERS = {
     "gevent patched and preloaded": f"{GUNICORN} -k gevent --preload --config patch.py",
     "uvicorn": "-m uvicorn --fd {fd} service:asgi",
 }
-LOADED_IN_WORKERS = ("uwsgi lazy", "threads", "gevent")
-"""These inherit no store. Each has a harder form above, which opens the stores before it forks."""
 
 
 @contextmanager
@@ -69,10 +67,7 @@ def have_followed(deployment: Deployment, count: int) -> set[int]:
     return deployment.followers("old")
 
 
-@pytest.mark.parametrize(
-    "name",
-    [pytest.param(name, marks=pytest.mark.sampled(3)) if name in LOADED_IN_WORKERS else name for name in WEB_SERVERS],
-)
+@pytest.mark.parametrize("name", WEB_SERVERS)
 def test_web_servers(name: str, deployment: Deployment) -> None:
     with serving(deployment, WEB_SERVERS[name]) as visit_all:
         visit_all([""])

@@ -34,7 +34,6 @@ def shown(anomalies: list[Any]) -> str:
 @pytest.mark.long
 @pytest.mark.parametrize("seed", enough([SEED], soak=[SEED, SEED + 1]))
 @pytest.mark.parametrize("engine", ENGINES)
-@pytest.mark.sampled(2)
 def test_interleaved_transactions(engine: str, seed: int, tmp_path: Path) -> None:
     """Run transactions of eight clients, with their statements in a random order."""
     print(f"seed {seed}")

@@ -127,7 +127,6 @@ def test_the_search_agrees_with_the_definition() -> None:
     assert min(counts.values()) > 300, counts
 
 
-@pytest.mark.quick(10)
 @pytest.mark.parametrize("seed", range(enough(7, soak=20)))
 def test_a_long_history_of_a_real_register_with_crashes(seed: int) -> None:
     """In a simulated register each operation takes effect at a moment inside it, so the history is correct. Then one

@@ -463,7 +463,6 @@ def test_a_namespace_may_be_given(target: dict[str, Any]) -> None:
         assert con.namespace == "other" and con.execute("COUNT FROM other").fetchone() == (1,)
 
 
-@pytest.mark.quick(2)
 @pytest.mark.parametrize("autocommit", [True, False])
 def test_get_returns_a_large_document_whole(target: dict[str, Any], autocommit: bool) -> None:
     document = {"text": "x" * 900_000}

@@ -95,7 +95,6 @@ def chosen(sides: Sides, random: Random, way: str, source: str, is_wanted: Calla
 
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize("zone", ZONES)
-@pytest.mark.sampled(3)
 def test_every_type_in_every_way(sides: Sides, zone: str) -> None:
     sides.set_zone(zone)
     random, wrong = Random(zone), list[str]()

@@ -1,6 +1,7 @@
 """Run the release's tests of the Python API that were edited or removed since, because an edit can hide a break."""
 
 import ast
+import re
 import shutil
 import subprocess
 import sys
@@ -18,6 +19,12 @@ _INTERNAL = (
 )  # fmt: skip
 """The parts of ``tests/kvql`` that test no public names."""
 _ABOUT_THE_RELEASE = "tests/kvql/test_released.py::test_the_changelog_and_the_upgrade_notes_begin_with_this_version"
+_RETIRED_MARK = re.compile(rb"^ *@pytest\.mark\.(quick|sampled)\(\d+\).*\n", re.MULTILINE)
+"""Release 0.7.0 chose the cases to run with these marks. Removing one is not an edit of the test."""
+
+
+def _released(path):
+    return _RETIRED_MARK.sub(b"", content(path))
 
 
 def edited(released, today):
@@ -42,14 +49,14 @@ def chosen(tree):
     """Return the ids of the edited tests, and of those that have a changed helper or sample in their folder."""
     files = _files(tree)
     tests = [name for name in files if name.match("test_*.py")]
-    changed = {name for name in files if content(tree / name) != content(ROOT / name)}
+    changed = {name for name in files if _released(tree / name) != content(ROOT / name)}
     folders = {folder for name in changed.difference(tests) for folder in name.parents} - {Path("tests/kvql")}
     found = []
     for name in tests:
         if name.parent in folders:
             found.append(name.as_posix())
         elif name in changed:
-            found += [f"{name.as_posix()}::{test}" for test in edited(content(tree / name), content(ROOT / name))]
+            found += [f"{name.as_posix()}::{test}" for test in edited(_released(tree / name), content(ROOT / name))]
     return [test for test in found if test != _ABOUT_THE_RELEASE]
 
 
@@ -67,7 +74,7 @@ def _assemble(tree, folder):
             script.unlink()  # the release's tests cannot know new statements
     for name in _files(tree):
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(tree / name, folder / name)
+        (folder / name).write_bytes(_released(tree / name))
 
 
 def failures(tree, tests):

@@ -12,7 +12,6 @@ from tests.repetitions import enough
 pytestmark = [
     pytest.mark.long,
     pytest.mark.timeout(400),
-    pytest.mark.sampled(2),
     pytest.mark.parametrize("plugin", ["with_columns", "with_indexes"]),
 ]
 

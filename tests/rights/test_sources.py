@@ -8,7 +8,6 @@ from tests.rights.people import add_user
 from tests.server.nested_sources import EXTRA, STATEMENTS, filled, outcome
 
 
-@pytest.mark.quick(12)
 @pytest.mark.parametrize("statement", STATEMENTS)
 def test_a_source_needs_a_right(statement: str) -> None:
     store = filled()
@@ -24,7 +23,6 @@ def test_a_source_needs_a_right(statement: str) -> None:
     assert ann(statement) == filled()(statement)
 
 
-@pytest.mark.quick(20)
 @pytest.mark.parametrize("statement", STATEMENTS)
 def test_a_source_has_only_the_keys_of_the_grant(statement: str) -> None:
     store = filled()

@@ -77,7 +77,6 @@ def ann(store: TimedStore, taken: str) -> Session:
     return made
 
 
-@pytest.mark.quick(3)
 @pytest.mark.parametrize(("query", "taken"), combined(
     "SELECT * FROM shop", "SELECT key FROM shop WHERE value >= 0", "SELECT * FROM shop ORDER BY value DESC",
     "SELECT value, count(*) FROM shop GROUP BY value", "SELECT * FROM HISTORY OF shop", "SHOW DATA", "SHOW KEYS",
@@ -102,7 +101,6 @@ def test_the_rights_are_checked_twice_a_second_while_rows_are_sent() -> None:
     assert context.CHECK_S <= 0.5
 
 
-@pytest.mark.quick(4)
 @pytest.mark.parametrize("begin", ["BEGIN", "BEGIN READ ONLY"])
 def test_an_open_transaction(store: TimedStore, taken: str, begin: str) -> None:
     session = ann(store, taken)
@@ -130,7 +128,6 @@ def test_an_owner_after_the_drop_of_the_namespace(store: TimedStore) -> None:
     assert session("GET k1") == [("k1", 1)]
 
 
-@pytest.mark.quick(5)
 def test_a_commit(store: TimedStore, taken: str) -> None:
     session = ann(store, taken)
     session("BEGIN; UPDATE k1 5")
@@ -149,7 +146,6 @@ async def watching(session: Session, text: str) -> AsyncIterator[list[Any]]:
             yield page
 
 
-@pytest.mark.quick(3)
 @pytest.mark.parametrize("text", ["WATCH shop", "WATCH shop WITH INITIAL"])
 async def test_a_watch(store: TimedStore, taken: str, text: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watcher, "CHECK_S", WAIT_S)  # it must end at once, not at its next regular check
@@ -180,7 +176,6 @@ class Interrupted(Work):
             then()
 
 
-@pytest.mark.quick(2)
 @pytest.mark.parametrize(("text", "taken"), combined(
     "INSERT INTO shop VALUES ('k', 1)", "INSERT INTO own SELECT key, value FROM shop",
     "UPDATE shop SET value = 0", "DELETE FROM shop WHERE value > 7 RETURNING *",

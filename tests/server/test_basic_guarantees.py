@@ -90,7 +90,6 @@ def write(mode: int, key: str, value: str) -> Any:
 BAD_KEYS = ["", "a b", "a.b", "a\tb", "a\u00a0b", "a\u2003b", "a\x00b", "a\x7fb", "a\u202eb", "k" * 513, "é" * 257]
 
 
-@pytest.mark.quick(15)
 @pytest.mark.parametrize("key", BAD_KEYS, ids=ascii)
 @pytest.mark.parametrize("mode", [pb.WRITE_MODE_PUT, pb.WRITE_MODE_UPDATE, pb.WRITE_MODE_UPSERT])
 def test_the_server_checks_the_rules_for_keys(by_hand: ByHand, key: str, mode: int) -> None:

@@ -104,7 +104,6 @@ def content(error: Error, namespace: str) -> tuple[object, ...]:
     )
 
 
-@pytest.mark.quick(7)
 @pytest.mark.parametrize("namespace", ["owned", "declared"])
 @pytest.mark.parametrize("name", _variants())
 def test_another_users_namespace_looks_missing(people: dict[str, Wire], name: str, namespace: str) -> None:
@@ -131,7 +130,6 @@ def test_suggestions_contain_only_visible_names(people: dict[str, Wire]) -> None
     assert "did you mean owned?" in str(notices["user"]) and "owned" not in str(notices["other"])
 
 
-@pytest.mark.quick(14)
 @pytest.mark.parametrize("namespace", ["owned", "declared"])
 @pytest.mark.parametrize("name", _creating())
 def test_another_users_namespace_cannot_be_written(people: dict[str, Wire], name: str, namespace: str) -> None:
@@ -140,7 +138,6 @@ def test_another_users_namespace_cannot_be_written(people: dict[str, Wire], name
     assert SECRET not in f"{error.message}{error.hint}"
 
 
-@pytest.mark.quick(5)
 @pytest.mark.parametrize("mode", [pb.MODE_EXPLAIN, pb.MODE_EXPLAIN_ANALYZE, pb.MODE_DRY_RUN])
 @pytest.mark.parametrize("short", [
     "GET a", "HAS a", "COUNT", "SHOW KEYS", "SHOW DATA", "PUT b 1", "UPSERT a 1", "UPDATE a 1", "DELETE a",

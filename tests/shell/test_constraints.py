@@ -30,7 +30,6 @@ def test_tables_and_views_are_listed(shop: Prompt) -> None:
     assert "000000000002" in shop.run("\\diff app_settings 1m")
 
 
-@pytest.mark.quick(5)
 @pytest.mark.parametrize(
     "change",
     [

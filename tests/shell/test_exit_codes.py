@@ -35,7 +35,6 @@ def test_commands_and_files_in_the_order_of_the_command_line(kvql: Kvql, tmp_pat
     assert (done.returncode, done.stdout) == (0, "0\na\t1\n1\n")
 
 
-@pytest.mark.quick(1)
 @pytest.mark.parametrize(
     "arguments", [("--nonsense",), ("--format", "xml"), ("a", "b"), ("run",), (":memory:", "run", "x")]
 )

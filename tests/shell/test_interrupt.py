@@ -66,7 +66,6 @@ def run(client: Client, moment: Moment, *, pipelined: bool) -> tuple[Any, str]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("pipelined", [False, True], ids=["one by one", "pipelined"])
-@pytest.mark.sampled(2)
 def test_at_every_moment(client: Client, pipelined: bool) -> None:
     lines = 0
     for _ in range(3):

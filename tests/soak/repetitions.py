@@ -7,12 +7,12 @@ import sys
 import time
 
 from tests.checkout import ROOT
-from tests.costly import files_of_tests
 from tests.repetitions import VARIABLE
 
 
 def soak(seconds, seed):
-    files = [name for name in sorted(files_of_tests()) if "import enough" in (ROOT / name).read_text("utf-8")]
+    paths = [path for path in sorted(ROOT.glob("tests/**/test_*.py")) if "node_modules" not in path.parts]
+    files = [path.relative_to(ROOT).as_posix() for path in paths if "import enough" in path.read_text("utf-8")]
     random.Random(seed).shuffle(files)
     ends = time.monotonic() + seconds
     runs = 0

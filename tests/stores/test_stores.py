@@ -63,7 +63,6 @@ def test_origins_and_erased_changes_are_there(kind: str, tmp_path: Path) -> None
 
 @pytest.mark.long
 @pytest.mark.parametrize("made", STORES, ids=lambda path: path.name)
-@pytest.mark.sampled(3)
 def test_users_log_in(made: Path, tmp_path: Path) -> None:
     server = Server(tmp_path)
     server.prepare()

@@ -1,32 +1,130 @@
-"""Each case is either quick or long, and a sample leaves out only long ones."""
+"""Recorded times decide which cases are quick and which take turns, and no case is ever lost."""
 
 import subprocess
 import sys
 
 import pytest
 
+from tests import recorded, selection, timing
 from tests.checkout import ROOT
+from tests.recorded import Key, Time
 
-CASES = """
-import pytest
 
-@pytest.mark.quick(4)
-@pytest.mark.sampled(2)
-@pytest.mark.parametrize("engine", ["memory", "etcd"])
-@pytest.mark.parametrize("n", range(10))
-def test_many(n, engine): ...
+def quick(seconds):
+    cases = [timing.Case(name, cpu_s, 0, False) for name, cpu_s in seconds.items()]
+    return selection.quick_tests(recorded.summarize(cases)) - {selection.ALWAYS_QUICK}
+
+
+def test_tests_and_files_are_chosen_by_the_mean_of_their_cases():
+    mixed = {"t/a.py::cheap[1]": 0.1, "t/a.py::cheap[2]": 0.01, "t/a.py::costly": 0.2}
+    with_server = {"t/b.py::starts_it": 2, "t/b.py::uses_it": 0.01}
+    assert quick(mixed | with_server) == {"t/a.py::cheap"}
+
+
+def test_a_folder_keeps_its_cheapest_test():
+    assert quick({"t/a.py::one": 3, "t/b.py::two": 1, "t/b.py::three": 2}) == {"t/b.py::two"}
+
+
+@pytest.mark.parametrize(("mean_s", "cases", "turns"), [(0.9, 5, 1), (1.1, 5, 3), (200, 1, 3), (0.5, 300, 10)])
+def test_slow_or_many_cases_take_turns(mean_s, cases, turns):
+    assert selection.turns_of(mean_s, cases) == turns
+
+
+def test_times_survive_their_file(tmp_path):
+    times = {Key("t/a.py::Class::one", False): Time(0.012, 3), Key("t/a.py::Class::one", True): Time(20, 1)}
+    recorded.write(times, tmp_path / "times.txt")
+    assert recorded.read(tmp_path / "times.txt") == times
+
+
+def test_the_guarantees_are_found():
+    assert len(selection.guarantees()) > 100
+
+
+def run_pytest(folder, *options):
+    command = [sys.executable, "-m", "pytest", "-q", "-c", ROOT / "pyproject.toml", f"--rootdir={folder}"]
+    command += ["-p", "tests.conftest", folder, *options]
+    return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout
+
+
+CONFTEST = """
+import pathlib
+from tests import recorded, selection
+
+times = recorded.read(pathlib.Path(__file__).with_name("times.txt"))
+recorded.read = lambda: times
+selection.guarantees = lambda: [["tests/test_slow.py::test_slow_proof", "tests/test_slow.py::test_proof"]]
+"""
+TIMES = """\
+tests/test_cheap.py
+ test_many 0.05 30
+tests/test_slow.py
+ test_slow 2 9
+ test_proof 5 1
+ test_slow_proof 50 1
+tests/stores/test_old.py
+ test_opens 2 3 long
+"""
+FILES = {
+    "test_cheap.py": "@cases(30)\ndef test_many(n): ...\ndef test_new(): ...",
+    "test_slow.py": "@cases(9)\ndef test_slow(n): ...\ndef test_proof(): ...\ndef test_slow_proof(): ...",
+    "stores/test_old.py": "@pytest.mark.long\n@cases(3)\ndef test_opens(n): ...",
+}
+IMPORTS = """
+import pathlib, pytest
+
+pathlib.Path(__file__).with_suffix(".imported").touch()
+cases = lambda count: pytest.mark.parametrize("n", range(count))
 """
 
 
 @pytest.mark.long
-def test_no_case_is_lost(tmp_path):
+def test_every_case_is_quick_or_in_one_of_three_turns(tmp_path):
     def collected(*options):
-        command = [sys.executable, "-m", "pytest", "-q", "--collect-only", "-p", "tests.conftest", tmp_path, *options]
-        done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
-        return {line for line in done.stdout.splitlines() if "::test_many[" in line}
+        lines = run_pytest(tmp_path, "--collect-only", *options).splitlines()
+        return {line.partition("::")[2] for line in lines if "::" in line}
 
-    (tmp_path / "test_cases.py").write_text(CASES)
-    quick, long, sample = collected("-m", "not long"), collected("-m", "long"), collected("--sample=1")
-    assert (len(quick), len(long), len(quick | long)) == (4, 16, 20)
-    assert all("memory" in case for case in quick)
-    assert quick < sample and len(sample) == 4 + 8
+    def count(cases, start):
+        return sum(case.startswith(start) for case in cases)
+
+    (tmp_path / "tests/stores").mkdir(parents=True)
+    (tmp_path / "conftest.py").write_text(CONFTEST)
+    (tmp_path / "times.txt").write_text(TIMES)
+    for name, text in FILES.items():
+        (tmp_path / "tests" / name).write_text(IMPORTS + text)
+
+    quick_cases = collected("-m", "not long")
+    assert (count(quick_cases, "test_many["), count(quick_cases, "test_new"), len(quick_cases)) == (20, 1, 21)
+    assert [path.stem for path in tmp_path.rglob("*.imported")] == ["test_cheap"]
+
+    turns = [collected("-m", "long", f"--rotation={number}") for number in (7, 8, 9)]
+    for cases in turns:
+        assert (count(cases, "test_many["), count(cases, "test_slow["), count(cases, "test_opens[")) == (10, 3, 3)
+        assert cases & {"test_proof", "test_slow_proof"}
+    assert quick_cases.union(*turns) == collected()
+    assert turns[0] == collected("-m", "long", "--rotation=7")
+
+
+WITH_A_SERVER = """
+import subprocess, sys, pytest
+
+SERVER = "import time\\nwhile time.process_time() < 0.5: pass\\nprint(flush=True)\\ninput()"
+
+@pytest.fixture(scope="module")
+def busy():
+    process = subprocess.Popen([sys.executable, "-c", SERVER], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    yield process.stdout.readline()
+    process.communicate(b"\\n")
+
+def test_first(busy): ...
+def test_second(busy): ...
+"""
+
+
+@pytest.mark.long
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports the CPU time of running children")
+def test_the_cpu_time_of_a_server_counts_once(tmp_path):
+    (tmp_path / "test_served.py").write_text(WITH_A_SERVER)
+    printed = run_pytest(tmp_path, "-n", "1", f"--times={tmp_path / 'times'}")
+    first, second = timing.read(tmp_path / "times")
+    assert first.cpu_s > 0.4 > second.cpu_s
+    assert printed.index("::test_first") < printed.index("::test_second")

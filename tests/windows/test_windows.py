@@ -56,7 +56,6 @@ def test_killed_writers_lose_nothing_and_linux_opens_the_store(tmp_path: Path) -
 
 
 @pytest.mark.parametrize("target", [":memory:", r".\shop"])
-@pytest.mark.sampled(2)
 def test_the_shell(target: str, tmp_path: Path) -> None:
     (tmp_path / "rows.csv").write_text("n,rest\n" + "".join(f"{n},{n % 2}\n" for n in range(20_000)))
     script = """

@@ -129,7 +129,6 @@ def test_a_run_is_filled_from_several_columns() -> None:
     assert sizes == [2000, 2000, 1, 0, 2000, 2000, 999]
 
 
-@pytest.mark.quick(2)
 @pytest.mark.parametrize("position", [0, 1, 1999, 2000, 2001, 6999, 7000])
 def test_the_statement_that_failed_has_its_text(position: int) -> None:
     lines = [f"PUT k{i}\t'v{i}';" for i in range(7001)]

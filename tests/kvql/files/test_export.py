@@ -244,7 +244,6 @@ def test_other_values_stay_in_one_column(client: Client, tmp_path: Path, values:
     assert (tmp_path / "a.csv").read_text().startswith("key,value\n")
 
 
-@pytest.mark.quick(1)
 @pytest.mark.parametrize(
     ("last", "change"),
     [
@@ -460,7 +459,6 @@ class Clock:
         return self.now_s
 
 
-@pytest.mark.quick(2)
 @pytest.mark.parametrize("where", ["", "WHERE value >= 0"])
 @pytest.mark.parametrize("begins", [False, True])
 def test_a_long_export_is_one_snapshot(

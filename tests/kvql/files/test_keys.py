@@ -95,7 +95,6 @@ def test_rows_that_cannot_be_written(load: Importer) -> None:
     assert "23505 line 3: key already exists" in load.fails("key,value\nc,1\na,1\n")
 
 
-@pytest.mark.quick(2)
 @pytest.mark.parametrize("wrong", ["k0,1", "x,1,2"])
 @pytest.mark.parametrize("in_transaction", [False, True])
 def test_strict(load: Importer, wrong: str, in_transaction: bool) -> None:

@@ -17,7 +17,6 @@ ROWS = [("=1+1", 1, Decimal("2.50"), True), ('a "b",\nc <&>', -7, None, False), 
 QUERY = 'SELECT * FROM (VALUES (?, ?, ?, ?), (?, ?, ?, ?), (?, ?, ?, ?)) t (key, "a ""n""", price, ok)'
 
 
-@pytest.mark.quick(7)
 @pytest.mark.parametrize("name", ["a.csv", "a.tsv.gz", "a.json", "a.jsonl", "a.parquet", "a.xlsx"])
 @pytest.mark.parametrize("word", ["EXPORT", "COPY"])
 def test_a_query_comes_back_from_each_format(load: Importer, name: str, word: str) -> None:

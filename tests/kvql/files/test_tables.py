@@ -44,7 +44,6 @@ SAVED = {
 }
 
 
-@pytest.mark.quick(13)
 @pytest.mark.parametrize("name", SAVED)
 def test_a_file_as_people_save_it(load: Importer, name: str) -> None:
     assert load(SAVED[name], "KEY id", name).pairs == PAIRS

@@ -147,7 +147,6 @@ OBJECTS: dict[str, Case] = {
 }
 
 
-@pytest.mark.quick(15)
 @pytest.mark.parametrize("case", [*TABLES, *OBJECTS])
 def test_the_rows_as_they_were_meant(load: Importer, monkeypatch: pytest.MonkeyPatch, case: str) -> None:
     (content, expected, notice), name = (TABLES | OBJECTS)[case], "a.csv" if case in TABLES else "a.json"

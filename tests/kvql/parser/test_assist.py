@@ -27,7 +27,6 @@ def understood(text: str, piece_at: int) -> bool:
     return seen.complete or seen.term == END or seen.at >= len(text.rstrip()) > piece_at
 
 
-@pytest.mark.quick(60)
 @pytest.mark.parametrize("text", corpus.valid())
 def test_every_offer_parses(text: str) -> None:
     """Try all completions at each position of each statement of the corpus."""

@@ -103,7 +103,6 @@ def quick(stream: Iterable[str]) -> tuple[list[Read], int]:
     return found, taken
 
 
-@pytest.mark.quick(6)
 @pytest.mark.parametrize("seed", range(enough(10, soak=60)))
 def test_columns_and_statements_read_the_same(seed: int) -> None:
     rng = random.Random(seed)
@@ -156,7 +155,6 @@ def words(rng: random.Random) -> str:
     return "".join(made)
 
 
-@pytest.mark.quick(6)
 @pytest.mark.parametrize("seed", range(enough(14, soak=40)))
 def test_plain_words_are_read_like_statements(seed: int) -> None:
     rng = random.Random(seed)

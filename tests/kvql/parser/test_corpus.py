@@ -19,13 +19,11 @@ def test_rewrite() -> None:
     PATH.write_text("".join(f"{text}\n{ARROW}{read(text)}\n" for text, _ in ENTRIES), encoding="utf-8")
 
 
-@pytest.mark.quick(230)
 @pytest.mark.parametrize(("text", "expected"), ENTRIES, ids=[t for t, _ in ENTRIES])
 def test_reading(text: str, expected: str) -> None:
     assert read(text) == expected
 
 
-@pytest.mark.quick(233)
 @pytest.mark.parametrize("text", valid())
 def test_prints_back(text: str) -> None:
     for statement in parse(text):
@@ -34,7 +32,6 @@ def test_prints_back(text: str) -> None:
         assert unparse(parse(printed)[0]) == printed
 
 
-@pytest.mark.quick(174)
 @pytest.mark.parametrize("text", valid())
 def test_spans_cover_their_statement(text: str) -> None:
     """Parsing a statement's text alone gives the same statement. The script reader finds the same texts."""

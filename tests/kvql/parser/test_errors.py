@@ -208,7 +208,6 @@ HOSTILE = {
 }
 
 
-@pytest.mark.quick(3)
 @pytest.mark.parametrize("text", HOSTILE.values(), ids=HOSTILE)
 def test_a_hostile_text_is_refused_quickly(text: str) -> None:
     """The time must be linear in the length. The limit is generous, but quadratic time would take minutes."""

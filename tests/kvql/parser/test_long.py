@@ -46,7 +46,6 @@ WORK: dict[str, Callable[[str], object]] = {
 
 @pytest.mark.long
 @pytest.mark.parametrize("form", FORMS)
-@pytest.mark.sampled(6)
 def test_work_grows_with_the_length(form: str) -> None:
     # a text with more than 100 brackets is read twice, so both texts must be on the same side of this number
     size = 2 * LENGTH if 50 < text_of(form, LENGTH).count("(") <= 100 else LENGTH

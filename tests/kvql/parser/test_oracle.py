@@ -97,7 +97,6 @@ def test_lark_alone_agrees_on_the_golden_statements():
         same(text, InteractiveParser.iter_parse)
 
 
-@pytest.mark.quick(40)
 @pytest.mark.parametrize("text", corpus.valid())
 def test_corpus(text: str) -> None:
     same(text)

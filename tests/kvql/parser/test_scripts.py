@@ -23,7 +23,6 @@ def pieces(text: str, rng: random.Random) -> Iterator[str]:
         at += size
 
 
-@pytest.mark.quick(12)
 @pytest.mark.parametrize("seed", range(enough(9, soak=25)))
 def test_pieces_of_any_size_make_the_same_statements(seed: int) -> None:
     rng = random.Random(seed)

@@ -65,7 +65,6 @@ def reads_as_a_name(place: str, word: str) -> bool:
     return repr(parse(place.replace("§", word))) == repr(parse(place.replace("§", "xyz"))).replace("xyz", word)
 
 
-@pytest.mark.quick(31)
 @pytest.mark.parametrize("word", WORDS)
 def test_words_of_queries_are_names(word: str) -> None:
     for place in PLACES:

@@ -11,7 +11,6 @@ from tests.kvql.replica import run
 
 @pytest.mark.long
 @pytest.mark.parametrize("engine", run.ENGINES)
-@pytest.mark.sampled(2)
 def test_no_read_is_wrong_half_or_older(engine: str, tmp_path: Path) -> None:
     workers = 2 if engine == "folder" else 0
     counts = run.run(tmp_path, engine, 1, 0, workers=workers, freeze_s=2)

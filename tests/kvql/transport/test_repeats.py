@@ -58,7 +58,6 @@ def of(result: Result) -> tuple[Any, ...]:
     return result.row_count, result.completed, result.columns, list(result.rows)
 
 
-@pytest.mark.quick(8)
 @pytest.mark.parametrize("when", ["cut_before", "cut_after"])
 @pytest.mark.parametrize("cuts", [1, 3])
 @pytest.mark.parametrize("statement", STATEMENTS)

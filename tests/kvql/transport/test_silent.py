@@ -98,7 +98,6 @@ def test_an_unsent_write_was_not_executed(server: Server, con: Any) -> None:
     assert con.execute("HAS never").fetchone() == ("never", False)
 
 
-@pytest.mark.quick(1)
 @pytest.mark.parametrize("statement", ["GET a", "UPSERT d 2", "SAVEPOINT s"])
 def test_a_transaction_is_rolled_back(server: Server, con: Any, statement: str) -> None:
     con.execute("BEGIN")

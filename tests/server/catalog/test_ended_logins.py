@@ -89,7 +89,6 @@ def test_an_idle_watch_ends_with_the_logout(owner: Wire, server: Server) -> None
 @pytest.mark.long
 @pytest.mark.parametrize("way", ["Select", "Session", "Watch"])
 @pytest.mark.parametrize("end", ["logout", "drop"])
-@pytest.mark.sampled(2)
 async def test_a_client_that_reads_nothing(here: Here, way: str, end: str) -> None:
     service, engine, stub = here.service, here.engine, here.stub
     ann, bob = await metadata_of(stub, "ann"), await metadata_of(stub, "bob")

@@ -34,14 +34,12 @@ class Suite(IndexConformance, HistoryConformance):
 
 
 @pytest.mark.long
-@pytest.mark.sampled(6)
 class TestOracle(Suite):
     async def make(self, clock: ManualClock, tmp_path: Any) -> Oracle:
         return Oracle(clock)
 
 
 @pytest.mark.long
-@pytest.mark.sampled(3)
 class TestMemory(Suite):
     async def make(self, clock: ManualClock, tmp_path: Any) -> Any:
         return in_memory(clock)
@@ -71,7 +69,6 @@ class TestServer(Suite):
 
 
 @pytest.mark.long
-@pytest.mark.sampled(4)
 class TestServerSyncedAtIntervals(Conformance):
     many = Suite.many
 
@@ -80,7 +77,6 @@ class TestServerSyncedAtIntervals(Conformance):
 
 
 @pytest.mark.long
-@pytest.mark.sampled(4)
 @both_ways
 class TestLayers(Suite):
     """Each commit goes into a layer at once, and leaves the memory."""
@@ -98,7 +94,6 @@ class TestLayers(Suite):
 
 
 @pytest.mark.long
-@pytest.mark.sampled(6)
 class TestHashTablesInEtcd(Suite):
     """The files are in an etcd that loses and repeats messages. The store is opened from a checkpoint."""
 

@@ -9,7 +9,6 @@ from tests.server.engines.file_operations import record
 
 @pytest.mark.long
 @pytest.mark.parametrize("kind", ["two programs", "server"])
-@pytest.mark.sampled(2)
 def test_two_recordings_are_equal(kind):
     lines = record(kind)
     assert {line.split()[0] for line in lines} >= {"create", "write_at", "sync", "sync_folder", "rename", "remove"}

@@ -67,7 +67,6 @@ def served(server_of: Callable[[str], Server]) -> Iterator[Any]:
         made.executescript("ROLLBACK; DROP TABLE firms, bills, lines, notes CASCADE")
 
 
-@pytest.mark.quick(5)
 @pytest.mark.parametrize("begin", ["SELECT 1", "BEGIN; UPDATE bills SET total = total"])
 @pytest.mark.parametrize("write", CASES)
 def test_a_write_and_its_dry_run_count_alike(con: Any, write: str, begin: str) -> None:
@@ -91,7 +90,6 @@ def test_a_dry_alter_leaves_nothing_behind(con: Any, action: str, begin: str) ->
     assert con.execute("SELECT * FROM notes WHERE firm = 1").fetchall() == [(1, "f1")] * 3
 
 
-@pytest.mark.quick(2)
 @pytest.mark.parametrize("begin", ["SELECT 1", "BEGIN"])
 @pytest.mark.parametrize("door", ["con", "served"])
 def test_prepared_statements_count(request: pytest.FixtureRequest, door: str, begin: str) -> None:

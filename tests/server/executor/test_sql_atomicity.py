@@ -66,7 +66,6 @@ STATEMENTS: dict[str, tuple[str, list[tuple[int, int]]]] = {
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", enough(["UPDATE", "INSERT SELECT"], soak=[*STATEMENTS]))
-@pytest.mark.sampled(2)
 def test_a_server_killed_in_the_middle_has_all_or_nothing(tmp_path: Path, name: str) -> None:
     server = Server(tmp_path / "server").start()
     statement, states = STATEMENTS[name]
@@ -283,7 +282,6 @@ def test_a_cancelled_statement_changes_nothing(running: Server, name: str) -> No
                 assert stop is _cancelled, "it cannot have been in time"  # the cancel may have come too late
 
 
-@pytest.mark.quick(1)
 @pytest.mark.parametrize("stop", [_cancelled, _overdue])
 def test_a_cancelled_statement_fails_its_transaction(
     running: Server, stop: Callable[[kvql.Connection, str], None]

@@ -85,7 +85,6 @@ def _operation(random_: random.Random) -> str:
     )
 
 
-@pytest.mark.quick(1)
 @pytest.mark.parametrize("seed", range(enough(3, soak=30)))
 def test_a_transaction_sees_the_state_after_its_commit(store: Open, seed: int) -> None:
     random_ = random.Random(seed)
@@ -175,7 +174,6 @@ def test_a_generated_key_of_a_dry_run_is_not_used_up(store: Open) -> None:
     assert rows(connection, "INSERT INTO t (name) VALUES ('x') RETURNING key") == [("000000000001",)]
 
 
-@pytest.mark.quick(10)
 @pytest.mark.parametrize("statement", [
     "UPDATE t SET value = value + 1", "INSERT INTO t VALUES ('b', 1)", "DELETE FROM t WHERE key = 'a'", "UPSERT a 7",
     "TRUNCATE NAMESPACE t", "UPDATE a 5", "EXPIRE a 60s", "DELETE a", "PUT c 1, d 2",
@@ -245,7 +243,6 @@ PHANTOMS = (
 )  # fmt: skip
 
 
-@pytest.mark.quick(27)
 @pytest.mark.parametrize(("read", "change", "conflict"), PHANTOMS)
 def test_reads_must_still_hold_at_commit(store: Open, read: str, change: str, conflict: bool) -> None:
     one = store()

@@ -70,7 +70,6 @@ def upserts(keys, fields, value="two words"):
     return sent
 
 
-@pytest.mark.quick(10)
 @pytest.mark.parametrize("road", ROADS)
 @pytest.mark.parametrize(
     ("change", "state"),

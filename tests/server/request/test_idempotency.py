@@ -59,7 +59,6 @@ def key(request: pytest.FixtureRequest) -> bytes:
     return hashlib.sha256(request.node.name.encode()).digest()[:20]
 
 
-@pytest.mark.quick(11)
 @pytest.mark.parametrize("way", ["typed", "text", "repeat key"])
 @pytest.mark.parametrize("statement", ONCE)
 def test_a_repeat_gives_the_first_outcome(pair: Wire, key: bytes, statement: str, way: str) -> None:

@@ -72,7 +72,6 @@ def test_a_query_at_the_limits_works(busy: BusyStore) -> None:
     assert busy.rows(f"SELECT count(*) FROM t t0 {joins}") == [(4,)]
 
 
-@pytest.mark.quick(3)
 @pytest.mark.parametrize(
     "statement",
     [
@@ -92,7 +91,6 @@ def test_the_rows_that_a_query_keeps_count_as_memory(ann: Any, statement: str) -
     assert ann.execute("SELECT count(DISTINCT n) FROM generate_series(1, 1000) AS n").fetchall() == [(1_000,)]
 
 
-@pytest.mark.quick(2)
 @pytest.mark.parametrize(
     "statement",
     [

@@ -44,7 +44,6 @@ def sessions(tmp_path: Path, hashed: str) -> Iterator[tuple[Any, Any]]:
         yield reader, other
 
 
-@pytest.mark.quick(10)
 @pytest.mark.parametrize(
     ("read", "change"),
     [

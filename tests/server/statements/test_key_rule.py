@@ -63,7 +63,6 @@ def texts(admin: Wire) -> Wire:
     return admin
 
 
-@pytest.mark.quick(6)
 @pytest.mark.parametrize("key", BAD.values(), ids=BAD)
 def test_a_bad_key_is_refused_by_every_command(texts: Wire, key: str) -> None:
     texts.execute(put([("here", 1)]))

@@ -122,7 +122,6 @@ def written(revision: int) -> dict[str, int]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("mode", ["always", "interval"])
-@pytest.mark.sampled(4)
 def test_backups_while_others_write(tmp_path: Path, writers: Callable[[str], Writers], mode: str) -> None:
     live = writers(mode)
     points: set[str] = set()
@@ -210,7 +209,6 @@ def a_checkpoint_in_steps(engine: HashTableEngine) -> Iterator[None]:
 @both_formats
 @pytest.mark.long
 @pytest.mark.usefixtures("without_syncs")
-@pytest.mark.sampled(2)
 async def test_a_checkpoint_between_any_two_calls(open_folder: Opener, tmp_path: Path) -> None:
     """Stop the store at each step of a checkpoint and continue it at each step of the backup.
 

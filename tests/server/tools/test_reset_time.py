@@ -105,7 +105,6 @@ def seen(disk: Disk, now: int) -> tuple[Any, ...]:
 
 
 @seeds(enough(3, soak=4), quick=0, openers=ALL)
-@pytest.mark.sampled(3)
 def test_nothing_is_lost_by_a_power_loss_at_any_call(open_folder: Opener, seed: int) -> None:
     work = Workload(open_folder, seed, None, 40, lambda photo: None)
     work.run()

@@ -96,7 +96,6 @@ def fail_the_checkpoint(disk: Disk, engine: HashTableEngine) -> None:
 
 
 @seeds(120, quick=2, openers=ALL)
-@pytest.mark.sampled(6)
 def test_after_a_crash_a_store_is_sound_or_torn(open_folder: Opener, seed: int) -> None:
     for disk, states, confirmed in lives(open_folder, seed, 5):
         if "MANIFEST" not in disk.names(FOLDER):

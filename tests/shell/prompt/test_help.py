@@ -33,7 +33,6 @@ def errors_of(entries: list[str]) -> str:
     return "".join(line for line in err.getvalue().splitlines(keepends=True) if line.startswith("ERROR"))
 
 
-@pytest.mark.quick(32)
 @pytest.mark.parametrize("rule", EXAMPLES)
 def test_the_example_of_a_statement_works(rule: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)

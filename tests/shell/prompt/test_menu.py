@@ -60,7 +60,6 @@ class Unfinished(Completer):
         await self.ended.wait()
 
 
-@pytest.mark.quick(5)
 @pytest.mark.parametrize("later", [Keys.Tab, Keys.BackTab, Keys.Up, Keys.Escape, Keys.Enter, "x"])
 @pytest.mark.parametrize("first", [Keys.Tab, Keys.Down])
 @pytest.mark.parametrize("word", ["apple", "ap"])

@@ -62,7 +62,6 @@ def source(tmp_path: Path) -> Path:
     ["SHOW DATA", "SHOW DATA FROM main LIKE '%'", "SELECT *", "SELECT value, key", "SELECT * FROM main ORDER BY value",
      "UPDATE main SET value = value RETURNING *", "DELETE FROM main RETURNING key, value", "SELECT *, key.expires_at"],
 )  # fmt: skip
-@pytest.mark.sampled(3)
 def test_a_copy_expires_at_the_same_moment(kvql: Kvql, tmp_path: Path, source: Path, statement: str) -> None:
     before = pairs(source)
     done = kvql("source", "--format", "kvql", "-c", statement)

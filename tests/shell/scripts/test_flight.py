@@ -83,7 +83,6 @@ def test_scripts_that_mostly_go_well(seed: int, monkeypatch: pytest.MonkeyPatch)
     compare(generated(random.Random(seed)).encode(), seed, monkeypatch)
 
 
-@pytest.mark.quick(5)
 @pytest.mark.parametrize("seed", range(enough(14, soak=40)))
 def test_scripts_of_all_that_can_go_wrong(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rng = random.Random(seed)
@@ -91,7 +90,6 @@ def test_scripts_of_all_that_can_go_wrong(seed: int, monkeypatch: pytest.MonkeyP
     compare(data + wild(rng).encode(errors="replace"), seed, monkeypatch)
 
 
-@pytest.mark.quick(2)
 @pytest.mark.parametrize("seed", range(enough(4, soak=10)))
 def test_invalid_utf_8(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rng = random.Random(seed)

@@ -195,10 +195,8 @@ def test_files_after_from(kvql: Kvql, tmp_path: Path) -> None:
     assert "write SELECT key, value.*" in kvql("orders.csv", "--format", "csv", "-c", "SELECT *").stderr
 
 
-@pytest.mark.quick(6)
 @pytest.mark.parametrize(("name", "columnar_rows"), [("a.csv", 0), ("keyed.csv", 10_000), ("a.jsonl", 10_000)])
 @pytest.mark.parametrize(("cells", "constants"), [(one[0], one[2]) for one in COLUMNS if one[2]])
-@pytest.mark.sampled(3)
 def test_dates_compare_by_time_before_and_after_a_write(tmp_path, monkeypatch, name, columnar_rows, cells, constants):
     monkeypatch.setattr(inputs, "COLUMNAR_ROWS", columnar_rows)
     head, line = {

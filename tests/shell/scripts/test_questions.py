@@ -123,7 +123,6 @@ def test_a_question_with_the_number_of_pairs(prompt: Terminal) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("answer", ["\r", "\x03", "\x04", "yesterday\r"])
-@pytest.mark.sampled(3)
 def test_all_other_answers_mean_no(prompt: Terminal, answer: str) -> None:
     prompt.keys("TRUNCATE NAMESPACE main;\r")
     prompt.wait_for("this deletes all 3 pairs of main. Go on? [y/N]")

@@ -47,7 +47,6 @@ def refusal(folder: Path, words: list[str]) -> str:
 @pytest.mark.parametrize(
     ("start", "unit"), [("PUT a '", "PUT k 1;\n"), ("/* ", "PUT k 'v';\n"), ("PUT a 1", ", k ';'")]
 )
-@pytest.mark.sampled(3)
 def test_a_statement_of_200_megabytes(tmp_path: Path, start: str, unit: str) -> None:
     path = tmp_path / "x.kvql"
     with path.open("w") as file:

@@ -119,7 +119,6 @@ def test_the_cases_succeed(has_parameters):
 @pytest.mark.parametrize(
     "road", enough([one for one in SENDING if one.name in DISTINCT], soak=SENDING), ids=lambda road: road.name
 )
-@pytest.mark.sampled(3)
 def test_each_road_carries_out_each_clause(road):
     taken = Counter()
     for has_parameters in enough(road.forms[-1:], soak=road.forms):

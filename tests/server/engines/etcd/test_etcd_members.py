@@ -78,7 +78,6 @@ def opened(found: address.Address) -> tuple[HashTableEngine, EtcdFiles]:
     return assembly.with_checkpoints(found.name, files=files, clock=ManualClock()), files
 
 
-@pytest.mark.quick(5)
 @pytest.mark.parametrize("options", ["", "user=kvql"])
 @pytest.mark.parametrize("refusal", [
     (Code.FAILED_PRECONDITION, "rpc not supported for learner"), (Code.UNAVAILABLE, "rpc not supported for learner"),

@@ -76,7 +76,6 @@ FOLDERS = {path.parent.name for path in harness.scripts()} - {"declared", "index
 
 
 @pytest.mark.parametrize("folder", sorted(FOLDERS))
-@pytest.mark.sampled(6)
 def test_golden_statements(folder: str, store: Redis) -> None:
     for path in harness.scripts():
         script = harness.read(path)

@@ -123,7 +123,6 @@ def lives(open_folder: Opener, seed: int, count: int) -> Iterator[tuple[Disk, di
 
 
 @seeds(150, quick=3, openers=ALL)
-@pytest.mark.sampled(6)
 def test_power_loss(open_folder: Opener, seed: int) -> None:
     assert len(list(lives(open_folder, seed, 6))) == 6
 

@@ -16,7 +16,6 @@ from tests.server.engines.forged import forge
 @pytest.mark.parametrize(
     ("open_folder", "mode"), [case(as_program, "always"), case(as_server, "interval"), case(with_checkpoints, "always")]
 )
-@pytest.mark.sampled(4)
 def test_forged_content_gives_a_documented_error(open_folder: Opener, mode: SyncMode) -> None:
     for number, store in enumerate(stores(photos_of(open_folder, 3, mode))):
         counts = forge(open_folder, store, number, enough(200, soak=400))

@@ -21,7 +21,6 @@ DURABLE = {"sync", "sync_folder", "rename"}
 @pytest.mark.long
 @pytest.mark.checkpoints
 @pytest.mark.parametrize("mutant", [m for m in MUTANTS if not m.equivalent], ids=lambda mutant: mutant.what)
-@pytest.mark.sampled(12)
 def test_the_fault_is_caught(mutant: Mutant) -> None:
     try:
         seen = mutants.caught(mutant, seeds=1)

@@ -25,7 +25,6 @@ STATES_MIN = 1_700
 
 @pytest.mark.long
 @pytest.mark.parametrize(("open_folder", "seed", "mode"), WORKLOADS)
-@pytest.mark.sampled(6)
 def test_every_state_that_a_crash_can_leave(open_folder: Opener, seed: int, mode: SyncMode) -> None:
     check_reach(explore(open_folder, seed, mode, STEPS), has_layers=True)
 

@@ -184,7 +184,6 @@ class Programs:
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 30))])
-@pytest.mark.sampled(10)
 def test_kills_failures_and_power_losses(seed: int, tmp_path: Path) -> None:
     programs = Programs(tmp_path / "store", seed)
     programs.run(150)
@@ -242,7 +241,6 @@ AFTERWARDS = (take_over, read_alone, read_beside, leave, make_room)
     "afterwards", [pytest.param(each, marks=() if each is read_alone else pytest.mark.long) for each in AFTERWARDS]
 )
 @pytest.mark.parametrize("is_bulk", [False, pytest.param(True, marks=pytest.mark.long)], ids=["checkpoint", "bulk"])
-@pytest.mark.sampled(4)
 def test_a_writer_is_killed_at_each_change_of_the_disk(afterwards: Any, is_bulk: bool) -> None:
     for left in itertools.count():
         with tempfile.TemporaryDirectory() as folder:

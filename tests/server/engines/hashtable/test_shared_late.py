@@ -93,7 +93,6 @@ def test_kills_failures_and_power_losses(tmp_path):
     ("owner", "name"),
     [(following, "_sync"), (following, "_ask_for_repair"), (WriteAheadLog, "_reserve_revisions"), (LateSyncs, "sync")],
 )
-@pytest.mark.sampled(4)
 def test_a_missing_step_is_caught(owner, name, tmp_path, monkeypatch):
     monkeypatch.setattr(owner, name, lambda *given: None)
     with pytest.raises((AssertionError, base.Corrupted), match=r"lost|twice|damaged"):

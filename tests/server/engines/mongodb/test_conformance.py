@@ -54,7 +54,6 @@ class TestFake(Cases):
 
 
 @pytest.mark.long
-@pytest.mark.sampled(2)
 class TestMongoDB(Cases):
     @pytest.fixture(autouse=True)
     def _database(self, mongodb):

@@ -34,7 +34,6 @@ def test_faults_lose_nothing(tmp_path):
 
 
 @pytest.mark.parametrize("planted", PLANTED)
-@pytest.mark.sampled(4)
 def test_a_planted_fault_is_noticed(planted, mongodb, tmp_path):
     run = Run(tmp_path, mongodb, 2 + [*PLANTED].index(planted), servers=2, pause_s=0.01, planted=planted)
     with pytest.raises((AssertionError, kvql.Error), match=NOTICED[planted]):

@@ -96,7 +96,6 @@ async def test_a_namespace_that_no_gateway_serves(two: Two) -> None:
         assert (await two.get(f"/shop/k{number}")).status == 200
 
 
-@pytest.mark.quick(1)
 async def test_a_namespace_that_only_the_other_gateway_serves(two: Two) -> None:
     for number in range(KEYS):
         answer = await two.get(f"/other/k{number}")

@@ -63,7 +63,6 @@ def bystander(server: Server) -> Iterator[Bystander]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("method", [LOGIN, EXECUTE])
-@pytest.mark.sampled(2)
 async def test_calls_that_never_send_their_message(server: Server, bystander: Bystander, method: str) -> None:
     async with silent_calls(server, method, CALLS):
         for _ in range(3):

@@ -52,7 +52,6 @@ def _small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(large_messages, "_TINY_BYTES", 0)
 
 
-@pytest.mark.quick(1)
 @pytest.mark.usefixtures("_small_pieces")
 @pytest.mark.parametrize("seed", range(enough(2, soak=4)))
 def test_pieces_give_the_same_message(seed: int) -> None:

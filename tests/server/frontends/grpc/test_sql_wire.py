@@ -83,7 +83,6 @@ def _large(wire: Wire, count: int = 6) -> None:
         wire.execute(put([(f"k{number}", "x" * (MIB - 10))], "big"))
 
 
-@pytest.mark.quick(2)
 @pytest.mark.parametrize("statement", [
     "UPDATE big SET key.expires_at = now() + 1h RETURNING value", "DELETE FROM big RETURNING *",
     "DELETE k0, k1, k2, k3, k4",

@@ -84,7 +84,6 @@ class Case(cases.Case):
                 cases.check_results(results, step)
 
 
-@pytest.mark.quick(12)
 @pytest.mark.parametrize("case", CASES)
 def test_case(client, case):
     Case(client, alone=True).run(case["steps"])

@@ -101,7 +101,6 @@ def die_before_publishing(connection: kvql.Connection, statement: str) -> None:
     assert os.waitpid(child, 0)[1] == 0
 
 
-@pytest.mark.quick(1)
 @pytest.mark.parametrize("read_only", [False, True])
 @pytest.mark.parametrize("is_new", [False, True])
 def test_what_a_read_shows_after_a_death_is_final(program: Program, read_only: bool, is_new: bool) -> None:

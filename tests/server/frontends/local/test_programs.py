@@ -368,7 +368,6 @@ def test_the_example_of_the_readme_in_four_processes(tmp_path: Path) -> None:
 # ── read-only ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-@pytest.mark.quick(3)
 @pytest.mark.parametrize("old", sorted(path.name for path in (ROOT / "tests/stores").glob("format-*")))
 def test_reading_changes_no_file(program: Program, folder: Path, old: str) -> None:
     shutil.copytree(next((ROOT / "tests/stores" / old).rglob("MANIFEST")).parent, folder)

@@ -57,7 +57,6 @@ def found(con, condition, *parameters):
 
 
 @pytest.mark.parametrize("sql", ITEMS)
-@pytest.mark.sampled(3)
 def test_a_stored_item_is_found(ports, sql):
     text, value, other = ITEMS[sql]
     con = ports["kvql"]

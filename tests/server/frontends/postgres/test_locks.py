@@ -212,7 +212,6 @@ def play(players: Players, script: str, level: str = "READ COMMITTED") -> None:
         assert expected.keys() <= found.keys()
 
 
-@pytest.mark.quick(12)
 @pytest.mark.parametrize("level", ["READ COMMITTED", "SERIALIZABLE"])
 @pytest.mark.parametrize("name", AT_BOTH_LEVELS)
 def test_at_both_levels(players, name, level):
@@ -319,7 +318,6 @@ MIGRATIONS = [
 @pytest.mark.long
 @pytest.mark.parametrize("level", ["READ COMMITTED", "SERIALIZABLE"])
 @pytest.mark.parametrize("form", ["{}", "BEGIN ISOLATION LEVEL {level}; {}; COMMIT"])
-@pytest.mark.sampled(2)
 def test_migrations_get_through_beside_traffic_that_never_fails(server, players, level, form):
     done = threading.Event()
 

@@ -18,7 +18,6 @@ def answer(con, text: str) -> object:
         return e.sqlstate, e.diag.message_primary, e.diag.statement_position
 
 
-@pytest.mark.quick(3)
 @pytest.mark.parametrize(
     "text",
     [

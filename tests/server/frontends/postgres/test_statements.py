@@ -52,7 +52,6 @@ def load(con, text, *pieces):
             copy.write(piece)
 
 
-@pytest.mark.quick(2)
 @pytest.mark.parametrize("kind", VALUES)
 def test_values_in_all_forms(con, kind):
     con.execute(f"SET TIME ZONE 'Asia/Kolkata'; CREATE TABLE docs (id serial PRIMARY KEY, v {kind})")

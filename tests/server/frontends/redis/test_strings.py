@@ -177,7 +177,6 @@ async def test_commands(door: Door, name: str) -> None:
         assert got == wanted, command
 
 
-@pytest.mark.quick(7)
 @pytest.mark.parametrize(
     "value",
     [

@@ -44,7 +44,6 @@ def declare(source: Client, target: Client, name: str, reader: Dialect) -> str:
 
 @pytest.mark.long
 @each_dialect
-@pytest.mark.sampled(2)
 def test_a_shown_view_gives_the_same_answer(source: Any, reader: Dialect) -> None:
     folder, views, answers = source
     with connect(folder) as client, connect(":memory:") as target:

@@ -53,9 +53,7 @@ def keys(connection, text, *parameters):
 
 @pytest.mark.long
 @pytest.mark.parametrize("kind", STORED)
-@pytest.mark.parametrize(
-    "way", ["rows", *[pytest.param(way, marks=pytest.mark.sampled(3)) for way in ("index", "columns")]]
-)
+@pytest.mark.parametrize("way", ["rows", "index", "columns"])
 def test_a_constant_finds_the_row_into_which_it_was_inserted(connection, kind, way):
     connection.execute(f"CREATE TABLE t (f {kind})")
     connection.execute("INSERT INTO t (key, f) VALUES ('empty', NULL), ('row', NULL)")
@@ -119,7 +117,6 @@ ASKED = [*HOURS, *SPELLED, [1], 0.1, Decimal("0.1")]
 @pytest.mark.long
 @pytest.mark.parametrize("field", ["f", "value"])
 @pytest.mark.parametrize("seed", enough([1], soak=[0, 1]))
-@pytest.mark.sampled(2)
 def test_indexes_and_columns_answer_as_rows_do(connection, field, seed):
     chance = random.Random(seed)
     texts = [(NOON + timedelta(minutes=n)).isoformat() for n in range(40 * seed)]

@@ -139,7 +139,6 @@ def types_of(*values: Any) -> list[frozenset[Type]]:
 SCALARS = [one.name for one in functions.every() if isinstance(one, Scalar) and not one.takes_call]
 
 
-@pytest.mark.quick(26)
 @pytest.mark.parametrize("name", SCALARS)
 def test_a_function_returns_a_value_of_its_types_or_a_documented_error(name: str) -> None:
     """If a function can turn NULL into a value, a write that uses it on a field requires the field to exist. So
@@ -267,7 +266,6 @@ LONG: list[tuple[str, Callable[[], Any]]] = [
 ]
 
 
-@pytest.mark.quick(2)
 @pytest.mark.parametrize("run", [g[1] for g in LONG], ids=[g[0] for g in LONG])
 def test_time_is_linear(run: Callable[[], Any]) -> None:
     start = time.process_time()

@@ -158,7 +158,6 @@ def test_objects_that_are_not_values_have_no_key() -> None:
 # ── sorting many rows ─────────────────────────────────────────────────────────────────────────────────────────────
 
 
-@pytest.mark.quick(4)
 @pytest.mark.parametrize("reverse", [False, True])
 @pytest.mark.parametrize("kinds", [1, 3, 1_000, 10**9])
 def test_rows_are_sorted_as_by_sorted(kinds: int, reverse: bool) -> None:

@@ -122,7 +122,6 @@ def answer(connection: kvql.Connection, expression: str) -> tuple[str, str]:
     return shown(value)
 
 
-@pytest.mark.quick(82)
 @pytest.mark.parametrize(("expression", "kind", "text"), ANSWERS, ids=[a[0] for a in ANSWERS])
 def test_same_result_as_postgresql(connection: kvql.Connection, expression: str, kind: str, text: str) -> None:
     assert answer(connection, expression) == DEVIATIONS.get(expression, in_our_form(kind, text))

@@ -54,7 +54,6 @@ def read(connection, text, parameters=()):
     return answers[0]
 
 
-@pytest.mark.quick(22)
 @pytest.mark.parametrize(
     ("condition", "keys"),
     [
@@ -115,7 +114,6 @@ def test_conditions(connection, condition, keys):
     assert read(connection, f"SELECT key FROM d WHERE {condition} ORDER BY key") == (list(keys), [])
 
 
-@pytest.mark.quick(24)
 @pytest.mark.parametrize(
     ("query", "values"),
     [
@@ -181,7 +179,6 @@ def test_values(connection, query, values):
     assert read(connection, f"SELECT {query}") == (values, [])
 
 
-@pytest.mark.quick(26)
 @pytest.mark.parametrize(
     ("query", "values", "words"),
     [
@@ -222,7 +219,6 @@ def test_kept_results_have_a_notice(connection, query, values, words):
     assert words in notice.hint
 
 
-@pytest.mark.quick(13)
 @pytest.mark.parametrize(
     ("statement", "sqlstate"),
     [

@@ -26,7 +26,6 @@ def con():
         yield connection
 
 
-@pytest.mark.quick(10)
 @pytest.mark.parametrize(
     ("indexed", "asked"),
     [

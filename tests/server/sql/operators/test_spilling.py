@@ -66,7 +66,6 @@ def compare(usual: Any, small: Any, text: str, change: str = "") -> bool:
 
 @pytest.mark.long
 @pytest.mark.parametrize(("way", "seed"), [("rows", 1), ("columns", 2)])
-@pytest.mark.sampled(2)
 def test_generated_queries_on_tables(
     tmp_path: Path, spilled: Counter[str], way: str, seed: int, count: int = 60
 ) -> None:
@@ -141,7 +140,6 @@ def pairs() -> Iterator[tuple[str, dict[str, Any]]]:
 
 @pytest.mark.long
 @WAYS
-@pytest.mark.sampled(2)
 def test_each_operator_spills(tmp_path: Path, spilled: Counter[str], way: str) -> None:
     with both(tmp_path, way, 40_000) as (usual, small):
         with usual.transaction():
@@ -170,7 +168,6 @@ def test_on_a_server(spilled: Counter[str]) -> None:
 
 @pytest.mark.long
 @WAYS
-@pytest.mark.sampled(2)
 def test_a_row_that_limit_leaves_out_causes_no_error(tmp_path: Path, spilled: Counter[str], way: str) -> None:
     failing = "(SELECT id + 0 / (2999 - id) AS n FROM t) AS q"
     with both(tmp_path, way, 40_000) as (usual, small):

@@ -61,7 +61,7 @@ def on_store(store: TimedStore, text: str) -> list[Any]:
 
 
 @each_file
-@pytest.mark.parametrize("on_columns", [False, pytest.param(True, marks=[pytest.mark.long, pytest.mark.sampled(2)])])
+@pytest.mark.parametrize("on_columns", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_statements_have_these_results(path: Path, tmp_path: Path, on_columns: bool) -> None:
     with (
         closing(TimedStore("hashtable" if on_columns else "memory", tmp_path)) as store,

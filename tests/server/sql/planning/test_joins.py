@@ -110,7 +110,6 @@ def query(chance: random.Random) -> str:
 @pytest.mark.parametrize("engine", ENGINES)
 @pytest.mark.parametrize("whole", [True, False], ids=["all keys", "some keys"])
 @pytest.mark.parametrize("seed", range(enough(1, soak=3)))
-@pytest.mark.sampled(2)
 def test_the_same_rows_as_in_sqlite(tmp_path: Path, engine: str, whole: bool, seed: int) -> None:
     chance = random.Random(seed)
     twins = Twins(engine, tmp_path, chance, whole=whole)

@@ -225,7 +225,6 @@ def connections(monkeypatch):
 
 
 @pytest.mark.long
-@pytest.mark.sampled(2)
 @pytest.mark.parametrize("seed", range(enough(2, soak=4)))
 def test_the_answers_are_those_of_a_scan(connections, monkeypatch, seed):
     stores = Stores(connections, monkeypatch, seed)
@@ -261,7 +260,6 @@ def test_short_statements_with_changing_values_run_as_functions(connections, mon
         assert sum(one is not None for one in results) > 15, text
 
 
-@pytest.mark.quick(1)
 @pytest.mark.parametrize(
     ("text", "sign"),
     [

@@ -118,7 +118,6 @@ def statement(chance: random.Random) -> str:
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(enough(1, soak=4)))
-@pytest.mark.sampled(2)
 def test_random_statements_give_the_same_answers(connection: Any, seed: int) -> None:
     chance, inside, found = random.Random(seed), False, 0
     for _ in range(300):
@@ -177,7 +176,6 @@ def without_other_rows(block):
 
 @pytest.mark.long
 @pytest.mark.parametrize("path", harness.scripts(), ids=lambda path: f"{path.parent.name}/{path.stem}")
-@pytest.mark.sampled(16)
 def test_golden_scripts_answer_as_without_indexes(path: Path, tmp_path: Path) -> None:
     """Index every field that a condition names. Only statements that show the indexes may differ."""
     script = harness.read(path)

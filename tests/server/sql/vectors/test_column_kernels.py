@@ -51,7 +51,6 @@ def same_without_columns(connection: Any, text: str) -> int:
     return sum(map(int, re.findall(r"(\d+) for ", plan)))
 
 
-@pytest.mark.quick(1)
 @pytest.mark.parametrize("call", ["ln({})", "log({})", "sqrt({})", "power({}, 2)", "(- {}) ^ 3"])
 def test_powers_and_logarithms(connection: Any, call: str) -> None:
     for field in ("long", "tiny", "mixed"):
@@ -85,7 +84,6 @@ def test_constant_arguments_of_windows_have_kernels(connection: Any) -> None:
     assert same_without_columns(connection, text) < FEW
 
 
-@pytest.mark.quick(8)
 @pytest.mark.parametrize(
     "call",
     [

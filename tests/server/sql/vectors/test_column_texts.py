@@ -45,7 +45,6 @@ def test_texts_are_searched_after_more_changes(store: TimedStore) -> None:
         assert store(question) == without_columns(store, question)
 
 
-@pytest.mark.quick(2)
 @pytest.mark.parametrize("copied", [0, 2, 1000])
 @pytest.mark.parametrize("seed", range(enough(1, soak=4)))
 def test_a_search_finds_what_a_regular_expression_finds(

@@ -43,7 +43,6 @@ MANY = 12_000
 
 
 @pytest.mark.long
-@pytest.mark.sampled(2)
 @pytest.mark.parametrize("seed", range(enough(2, soak=3)))
 @pytest.mark.parametrize("in_layers", [False, True], ids=["loaded", "in layers"])
 def test_random_statements_answer_as_without_columns(seed: int, in_layers: bool) -> None:
@@ -87,7 +86,6 @@ FAULTS = {
 
 @pytest.mark.long
 @pytest.mark.parametrize("fault", FAULTS)
-@pytest.mark.sampled(4)
 def test_the_comparison_finds_a_planted_fault(fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(*FAULTS[fault])
     with pytest.raises(AssertionError, match="without columns"):
@@ -96,7 +94,6 @@ def test_the_comparison_finds_a_planted_fault(fault: str, monkeypatch: pytest.Mo
 
 @pytest.mark.long
 @pytest.mark.parametrize("path", harness.scripts(), ids=lambda path: f"{path.parent.name}/{path.stem}")
-@pytest.mark.sampled(16)
 def test_golden_scripts_answer_as_without_columns(path: Path, tmp_path: Path) -> None:
     """Use columns for every namespace, however small. Only EXPLAIN may differ."""
     script = harness.read(path)
@@ -143,7 +140,6 @@ async def _answer(store: TimedStore, lane: Lane, text: str, scheduler: Scheduler
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(enough(2, soak=4)))
-@pytest.mark.sampled(2)
 def test_a_snapshot_stays_the_same_while_others_write(seed: int, tmp_path: Path) -> None:
     choices = random.Random(seed)
     store, statements = TimedStore("hashtable", tmp_path), columns.Statements(choices)

@@ -186,7 +186,6 @@ def shift_clock(monkeypatch, seconds):
     monkeypatch.setattr("kvql_server.frontends.local.SystemClock", clock)
 
 
-@pytest.mark.quick(1)
 @pytest.mark.parametrize("is_saved", [False, True])
 @pytest.mark.parametrize("is_shortened", [False, True])
 def test_dropped_values_leave_the_disk_when_their_history_ends(tmp_path, monkeypatch, is_saved, is_shortened):

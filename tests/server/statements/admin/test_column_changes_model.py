@@ -206,13 +206,11 @@ def migrate(connect: Callable[[], Any], seed: int, steps: int = 25) -> None:
         made.con.close()
 
 
-@pytest.mark.quick(1)
 @pytest.mark.parametrize("seed", range(enough(1, soak=4)))
 def test_on_rows(tmp_path: Path, seed: int) -> None:
     migrate(partial(kvql.connect, tmp_path, autocommit=True), seed)
 
 
-@pytest.mark.quick(2)
 @pytest.mark.parametrize("seed", enough([11, 12], soak=range(10, 16)))
 def test_on_columns(tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("kvql_server.statements.watching.watcher.EVENTS", 5)
@@ -220,7 +218,6 @@ def test_on_columns(tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch) 
         migrate(partial(kvql.connect, tmp_path, autocommit=True), seed)
 
 
-@pytest.mark.quick(1)
 @pytest.mark.parametrize("seed", range(30, enough(31, soak=36)))
 def test_with_bulk_commits(tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     revisions = spill_early(monkeypatch, 300)
@@ -229,7 +226,6 @@ def test_with_bulk_commits(tmp_path: Path, seed: int, monkeypatch: pytest.Monkey
     assert revisions
 
 
-@pytest.mark.quick(1)
 @pytest.mark.parametrize("seed", enough([41], soak=range(40, 46)))
 def test_revisions_are_those_of_a_store_that_writes_the_rows(tmp_path: Path, seed: int) -> None:
     found = []

@@ -185,7 +185,6 @@ def crash(store: TimedStore) -> None:
     store.open()
 
 
-@pytest.mark.quick(4)
 @pytest.mark.parametrize("sync", ["always", "interval", "checkpoint"])
 @pytest.mark.parametrize("end", ["closed", "killed", "checkpoint and killed"])
 def test_it_comes_back_after_a_start(tmp_path: Path, sync: str, end: str) -> None:

@@ -135,7 +135,6 @@ def _after(statement: str) -> list[object]:
         return seen + [connection.execute(text).fetchall() for text in looks]
 
 
-@pytest.mark.quick(3)
 @pytest.mark.parametrize("seed", range(enough(10, soak=30)))
 def test_a_series_of_actions_has_the_result_of_single_ones(monkeypatch, seed):
     rng = random.Random(seed)
@@ -147,7 +146,6 @@ def test_a_series_of_actions_has_the_result_of_single_ones(monkeypatch, seed):
     assert _after(statement) == expected, statement
 
 
-@pytest.mark.quick(2)
 @pytest.mark.parametrize(
     "actions",
     [

@@ -169,7 +169,6 @@ def test_only_what_exists_is_altered(store: TimedStore) -> None:
 # ── default_ttl ───────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-@pytest.mark.quick(25)
 @pytest.mark.parametrize(
     ("statement", "ttl"),
     [

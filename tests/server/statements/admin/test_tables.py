@@ -26,7 +26,6 @@ def two(tmp_path: Path) -> Iterator[tuple[Any, Any]]:
         yield one, other
 
 
-@pytest.mark.quick(11)
 @pytest.mark.parametrize("order", [1, -1])
 @pytest.mark.parametrize(
     "statements",

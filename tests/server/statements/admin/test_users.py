@@ -72,7 +72,6 @@ def test_only_administrators_manage_users(ann: Wire, statement: str) -> None:
     assert fails(ann, statement) == "42501"
 
 
-@pytest.mark.quick(5)
 @pytest.mark.parametrize(
     ("statement", "sqlstate"),
     [("CREATE USER ann PASSWORD 'x'", "42710"), ("CREATE USER eve PASSWORD ''", "22023"),

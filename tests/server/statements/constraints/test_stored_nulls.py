@@ -37,7 +37,6 @@ def con(tmp_path: Path) -> Iterator[Any]:
         yield made
 
 
-@pytest.mark.quick(4)
 @pytest.mark.parametrize(
     "change",
     [
@@ -98,7 +97,6 @@ def test_restore_keeps_a_null_in_a_column_that_was_added_with_a_default(con: Any
     assert con.execute("SELECT id FROM bill WHERE paid IS NULL").fetchall() == [(41,)]
 
 
-@pytest.mark.quick(5)
 @pytest.mark.parametrize("defaults_first", [True, False])
 @pytest.mark.parametrize(
     "file",

@@ -135,7 +135,6 @@ def answer(executor, request):
 
 @pytest.mark.long
 @pytest.mark.parametrize("dialect", [KVQL, POSTGRES], ids=["kvql", "postgres"])
-@pytest.mark.sampled(2)
 def test_each_constant_after_each_other(executor, dialect, monkeypatch):
     monkeypatch.setattr(kept, "AFTER", NEVER)
     wrong, answered = [], set()

@@ -320,7 +320,6 @@ def test_plans_have_a_limit_of_memory(con, plannings, monkeypatch):
 
 @pytest.mark.long
 @pytest.mark.parametrize("dialect", [KVQL, POSTGRES], ids=["kvql", "postgres"])
-@pytest.mark.sampled(2)
 def test_each_constant_after_each_other(dialect, plannings, monkeypatch):
     wrong, answered = [], set()
     with kvql.connect(":memory:", autocommit=True) as connection:

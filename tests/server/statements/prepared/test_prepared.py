@@ -54,7 +54,6 @@ def executor_of(connection):
 
 @pytest.mark.long
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: f"{path.parent.name}/{path.stem}")
-@pytest.mark.sampled(8)
 def test_golden_scripts_that_are_prepared_at_once(path, monkeypatch):
     monkeypatch.setattr(kept, "AFTER", 1)
     script = harness.read(path)
@@ -140,7 +139,6 @@ class Side:
 
 @pytest.mark.long
 @pytest.mark.filterwarnings("ignore")
-@pytest.mark.sampled(2)
 @pytest.mark.parametrize("seed", range(enough(2, soak=4)))
 def test_generated_statements_answer_alike_prepared_and_not(seed, tmp_path, monkeypatch, answered):
     chance, folders = random.Random(seed), [str(tmp_path / "prepared"), str(tmp_path / "general")]
@@ -214,7 +212,6 @@ USUAL = (
 )
 
 
-@pytest.mark.quick(4)
 @pytest.mark.parametrize("in_transaction", [False, True])
 @pytest.mark.parametrize("text", USUAL)
 def test_a_repeated_statement_is_prepared(con, answered, text, in_transaction):

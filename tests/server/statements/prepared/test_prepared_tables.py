@@ -28,7 +28,6 @@ CHANGES = (
 
 @pytest.mark.long
 @pytest.mark.filterwarnings("ignore")
-@pytest.mark.sampled(3)
 @pytest.mark.parametrize("seed", range(6))
 def test_generated_statements_answer_alike_prepared_and_not(seed, monkeypatch):
     chance = random.Random(seed)

@@ -111,7 +111,6 @@ def tell(seed, rounds=3):
 
 
 @pytest.mark.long
-@pytest.mark.sampled(4)
 @pytest.mark.parametrize("seed", range(6))
 def test_stories(seed, monkeypatch):
     if seed % 3 == 2:

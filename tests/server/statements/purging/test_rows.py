@@ -23,7 +23,6 @@ def refusal(store, script):
     return caught.value
 
 
-@pytest.mark.quick(8)
 @pytest.mark.parametrize(
     "story",
     [

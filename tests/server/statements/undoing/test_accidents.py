@@ -107,8 +107,6 @@ ACCIDENTS = [
 ]
 
 
-@pytest.mark.quick(12)
-@pytest.mark.sampled(2)
 @pytest.mark.parametrize(("accident", "later"), ACCIDENTS)
 def test_the_undo_is_exact_and_can_be_undone(store: Store, accident: str, later: str) -> None:
     with closing(Store()) as twin:

@@ -73,7 +73,6 @@ RELEASES = [
 ]
 
 
-@pytest.mark.quick(4)
 @pytest.mark.parametrize("commits", RELEASES)
 def test_the_good_commits_stay(store: Store, commits: list[str]) -> None:
     with closing(Store()) as twin:
@@ -89,7 +88,6 @@ def test_the_good_commits_stay(store: Store, commits: list[str]) -> None:
     assert store.state() == damaged
 
 
-@pytest.mark.quick(4)
 @pytest.mark.parametrize(
     "where",
     [

@@ -84,7 +84,6 @@ def refused(store: Store, undo: str) -> str:
     return error.message
 
 
-@pytest.mark.quick(3)
 @pytest.mark.parametrize(("accident", "later", "named"), OF_VALUES)
 def test_a_later_change_conflicts_unless_it_is_overwritten(store: Store, accident: str, later: str, named: str) -> None:
     right = store.state()
@@ -96,7 +95,6 @@ def test_a_later_change_conflicts_unless_it_is_overwritten(store: Store, acciden
     assert store.state() == right
 
 
-@pytest.mark.quick(6)
 @pytest.mark.parametrize(("accident", "later", "named"), OF_DEPENDENCIES)
 def test_an_undo_never_cascades(store: Store, accident: str, later: str, named: str) -> None:
     right = store.state()

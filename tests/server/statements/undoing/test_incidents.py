@@ -96,7 +96,6 @@ def check_loud(seed: int, folder: Path, length: int = 30) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(enough(9, soak=18)))
-@pytest.mark.sampled(2)
 def test_the_undo_gives_the_result_of_the_twin(seed: int, tmp_path: Path) -> None:
     check_exact(seed, tmp_path)
 

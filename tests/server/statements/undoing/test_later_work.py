@@ -82,7 +82,6 @@ def test_members_values_and_expiry_are_kept(store: Store) -> None:
     ]
 
 
-@pytest.mark.quick(2)
 @pytest.mark.parametrize(
     ("rule", "accident", "later"),
     [
@@ -127,7 +126,6 @@ def test_counters_follow_renamed_columns_and_keep_their_digits(shelf: Store) -> 
         shelf("ROLLBACK")
 
 
-@pytest.mark.quick(3)
 @pytest.mark.parametrize(
     ("accident", "later", "reason"),
     [

@@ -43,7 +43,6 @@ def test_sequences_never_go_back(store: Store) -> None:
     assert numbers == [(4, 101), (5, 102), (6, 103), (7, 500)]
 
 
-@pytest.mark.quick(3)
 @pytest.mark.parametrize(
     ("before", "accident", "later"),
     [

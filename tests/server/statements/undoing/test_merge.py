@@ -37,7 +37,6 @@ def said(store: Store, undo: str) -> list[str]:
     return [one for one in messages if not re.match(r"this undoes|\d+ later commit", one)]
 
 
-@pytest.mark.quick(2)
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: row[0])
 def test_the_table_of_the_reference(row: list[str]) -> None:
     _, mistake, later, shown, *results = [f"UPDATE main {one}" if one.startswith("SET ") else one for one in row]
@@ -124,7 +123,6 @@ def test_merge_gives_the_result_of_the_twin(commits: list[str], tmp_path: Path) 
             assert not any("may still be wrong" in one for one in notices), notices
 
 
-@pytest.mark.quick(2)
 @pytest.mark.parametrize(
     ("accident", "later", "bal", "notice"),
     [
@@ -151,7 +149,6 @@ def test_a_row_that_cannot_be_merged_is_named(bank: Store, accident: str, later:
     assert bank("SELECT bal FROM a LIMIT 2") == [(bal,), (100,)]
 
 
-@pytest.mark.quick(1)
 @pytest.mark.parametrize(
     "later",
     [

@@ -48,14 +48,12 @@ def check_quiet(subject, seed):
         assert not wrong and not doubts, (subject, seed, mishap.story[1:], wrong, doubts)
 
 
-@pytest.mark.quick(1)
 @pytest.mark.parametrize("subject", SUBJECTS)
 def test_no_pair_stays_wrong_in_silence(subject):
     for seed in range(enough(24, soak=400)):
         check_named(subject, seed)
 
 
-@pytest.mark.quick(1)
 @pytest.mark.parametrize("subject", INDEPENDENT)
 def test_independent_work_is_merged_without_a_doubt(subject):
     for seed in range(enough(10, soak=200)):

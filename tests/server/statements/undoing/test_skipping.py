@@ -47,7 +47,6 @@ def test_a_swapped_table_keeps_its_rows(live: Store, skip: str) -> None:
     assert live(f"{error.hint}; SELECT (SELECT count(*) FROM live), (SELECT count(*) FROM live_old)") == [(7, 5)]
 
 
-@pytest.mark.quick(2)
 @pytest.mark.parametrize(
     ("accident", "later"),
     [
@@ -85,7 +84,6 @@ def test_a_new_card_gets_no_old_person() -> None:
         assert store(f"{undo}{SKIPS[0]}; SELECT * FROM people") == []
 
 
-@pytest.mark.quick(4)
 @pytest.mark.parametrize("skip", SKIPS)
 @pytest.mark.parametrize(
     ("move", "copies"),
@@ -106,7 +104,6 @@ def test_a_row_whose_key_is_in_use_keeps_its_copy(live: Store, move: str, copies
     assert live("SELECT count(*) FROM live WHERE id < 10") == [(5,)]
 
 
-@pytest.mark.quick(3)
 @pytest.mark.parametrize(
     ("accident", "later", "copies"),
     [
@@ -174,7 +171,6 @@ def test_an_inserted_order_that_stays_keeps_its_lines(store: Store, skip: str) -
     assert store("SELECT ord FROM lines WHERE ord > 3") == [(9,)]
 
 
-@pytest.mark.quick(3)
 @pytest.mark.parametrize("accident", [CENTS, DOUBLE])
 @pytest.mark.parametrize(
     "later",

@@ -49,7 +49,6 @@ def state_of_twin(story: Story) -> dict[str, Any]:
         return twin.state()
 
 
-@pytest.mark.quick(6)
 @pytest.mark.parametrize("seed", range(enough(21, soak=60)))
 def test_the_undo_is_exact_or_names_the_conflict(seed: int, tmp_path: Path) -> None:
     """A third of the stores is in memory, and a third is restarted often, while six days pass."""

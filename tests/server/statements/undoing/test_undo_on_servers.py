@@ -47,7 +47,6 @@ def damaged(con: Any, accident: str, later: str) -> Iterator[str]:
     con.execute(f"RESTORE REVISION {first} TO {con.last_revision}")
 
 
-@pytest.mark.sampled(PARTS)
 @pytest.mark.parametrize("part", range(PARTS))
 @pytest.mark.parametrize("engine", ["etcd", "mongodb"])
 def test_accidents_and_conflicts(server_of: Callable[[str], Server], engine: str, part: int) -> None:

@@ -37,7 +37,6 @@ def items(text):
     return [{"id": word[0], "price": int(word[1:])} for word in text.split()]
 
 
-@pytest.mark.quick(2)
 @pytest.mark.parametrize(
     ("states", "merged", "warning"),
     [
@@ -61,7 +60,6 @@ def test_items_are_matched_by_a_field(states, merged, warning):
         assert store["k"] == {"items": items(merged)}
 
 
-@pytest.mark.quick(3)
 @pytest.mark.parametrize(
     ("setup", "mistake", "later", "members", "code"),
     [
@@ -84,7 +82,6 @@ def test_members_are_merged_like_pairs(empty, setup, mistake, later, members, co
     assert [text for (text,) in empty(MEMBERS)] == members
 
 
-@pytest.mark.quick(2)
 @pytest.mark.parametrize("pause", WAITS)
 @pytest.mark.parametrize("setup", ["PUSH k a, b", ADMINS, SCORE, ENTRY])
 def test_a_collection_returns_after_a_wrong_expiry(setup, pause, tmp_path):

@@ -52,7 +52,6 @@ def _change(store: Watched, choose: random.Random) -> None:
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("condition", CONDITIONS)
 @pytest.mark.parametrize("engine", ["memory", "hashtable"])
-@pytest.mark.sampled(8)
 def test_initial_and_events_give_every_state(engine: str, condition: str, seed: int, tmp_path: Path) -> None:
     print(f"seed {seed}")
     choose = random.Random(f"{seed} {condition}")

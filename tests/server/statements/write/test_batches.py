@@ -186,7 +186,6 @@ def test_a_restore_does_not_push_out_the_history_that_it_needs(local: Client) ->
     assert refused(local, f"SELECT * FROM main AS OF REVISION {revision}").sqlstate == "72000"
 
 
-@pytest.mark.quick(2)
 @pytest.mark.parametrize("seed", range(enough(2, soak=4)))
 def test_batches_restore_all_pairs(client: Client, seed: int) -> None:
     """Pairs that were added, changed and deleted, in several pages."""

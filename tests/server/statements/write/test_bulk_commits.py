@@ -102,7 +102,6 @@ def outcome(con, text):
 @pytest.mark.parametrize(
     "seed", [0, *[pytest.param(seed, marks=pytest.mark.long) for seed in range(1, enough(2, soak=6))]]
 )
-@pytest.mark.sampled(2)
 def test_random_statements_do_the_same_as_in_memory(tmp_path, commits, seed, monkeypatch):
     choices = random.Random(seed)
     with kvql.connect(tmp_path, autocommit=True) as stored, kvql.connect(":memory:", autocommit=True) as plain:

@@ -103,7 +103,6 @@ def test_a_large_namespace_is_searched_in_turns(wide: BusyStore, condition: str)
     assert wide.rows("SELECT count(*) FROM t") == [(10_004,)]
 
 
-@pytest.mark.quick(1)
 @pytest.mark.parametrize("read", ["key ^= 'k1'", "total = 7", "total < 9"])
 def test_one_pair_with_the_field_is_enough(wide: BusyStore, read: str) -> None:
     """The whole namespace counts, not just the pairs that the statement reads."""

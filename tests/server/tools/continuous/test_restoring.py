@@ -21,7 +21,6 @@ def now():
 
 @pytest.mark.parametrize("saves", [False, True])
 @pytest.mark.parametrize("follows", [False, True])
-@pytest.mark.quick(1)
 def test_each_revision_and_time_comes_back_with_its_history(con, data, backup, tmp_path, follows, saves):
     states = []
     with backup.writer(data) as writer:
@@ -143,7 +142,6 @@ def test_a_record_with_several_commits_is_cut_between_them():
     assert (second.last, record.decode_puts(second).keys) == (7, ["a", "b"])
 
 
-@pytest.mark.quick(2)
 @pytest.mark.parametrize("name", sorted(path.name for path in HERE.glob("format-*")))
 def test_a_store_of_an_old_format_comes_back_and_its_conversion_follows(name, data, backup, tmp_path):
     def content(target):

@@ -360,7 +360,6 @@ def _kind_of_file(path):
 
 
 @pytest.mark.long
-@pytest.mark.sampled(8)
 @pytest.mark.parametrize("open_folder", [as_program, as_server])
 @pytest.mark.parametrize("history_s", [HOUR, 7 * DAY])
 @pytest.mark.parametrize("seed", range(2))

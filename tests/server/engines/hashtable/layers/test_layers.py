@@ -153,7 +153,6 @@ def rest_due(engine: Any, clock: ManualClock) -> list[Delete]:
 
 
 @seeds(enough(2, soak=8), quick=0)
-@pytest.mark.sampled(2)
 def test_the_answers_are_those_of_a_store_in_memory(open_folder: Opener, seed: int) -> None:
     with_tiny_layers(lambda: compare_with_memory(open_folder, seed))
 
@@ -377,7 +376,6 @@ def test_copies_have_the_same_content(folder: Path, tmp_path: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("made", STORES, ids=lambda path: path.name)
-@pytest.mark.sampled(4)
 def test_an_interrupted_conversion_loses_nothing(made: Path, tmp_path: Path) -> None:
     disk = Disk.holding({f"/store/{path.name}": path.read_bytes() for path in (made / "store").iterdir()})
     rng, photos = random.Random(0), []

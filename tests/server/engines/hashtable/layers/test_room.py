@@ -178,7 +178,6 @@ def test_a_failed_step_removes_its_files(half):
 
 
 @pytest.mark.long
-@pytest.mark.sampled(2)
 def test_scattered_changes_go_on_in_a_store_that_fills_most_of_its_disk(half):
     half.convert()
     half.disk.size = 200 * MIB
@@ -193,7 +192,6 @@ def test_scattered_changes_go_on_in_a_store_that_fills_most_of_its_disk(half):
 
 
 @pytest.mark.long
-@pytest.mark.sampled(2)
 def test_history_leaves_room_for_merges(half):
     half.convert()
     half.engine.keep_history("large", 10**12, 1 << 30)
@@ -221,7 +219,6 @@ def test_erasure_needs_room_only_for_what_stays(half):
     assert not has_secret(half.folder) and half.disk.used < 5 * MIB
 
 
-@pytest.mark.quick(3)
 @pytest.mark.parametrize(
     "change",
     ["SELECT 1", "UPDATE t SET n = n + 1", "DELETE FROM t WHERE id % 4 > 0", "UPDATE t SET note = ''", "TRUNCATE t"],

@@ -77,7 +77,6 @@ async def answers(engine: Any, snapshot: Any, seed: float) -> list[Any]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 4))])
-@pytest.mark.sampled(4)
 async def test_answers_are_right_beside_saves_merges_and_loads(seed: int) -> None:
     rng, disk, clock = random.Random(seed), Disk(), ManualClock()
     model, engine = in_memory(clock), opened(disk, clock)

@@ -117,7 +117,6 @@ def test_a_lost_connection_and_expired_tokens(open_console, tmp_path, monkeypatc
 
 
 @pytest.mark.parametrize("theme", ["light", "dark"])
-@pytest.mark.sampled(2)
 def test_axe_finds_nothing_serious(open_console, admin, theme):
     if not AXE.exists():
         needs.missing("axe-core is not installed; run: make check-console")

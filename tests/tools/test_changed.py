@@ -1,0 +1,52 @@
+"""``make test-changed`` finds the tests of the packages that have changed."""
+
+import subprocess
+
+import pytest
+
+from tests import changed
+from tests.checkout import ROOT
+
+
+@pytest.mark.parametrize(("file", "expected"), [
+    ("server/kvql_server/sql/vectors/programs.py", [changed.GOLDEN, "tests/server/sql/vectors"]),
+    ("kvql/parser/build/gone.py", [changed.GOLDEN, "tests/kvql/parser/test_errors.py"]),
+    ("shell/kvql_shell/prompt/names.py", [changed.GOLDEN, "tests/shell/prompt"]),
+    ("tests/kvql/test_codec.py", ["tests/kvql/test_codec.py"]),
+    ("tests/twin/intended.py", ["tests/twin"]),
+    ("tests/golden/json/new.kvql", ["tests/golden/test_golden.py"]),
+    ("docs/guides/dict.md", ["tests/docs"]),
+    ("pyproject.toml", ["tests/project"]),
+])  # fmt: skip
+def test_a_file_selects_the_tests_of_its_package(file, expected):
+    selected = changed.select([file])
+    assert set(expected) <= set(selected)
+    assert {"tests", "tests/kvql", "tests/server", "tests/shell"}.isdisjoint(selected)
+
+
+def test_no_test_is_selected_twice_or_after_its_removal():
+    files = ["tests/server/sql/vectors/test_columns.py", "server/kvql_server/sql/costing.py", "tests/kvql/test_gone.py"]
+    assert changed.select(files) == [changed.GOLDEN, "tests/server/sql"]
+
+
+def test_the_listed_tests_exist():
+    assert all((ROOT / test.partition("::")[0]).exists() for tests in changed.OTHERS.values() for test in tests)
+
+
+@pytest.mark.long
+def test_committed_edited_and_new_files_have_changed(tmp_path, monkeypatch):
+    def git(*arguments):
+        subprocess.run(["git", "-c", "user.name=a", "-c", "user.email=a@b", *arguments], cwd=tmp_path, check=True)
+
+    git("init", "-q")
+    for names in (["same", "edited"], ["committed"]):
+        for name in names:
+            (tmp_path / name).write_text(name)
+        git("add", ".")
+        git("commit", "-qm", "a change")
+    (tmp_path / "edited").write_text("again")
+    (tmp_path / "new file").touch()
+    monkeypatch.setattr(changed, "ROOT", tmp_path)
+    assert sorted(changed.changed_files("HEAD~")) == ["committed", "edited", "new file"]
+    with pytest.raises(SystemExit, match="nowhere"):
+        changed.changed_files("nowhere")
