@@ -48,33 +48,33 @@ def warnings_of(work):
     return len(said)
 
 
-@difference("a repeated read", "new", "a")
+@difference("Repeating a read", "new", "a")
 def _(con, connect):
     read_and_overtake(con, connect)
     return value(con, "SELECT v FROM t")
 
 
-@difference("a read before a write", None, "40001")
+@difference("Reading and then writing", None, "40001")
 def _(con, connect):
     read_and_overtake(con, connect)
     con.execute(INSERT)
     con.commit()
 
 
-@difference("CREATE and other definitions", 0, "3F000")
+@difference("`CREATE` and other schema changes", 0, "3F000")
 def _(con, connect):
     con.execute("CREATE TABLE u (id int)")
     con.rollback()
     return value(con, "SELECT count(*) FROM u")
 
 
-@difference("BEGIN after a read", None, "25001")
+@difference("`BEGIN` after a read", None, "25001")
 def _(con, connect):
     value(con, "SELECT v FROM t")
     con.execute("BEGIN")
 
 
-@difference("a caught error", 2, "25P02")
+@difference("Catching an error", 2, "25P02")
 def _(con, connect):
     con.execute(INSERT)
     with suppress(con.IntegrityError):
@@ -110,17 +110,17 @@ def _(con, connect):
     return con.execute(INSERT).lastrowid
 
 
-@difference("`rowcount` of a query", -1, 1)
+@difference("`rowcount` after a query", -1, 1)
 def _(con, connect):
     return con.execute("SELECT v FROM t").rowcount
 
 
-@difference("fetching after a write", [], "24000")
+@difference("Fetching after a write", [], "24000")
 def _(con, connect):
     return con.execute(INSERT).fetchall()
 
 
-@difference("exceptions", "caught", "23505")
+@difference("Exceptions", "caught", "23505")
 def _(con, connect):
     with suppress(sqlite3.Error):
         con.execute("INSERT INTO t VALUES (1, 'again')")
@@ -148,27 +148,27 @@ def _(con, connect):
     return warnings_of(lambda: setattr(con, "text_factory", bytes)), value(con, "SELECT v FROM t")
 
 
-@difference("results", ["int", "float"], ["bool", "Decimal"])
+@difference("Result types", ["int", "float"], ["bool", "Decimal"])
 def _(con, connect):
     return [type(one).__name__ for one in con.execute("SELECT 1 = 1, 1.5").fetchone()]
 
 
-@difference("foreign keys", None, "23503")
+@difference("Foreign keys", None, "23503")
 def _(con, connect):
     con.execute("CREATE TABLE c (t int REFERENCES t (id))")
     con.execute("INSERT INTO c VALUES (7)")
 
 
-@difference("a row of more than 1 MiB", None, "22023")
+@difference("Rows larger than 1 MiB", None, "22023")
 def _(con, connect):
     con.execute("INSERT INTO t VALUES (2, ?)", ["x" * (2**20 + 1)])
 
 
-of_write("a value of another type", "CREATE TABLE u (n int DEFAULT 'many')", "22P02")
-of_write("triggers and virtual tables", "CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT 1; END", "0A000")
-of_query("case in the name of a table", "SELECT v FROM T", "a", "3F000")
-of_query("case in LIKE", "SELECT count(*) FROM t WHERE v LIKE 'A'", 1, 0)
-of_query("functions", "SELECT strftime('%Y', '2026-01-05')", "2026", "42883")
+of_write("A value of the wrong type", "CREATE TABLE u (n int DEFAULT 'many')", "22P02")
+of_write("Triggers and virtual tables", "CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT 1; END", "0A000")
+of_query("Table names", "SELECT v FROM T", "a", "3F000")
+of_query("`LIKE`", "SELECT count(*) FROM t WHERE v LIKE 'A'", 1, 0)
+of_query("Functions", "SELECT strftime('%Y', '2026-01-05')", "2026", "42883")
 
 
 def test_the_page_lists_exactly_these_differences():

@@ -22,7 +22,7 @@ from tests.golden.harness import KVQL
 PAGE = (ROOT / "docs" / "guides" / "undo.md").read_text(encoding="utf-8")
 FIRST, SECOND = [
     re.findall(r"^```\w.*?\n(.*?)^```", story, re.MULTILINE | re.DOTALL)
-    for story in PAGE.split("## Undo a bad release")
+    for story in PAGE.split("## Other situations")[0].split("## Undo a bad release")
 ]
 
 
