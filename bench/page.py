@@ -107,10 +107,10 @@ def origin(results: Results) -> str:
 
 
 def readme(rows: list[Row]) -> str:
-    lines = ["| work | compared with | ratio |", "|---|---|--:|"]
+    lines = ["| Workload | Compared with | Ratio |", "|---|---|--:|"]
     lines += [f"| {row.in_readme} | {row.peer_title} | {times(row.ratio())} |" for row in rows if row.in_readme]
     old = (ROOT / "README.md").read_text(encoding="utf-8")
-    (found,) = re.findall(r"^\| work \|.*\n(?:\|.*\n)+", old, re.MULTILINE)
+    (found,) = re.findall(r"^\| Workload \|.*\n(?:\|.*\n)+", old, re.MULTILINE)
     return old.replace(found, "\n".join(lines) + "\n")
 
 

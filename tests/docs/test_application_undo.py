@@ -32,21 +32,26 @@ def test_the_guide_works_as_printed(open_terminal, tmp_path):  # noqa: F811 - th
     needs.program("psql", "apt-get install postgresql-client")
     if not find_spec("huey"):
         needs.missing("huey is not installed; see tests/postgres_clients/requirements.txt")
-    follow("application-undo.md", open_terminal, tmp_path)
+    follow(section("undo.md", "Undo a mistake in a PostgreSQL application"), open_terminal, tmp_path)
 
 
 @pytest.mark.long
 def test_the_guide_for_celery_works_as_printed(open_terminal, tmp_path):  # noqa: F811 - an imported fixture
-    follow("celery.md", open_terminal, tmp_path)
+    follow(section("redis.md", "Run Celery"), open_terminal, tmp_path)
 
 
-def follow(guide, new_terminal, tmp_path):
+def section(guide, heading):
+    """Return the text under a second-level heading of a guide, including its subsections."""
+    page = (ROOT / "docs" / "guides" / guide).read_text(encoding="utf-8")
+    return page.split(f"\n## {heading}\n")[1].split("\n## ")[0]
+
+
+def follow(page, new_terminal, tmp_path):
     server, client = new_terminal(), new_terminal()
     for terminal in (server, client):
         terminal.setwinsize(50, 200)
         run(terminal, f"cd; export PATH={BIN}:$PATH PAGER=cat")
     ports = dict(zip(("7443", "5432", "6380"), free_ports(3), strict=True))
-    page = (ROOT / "docs" / "guides" / guide).read_text(encoding="utf-8")
     page = re.sub("|".join(ports), lambda port: str(ports[port[0]]), page)
     [revision] = set(REVISION.findall(page))
     for label, text in re.findall(r"^```(.+?)\n(.*?)^```", page, re.MULTILINE | re.DOTALL):
