@@ -1,4 +1,4 @@
-# In the checkout: docker build -f deploy/Dockerfile -t kvql .
+# To build the image, run this in the checkout: docker build -f deploy/Dockerfile -t kvql .
 # The image needs glibc, because google-re2 has no wheel for Alpine.
 FROM python:3.13-slim AS build
 WORKDIR /src
@@ -20,5 +20,5 @@ VOLUME /var/lib/kvql
 EXPOSE 7443
 HEALTHCHECK CMD ["kvql-server", "health"]
 ENTRYPOINT ["kvql-server"]
-# `users add` creates the store. An empty volume must not get a new one by itself.
+# `users add` creates the store. The server must not silently create a new one on an empty volume.
 CMD ["start", "--no-create"]

@@ -24,38 +24,44 @@ PAGE: Final = Path(__file__).parent.parent / "docs/reference/settings.md"
 HEAD: Final = """\
 <!-- Made by tools/make_settings.py from the docstrings of Settings. Never edit: run `make reference`. -->
 
-# Settings of the server
+# Server settings
 
-The server reads its settings when it starts. For each setting, it takes the first of these:
+The server reads its settings when it starts. You can set each one in up to three ways, listed here from highest to
+lowest priority:
 
-1. the option of `kvql-server start`, if the setting has one;
-2. the environment variable: `KVQL_SERVER_` and the name in upper case, such as `KVQL_SERVER_SESSIONS_MAX`;
-3. the entry in the TOML file that `--config FILE` names;
-4. the default.
+1. A command-line option of `kvql-server start`, if the setting has one.
+2. An environment variable. Use the setting's name in upper case with the prefix `KVQL_SERVER_`, as in
+   `KVQL_SERVER_SESSIONS_MAX`.
+3. An entry in a TOML file, which you pass to the server with `--config FILE`.
+
+For example, a configuration file might contain:
 
 ```toml
 listen = "0.0.0.0:7443"
 max_bytes = 4_000_000_000
 ```
 
-An unknown name or an invalid value stops the start with exit code 2. A number that you set must be greater than 0,
-except for `max_bytes`, `sessions_reserved` and `slow_statement_s`.
-The variables that Kubernetes and Docker set for a service, such as `KVQL_SERVER_PORT=tcp://…`, are ignored.
-Namespaces have [settings of their own](../reference/namespaces.md#settings).
+If a name is unknown or a value is invalid, the server exits with code 2. Numbers must be greater than 0, except for
+`max_bytes`, `sessions_reserved` and `slow_statement_s`, which can be 0. The server ignores the variables that
+Kubernetes and Docker set automatically for a service, such as `KVQL_SERVER_PORT=tcp://…`.
 
-## See and change the settings of a running server
+Namespaces have [their own settings](namespaces.md#settings).
 
-`SHOW SETTINGS` lists each setting with its `value` and its `source`: `option`, `environment`, `file` or `default`. Only
-administrators may run it. Passwords in URLs are hidden.
+## View and reload settings
 
-To change a setting, edit the file of `--config` and send SIGHUP. No connection ends. The settings that have *yes* under
-*reloads* apply to the next statement; `isolation` applies to new sessions. The log names the others, which need a
-restart, and `SHOW SETTINGS` has their new value under `pending`. If the file is invalid, the log says why, and nothing
-changes. Options and variables still override the file.
+Administrators can run `SHOW SETTINGS` to list each setting with its `value` and its `source`, which is `option`,
+`environment`, `file` or `default`. Passwords in URLs are hidden.
+
+To change a setting without dropping any connections, edit the configuration file and send the server SIGHUP. Settings
+marked as reloadable below take effect from the next statement, except for `isolation`, which applies to new sessions.
+Command-line options and environment variables still override the file.
+
+Other settings require a restart. If you change one, the server mentions it in the log, and `SHOW SETTINGS` shows the
+new value in the `pending` column. If the file is invalid, the server logs the reason and keeps its current settings.
 
 ## All settings
 
-| setting | option | default | reloads | meaning |
+| Setting | Option | Default | Reloadable | Meaning |
 |---|---|---|---|---|
 """
 

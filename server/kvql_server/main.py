@@ -43,58 +43,84 @@ def main(context: click.Context) -> None:
 
 
 @main.command()
-@click.option("--data", help="Folder of the store and of users.json (./data).")
+@click.option("--data", help="Folder that holds the store and users.json (default: ./data).")
 @click.option(
-    "--no-create", "create_store", flag_value=False, default=None, help="Fail if there is no store; do not create one."
+    "--no-create", "create_store", flag_value=False, default=None, help="Exit if the store doesn't exist yet."
 )
-@click.option("--certs", help="Folder of server.pem and server.key (./certs).")
-@click.option("--listen", help="HOST:PORT or unix:PATH (127.0.0.1:7443); port 0 takes a free one.")
-@click.option("--advertise", help="HOST:PORT at which other servers of the store reach this one (--listen).")
-@click.option("--redis", help="HOST:PORT for Redis clients; port 0 takes a free one. Off by default.")
-@click.option("--postgres", help="HOST:PORT for PostgreSQL clients; port 0 takes a free one. Off by default.")
-@click.option("--http", help="HOST:PORT for HTTP and the console; port 0 takes a free one. Off by default.")
-@click.option("--metrics", is_flag=True, default=None, help="Offer /metrics on the port of --http.")
-@click.option("--slow-statement", "slow_statement_s", type=float, metavar="SECONDS", help="Log slower statements.")
+@click.option("--certs", help="Folder that holds server.pem and server.key (default: ./certs).")
 @click.option(
-    "--engine", help="hashtable, memory (data is lost when the server stops), or a URL: etcd:// or mongodb://."
+    "--listen", help="HOST:PORT or unix:PATH to listen on (default: 127.0.0.1:7443). Port 0 picks a free port."
+)
+@click.option("--advertise", help="HOST:PORT that other servers in the cluster connect to (default: --listen).")
+@click.option("--redis", help="Accept Redis clients on this HOST:PORT. Port 0 picks a free port.")
+@click.option("--postgres", help="Accept PostgreSQL clients on this HOST:PORT. Port 0 picks a free port.")
+@click.option("--http", help="Serve the HTTP API and web console on this HOST:PORT. Port 0 picks a free port.")
+@click.option("--metrics", is_flag=True, default=None, help="Serve /metrics on the HTTP port.")
+@click.option(
+    "--slow-statement",
+    "slow_statement_s",
+    type=float,
+    metavar="SECONDS",
+    help="Log statements that take longer than this.",
 )
 @click.option(
-    "--sync", type=click.Choice(["always", "interval", "checkpoint"]), help="When commits reach the disk (always)."
+    "--engine", help="hashtable (on disk, the default), memory (lost on exit), or an etcd:// or mongodb:// URL."
 )
 @click.option(
-    "--checkpoint-interval", "checkpoint_interval_s", type=float, metavar="SECONDS", help="Between checkpoints (300)."
+    "--sync",
+    type=click.Choice(["always", "interval", "checkpoint"]),
+    help="When to sync commits to disk (default: always).",
 )
-@click.option("--history", metavar="DURATION", help="How long old values are kept (7d in a new folder, else 1h).")
-@click.option("--backup-to", metavar="URL", help="Keep a backup up to date: file:///FOLDER or s3://BUCKET/PREFIX.")
-@click.option("--backup-key-file", metavar="FILE", help="Encrypt that backup with the key in this file.")
-@click.option("--backup-no-encryption", is_flag=True, default=None, help="Write it to S3 without a key.")
-@click.option("--backup-keep", metavar="DURATION", help="How long it keeps earlier states (7d).")
-@click.option("--backup-interval", metavar="DURATION", help="How often it gets the new commits (1s).")
-@click.option("--plain-text", is_flag=True, default=None, help="Without TLS; on loopback only.")
+@click.option(
+    "--checkpoint-interval",
+    "checkpoint_interval_s",
+    type=float,
+    metavar="SECONDS",
+    help="Time between checkpoints (default: 300).",
+)
+@click.option(
+    "--history",
+    metavar="DURATION",
+    help="How long to keep old values (default: 7d for new on-disk stores, otherwise 1h).",
+)
+@click.option("--backup-to", metavar="URL", help="Back up continuously to file:///FOLDER or s3://BUCKET/PREFIX.")
+@click.option("--backup-key-file", metavar="FILE", help="Encrypt the backup with the key in this file.")
+@click.option("--backup-no-encryption", is_flag=True, default=None, help="Allow an unencrypted backup to S3.")
+@click.option("--backup-keep", metavar="DURATION", help="How long to keep old restore points (default: 7d).")
+@click.option("--backup-interval", metavar="DURATION", help="Time between restore points (default: 1s).")
+@click.option("--plain-text", is_flag=True, default=None, help="Disable TLS (loopback addresses only).")
 @click.option(
     "--isolation",
     type=click.Choice(["serializable", "postgres"]),
-    help="postgres starts the PostgreSQL port's transactions at READ COMMITTED.",
+    help="Use postgres to make READ COMMITTED the default on the PostgreSQL port.",
 )
-@click.option("--reflection", is_flag=True, default=None, help="Offer gRPC server reflection.")
-@click.option("--values", type=click.Choice(["any", "word"]), help="word refuses text with white space.")
+@click.option("--reflection", is_flag=True, default=None, help="Enable gRPC server reflection.")
+@click.option("--values", type=click.Choice(["any", "word"]), help="Use word to reject values that contain whitespace.")
 @click.option(
-    "--keys", type=click.Choice(["word", "text"]), help="text allows dots and spaces in keys of new namespaces."
+    "--keys", type=click.Choice(["word", "text"]), help="Use text to allow dots and spaces in keys in new namespaces."
 )
-@click.option("--log-format", type=click.Choice(["text", "json"]), help="One event a line either way.")
+@click.option("--log-format", type=click.Choice(["text", "json"]), help="Log format, with one event per line.")
 @click.option(
     "--log-level",
     type=click.Choice(["debug", "info", "warning", "error"]),
-    help="The default is info; on a terminal, without successful logins.",
+    help="Minimum level to log (default: info, but without successful logins on a terminal).",
 )
-@click.option("--config", "file", metavar="FILE", help="TOML file with settings; flags and KVQL_SERVER_… override it.")
+@click.option(
+    "--config",
+    "file",
+    metavar="FILE",
+    help="Read settings from a TOML file. Options and KVQL_SERVER_… variables override it.",
+)
 @click.option(
     "--print-port",
     is_flag=True,
-    help="Print the port (then those of --redis, --http and --postgres) once the server answers, or stands by.",
+    help="Once the server is ready or on standby, print its port, followed by any Redis, HTTP and PostgreSQL ports.",
 )
 def start(file: str | None, print_port: bool, **flags: Any) -> None:
-    """Serve until SIGTERM or Ctrl-C. SIGHUP reloads settings and the certificate, and reopens the log."""
+    """Start the server.
+
+    It runs until you press Ctrl-C or send SIGTERM. SIGHUP reloads the settings and certificate, and reopens the log.
+    """
     hangup.listen()
     # Until it serves, as while it stands by, a server has nothing to finish. But without a handler, the first process
     # of a container would ignore the signal.
@@ -135,16 +161,21 @@ def start(file: str | None, print_port: bool, **flags: Any) -> None:
 
 
 @main.command("certs")
-@click.option("--host", "hosts", multiple=True, help="A name or address that clients use; repeatable (localhost).")
+@click.option(
+    "--host",
+    "hosts",
+    multiple=True,
+    help="Host name or address that clients connect to. Can be repeated (default: localhost).",
+)
 @click.option("--out", default="certs", show_default=True, help="Folder to write to.")
-@click.option("--renew", is_flag=True, help="Replace only the server's certificate; clients need nothing new.")
-@click.option("--authority", metavar="FOLDER", help="Sign with the ca.key in this folder, for one more server.")
-@click.option("--force", is_flag=True, help="Replace everything; clients then need the new ca.pem.")
+@click.option("--renew", is_flag=True, help="Renew the server's certificate. Clients can keep their ca.pem.")
+@click.option("--authority", metavar="FOLDER", help="Sign with the CA in this folder, for example to add a server.")
+@click.option("--force", is_flag=True, help="Replace all the files. Clients will need the new ca.pem.")
 def make_certs(hosts: tuple[str, ...], out: str, renew: bool, authority: str | None, force: bool) -> None:
-    """Make or renew certificates: ca.pem for clients, server.pem and server.key for the server, and ca.key.
+    """Create or renew TLS certificates.
 
-    The authority's private key ca.key signs renewals and further servers. The server does not need it: keep it
-    elsewhere.
+    Clients need ca.pem, and the server needs server.pem and server.key. The CA's private key, ca.key, is only used to
+    sign certificates, so keep it on another machine.
     """
     from kvql_server.system import certs
 

@@ -1,4 +1,4 @@
-"""docs/reference/etcd.md: run its commands as they are printed."""
+"""docs/guides/scaling.md: run its etcd commands as they are printed."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.cluster.members import MISSING
 pytestmark = pytest.mark.long
 
 
-PAGE = (checkout.ROOT / "docs/reference/etcd.md").read_text(encoding="utf-8")
+PAGE = (checkout.ROOT / "docs/guides/scaling.md").read_text(encoding="utf-8")
 
 
 def test_the_tour(tmp_path: Path) -> None:

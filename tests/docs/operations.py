@@ -1,4 +1,4 @@
-"""Read the pages about operating a server as one text. Their examples build on each other, in this order."""
+"""Read the pages about operating a server as one text. Their ``kvql-server`` blocks run in this order."""
 
 from __future__ import annotations
 

@@ -81,7 +81,8 @@ def logged_in(server: Server, user: str, password: str) -> Callable[[str], Any]:
 
 
 def test_every_page_with_server_examples_is_run() -> None:
-    assert {block.page for block in BLOCKS if block.label == "kvql-server"} <= set(operations.PAGES)
+    pages = {block.page for block in BLOCKS if block.label == "kvql-server"}
+    assert pages <= {*operations.PAGES, ROOT / "docs/guides/redis.md"}  # test_redis_page.py runs that page
 
 
 @pytest.mark.long

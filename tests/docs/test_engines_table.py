@@ -39,8 +39,8 @@ def stores(tmp_path_factory):
 
     @cache
     def get(engine):
-        folder = tmp_path_factory.mktemp(engine)
-        if engine == "folder":
+        folder = tmp_path_factory.mktemp(engine.replace(" ", "-"))
+        if engine == "on disk":
             server = Server(folder, arguments=OPTIONS).start()
             stack.callback(server.stop)
             return server.data, [server, server]
@@ -72,7 +72,7 @@ def test_a_cell(stores, engine, feature, tmp_path):
     with connect(servers[0]) as one, connect(servers[1]) as other:
         one.execute("CREATE TABLE t (id serial PRIMARY KEY, n int); INSERT INTO t (n) VALUES (10), (20)")
         try:
-            if case.cell == "refused":
+            if case.cell == "no":
                 with pytest.raises((psycopg.NotSupportedError, Refused)):
                     TRIALS[feature](one, other, case)
                 assert firsts(other, "SELECT n FROM t") == [10, 20]
@@ -96,7 +96,7 @@ def write_skew(one, other, case):
 
 @trial("READ COMMITTED")
 def read_committed(one, other, case):
-    warns = case.cell.startswith("a warning")
+    warns = case.cell.endswith("with a warning")
     one.execute("BEGIN; SELECT n FROM t")
     other.execute("UPDATE t SET n = 11 WHERE id = 1")
     assert firsts(one, "SELECT n FROM t WHERE id = 1") == [10 if warns else 11]
@@ -180,7 +180,7 @@ def undo(one, other, case):
     assert firsts(one, "SELECT n FROM t") == [10, 20]
 
 
-@trial("an undo with ON CONFLICT MERGE")
+@trial("undo with ON CONFLICT MERGE")
 def merge(one, other, case):
     one.execute("UPDATE t SET n = n - 3")
     [revision] = firsts(one, "SHOW HISTORY LIMIT 1")
@@ -284,7 +284,7 @@ def history_in(folder):
         return [n for (n,) in con.execute("SELECT n FROM HISTORY OF t")]
 
 
-@trial("a backup to a folder")
+@trial("one-off backups")
 def backup(one, other, case):
     other.execute("UPDATE t SET n = 11 WHERE id = 1")
     loses = "without history" in case.cell
@@ -292,7 +292,7 @@ def backup(one, other, case):
     assert history_in(case.folder / "copy") == ([11, 20] if loses else [10, 11, 20])
 
 
-@trial("a continuous backup")
+@trial("continuous backups")
 def continuous_backup(one, other, case):
     tool("backup", case.address, url := (case.folder / "far").as_uri())
     tool("restore", url, case.folder / "copy")

@@ -1,4 +1,4 @@
-"""Runs the commands of docs/guides/server.md in a temporary folder, on loopback, and with SeaweedFS as S3.
+"""Runs the guide's ``sh production`` blocks in a temporary folder, on loopback, and with SeaweedFS as S3.
 
 Functions of the shell stand in for systemd and for the commands that need root or install packages.
 """
@@ -18,7 +18,7 @@ from tests.server.tools.continuous import seaweed
 from tests.servers import BIN
 from tools.processes import free_ports
 
-PAGE = (ROOT / "docs/guides/server.md").read_text(encoding="utf-8")
+PAGE = "".join((ROOT / f"docs/guides/{name}.md").read_text("utf-8") for name in ("server", "monitoring", "backup"))
 STAND_INS = r"""
 set -e -o pipefail
 useradd() { :; }
@@ -50,7 +50,7 @@ sleep() { until [[ $(kvql-server status data) == *" 0 s behind, checked"* ]]; do
 def test_the_page_names_extras_and_metrics_that_exist():
     extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
     assert set(re.findall(r"pip install '\.\[(.*)\]'", PAGE)[0].split(",")) <= extras.keys()
-    metrics = (ROOT / "docs" / "operations" / "metrics.md").read_text()
+    metrics = (ROOT / "docs/reference/metrics.md").read_text()
     assert all(f"| `{name}` |" in metrics for name in re.findall(r"`kvql_(\w+)`", PAGE))
 
 
@@ -62,7 +62,7 @@ def test_the_page_leads_to_a_restored_store(tmp_path, monkeypatch):
         monkeypatch.setenv(name, value)
     for folder in ("etc/default", "etc/systemd/system", "deploy", "s3"):
         (tmp_path / folder).mkdir(parents=True)
-    commands = "".join(re.findall(r"^```sh\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL))
+    commands = "".join(re.findall(r"^```sh production\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL))
     grpc, http = free_ports(2)
     with seaweed.started(tmp_path / "s3") as s3:
         places = {

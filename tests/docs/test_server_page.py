@@ -1,4 +1,4 @@
-"""Types the commands of ``docs/guides/server.md`` into two terminals, in their order."""
+"""Types the commands of ``docs/guides/server.md`` into two terminals. ``test_production.py`` runs the deployment."""
 
 from __future__ import annotations
 

@@ -4,6 +4,7 @@ Golden scripts and examples come from the release, so that no later edit can hid
 """
 
 import re
+import runpy
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -97,7 +98,6 @@ def _setup(tree, page, name):
 
 
 def _operations(tree):
-    index = tree / "docs/operations.md"
-    links = re.findall(r"\]\((operations/[\w-]+\.md)\)", index.read_text("utf-8"))
-    pages = [index, *(tree / "docs" / link for link in links)]
+    # each release lists its own pages, in the order in which their examples must run
+    pages = runpy.run_path(str(tree / "tests/docs/operations.py"))["PAGES"]
     return [(user, text) for page in pages for label, user, text in _blocks(page) if label == "kvql-server"]

@@ -20,180 +20,187 @@ RELOADED = frozenset(_RELOADED.split())
 
 
 class Settings(Struct, frozen=True):
-    """The settings of the server. A TOML file uses the same names. Environment variables have them in upper case after
-    ``KVQL_SERVER_``."""
+    """The server's settings. A TOML file uses the same names. Environment variables use them in upper case, with the
+    prefix ``KVQL_SERVER_``."""
 
     data: str = "data"
-    """The folder that contains the store and the file ``users.json``."""
+    """The folder that contains the store and ``users.json``."""
     create_store: bool = True
-    """Whether the server creates a store if there is none. Switch it off after the first start: then a disk that is not
-    mounted stops the server, instead of giving it an empty store."""
+    """Whether the server creates a store if none exists. Turn this off after the first start, so that the server exits
+    if its disk isn't mounted, instead of starting with an empty store."""
     certs: str = "certs"
     """The folder that contains the server's certificate and private key (``server.pem`` and ``server.key``)."""
     listen: str = "127.0.0.1:7443"
-    """The address on which the server listens: HOST:PORT, or ``unix:PATH``. With port 0, the system chooses a free
-    port."""
+    """The address that the server listens on, either HOST:PORT or ``unix:PATH``. Use port 0 to pick a free port."""
     advertise: str = ""
-    """The address of this server for the other servers of a store in etcd or MongoDB: HOST:PORT. By default, it is the
-    address of ``listen``, with the name of the machine if that is 0.0.0.0."""
+    """The HOST:PORT that other servers in an etcd or MongoDB cluster use to reach this one. The default is the
+    ``listen`` address, with 0.0.0.0 replaced by the machine's host name."""
     redis: str = ""
-    """The address on which the server accepts Redis clients: HOST:PORT. Without it, there is no such port. With port 0,
-    the system chooses a free one."""
+    """The HOST:PORT to listen on for Redis clients. The Redis port is disabled by default. Use port 0 to pick a free
+    port."""
     postgres: str = ""
-    """The same for PostgreSQL's clients."""
+    """The HOST:PORT to listen on for PostgreSQL clients. The PostgreSQL port is disabled by default. Use port 0 to pick
+    a free port."""
     http: str = ""
-    """The address for HTTP and for the console: HOST:PORT. Without it, there is no such port. With port 0, the system
-    chooses a free one."""
+    """The HOST:PORT to listen on for the HTTP API and the web console. The HTTP port is disabled by default. Use port 0
+    to pick a free port."""
     http_hosts: str = ""
-    """Further names by which HTTP clients reach the server, such as that of a proxy, separated by commas. IP addresses,
-    ``localhost`` and the names in the certificate are always accepted."""
+    """A comma-separated list of additional host names that HTTP clients can use, such as the name of a proxy. IP
+    addresses, ``localhost`` and the names in the certificate are always accepted."""
     http_origins: str = ""
-    """The origins of other web pages that may use the HTTP interface, separated by commas: ``https://example.com``."""
+    """A comma-separated list of origins that are allowed to call the HTTP API from a browser (CORS), such as
+    ``https://example.com``."""
     import_bytes_max: int = 256 * MEBIBYTE
-    """The maximum size, in bytes, of a file that is uploaded to ``/v1/import``."""
+    """The maximum size, in bytes, of a file uploaded to ``/v1/import``."""
     metrics: bool = False
-    """Whether the port for HTTP offers ``/metrics``, to everybody who can reach it."""
+    """Whether to serve ``/metrics`` on the HTTP port. Anyone who can reach the port can read the metrics."""
     plain_text: bool = False
-    """Whether connections are not encrypted. This is allowed only if other machines cannot reach the server."""
+    """Whether to disable TLS. This is only allowed if other machines can't reach the server."""
     engine: str = "hashtable"
-    """Where the data is stored: ``hashtable`` (in the folder ``data``), ``memory`` (lost when the server stops), or the
-    URL of a store in etcd or MongoDB: ``etcd://HOST:PORT,HOST:PORT/PREFIX``, ``mongodb://HOST:PORT/DATABASE``."""
+    """The storage engine. Use ``hashtable`` to store data on disk in the ``data`` folder, or ``memory`` to keep it only
+    until the server stops. For a cluster, use a URL such as ``etcd://HOST:PORT,HOST:PORT/PREFIX`` or
+    ``mongodb://HOST:PORT/DATABASE``."""
     sync: Literal["always", "interval", "checkpoint"] = "always"
-    """When commits are written to the disk: ``always`` (before the answer), ``interval`` (every second) or
-    ``checkpoint`` (with the next checkpoint)."""
+    """When commits are synced to disk: ``always`` (before responding), ``interval`` (every second) or ``checkpoint``
+    (at the next checkpoint)."""
     checkpoint_interval_s: float = 300.0
-    """The time, in seconds, after which new commits are saved as a checkpoint, and values whose history has ended leave
-    the disk."""
+    """The number of seconds between checkpoints. A checkpoint saves recent commits, and erases values whose history has
+    expired."""
     history: str = ""
-    """How long namespaces without the option ``history`` keep replaced and deleted values, such as ``30d``. The store
-    remembers it. Until then, a folder created by this release keeps ``7d``, and any other store ``1h``."""
+    """How long to keep overwritten and deleted values, such as ``30d``, in namespaces that don't set their own
+    ``history`` option. The store remembers this value. If you have never set it, new on-disk stores use ``7d`` and
+    other stores use ``1h``."""
     history_memory_bytes: int = 64 * MEBIBYTE
-    """The approximate memory, in bytes, for the history of all namespaces of a folder. The rest is read from its files,
-    so no history is lost."""
+    """The approximate amount of memory, in bytes, that an on-disk store uses to cache history. Any history that doesn't
+    fit is read from disk when needed."""
     backup_to: str = ""
-    """The URL of a backup that the server keeps up to date: ``file:///FOLDER`` or ``s3://BUCKET/PREFIX``."""
+    """The URL of a continuous backup for the server to maintain, either ``file:///FOLDER`` or
+    ``s3://BUCKET/PREFIX``."""
     backup_key_file: str = ""
-    """A file with at least 32 random bytes, with which that backup is encrypted."""
+    """The file that contains the encryption key for the continuous backup. It must hold at least 32 random bytes."""
     backup_no_encryption: bool = False
-    """Whether a backup in S3 may be written without a key."""
+    """Whether to allow an unencrypted backup to S3."""
     backup_keep: str = ""
-    """How long that backup keeps earlier states, such as ``30d``. The backup remembers it. Until then, it is ``7d``."""
+    """How long the continuous backup keeps old restore points, such as ``30d``. The backup remembers this value, which
+    is ``7d`` if you have never set it."""
     backup_interval: str = ""
-    """The time between two points of that backup, such as ``30s``. Without it, that is one second."""
+    """The time between restore points in the continuous backup, such as ``30s``. The default is one second."""
     max_bytes: int = 0
-    """The approximate limit, in bytes, for all data, including history and dropped namespaces, counted as if they were
-    in memory. 0 means no limit."""
+    """The approximate size limit, in bytes, for the whole store, including history and dropped namespaces. Data is
+    measured as if it were in memory. 0 means no limit."""
     values: str = "any"
-    """The allowed values: ``any``, or ``word`` (no text with white space). A namespace can have its own setting."""
+    """Which values are allowed: ``any``, or ``word`` to reject strings that contain whitespace. A namespace can
+    override this setting."""
     keys: str = "word"
-    """The allowed keys in new namespaces: ``word``, or ``text`` (dots and spaces inside a key are allowed)."""
+    """Which keys are allowed in new namespaces: ``word``, or ``text`` to allow dots and spaces inside keys."""
     create_namespaces: str = "everyone"
-    """The users who may create namespaces: ``everyone`` or ``administrators``."""
+    """Who can create namespaces: ``everyone`` or ``administrators``."""
     publish: str = "administrators"
-    """The users who may make a namespace public, so that everybody can read it by HTTP: ``administrators``, or
-    ``owners`` (each for their own namespaces)."""
+    """Who can make a namespace public, so that anyone can read it over HTTP: ``administrators``, or ``owners`` to let
+    users publish their own namespaces."""
     statement_timeout_s: float = 60.0
-    """The time limit, in seconds, of one statement. With the default, one whose writes go to a temporary file gets
-    ten minutes. A user can have another limit."""
+    """The statement timeout, in seconds. If you keep the default, a statement whose writes spill to a temporary file is
+    allowed ten minutes. You can override this setting for each user."""
     script_timeout_s: float = 5.0
-    """The time limit, in seconds, of one Lua script of a Redis client."""
+    """The timeout, in seconds, for a Lua script run by a Redis client."""
     script_bytes_max: int = 64 * MEBIBYTE
-    """The maximum memory, in bytes, of one Lua script of a Redis client."""
+    """The memory limit, in bytes, for a Lua script run by a Redis client."""
     transaction_idle_s: float = 300.0
-    """The time, in seconds, after which a transaction without new statements is rolled back. A user can have another
-    limit."""
+    """How many seconds a transaction can be idle before it is rolled back. You can override this setting for each
+    user."""
     isolation: Literal["serializable", "postgres"] = "serializable"
-    """The isolation on the PostgreSQL port: always ``serializable``, or as in ``postgres``: READ COMMITTED unless a
-    transaction asks for more."""
+    """The isolation level on the PostgreSQL port. With ``serializable``, every transaction is serializable. With
+    ``postgres``, transactions use READ COMMITTED unless they ask for a higher level."""
     lock_idle_s: float = 1.0
-    """The time, in seconds, for which a serializable transaction may be idle before others stop waiting for its
-    writes."""
+    """How many seconds a serializable transaction can be idle before other transactions stop waiting for the rows that
+    it has written."""
     transaction_writes_max: int = 200_000
-    """The maximum number of writes in one transaction. In a folder, this limit and the two on bytes leave out the
-    writes in a temporary file, unless you set them below their defaults."""
+    """The maximum number of writes in one transaction. In an on-disk store, writes that have spilled to a temporary
+    file don't count towards this limit, ``transaction_bytes_max`` or ``statement_bytes_max``, unless you set them below
+    their defaults."""
     transaction_bytes_max: int = 64 * MEBIBYTE
-    """The maximum size, in bytes, of all writes of one transaction."""
+    """The maximum total size, in bytes, of the writes in one transaction."""
     savepoints_max: int = 1_000
     """The maximum number of savepoints in one transaction."""
     conflict_retries_max: int = 64
-    """The maximum number of times that a statement outside a transaction is repeated after conflicts with other
-    requests."""
+    """How many times the server retries a statement that conflicts with other requests, if the statement isn't in a
+    transaction."""
     message_bytes_max: int = 4 * MEBIBYTE
-    """The maximum size, in bytes, of one message from or to a client. A value needs 72 KiB more than its size, and
-    an event of WATCH has two values."""
+    """The maximum size, in bytes, of one message to or from a client. This must be at least 72 KiB more than your
+    largest value. A WATCH event contains both the old and the new value."""
     expression_steps_max: int = 50_000
-    """The maximum number of operators, operands and function calls in one statement. It is enough for a condition of
-    16,000 comparisons."""
+    """The maximum number of operators, operands and function calls in one statement. The default is enough for a
+    condition with 16,000 comparisons."""
     query_bytes_max: int = 256 * MEBIBYTE
     """The maximum memory, in bytes, that one query may use for sorting, grouping, DISTINCT, joins and subqueries."""
     spill_bytes: int = 128 * MEBIBYTE
-    """The memory, in bytes, above which a sort, grouping or join uses a temporary file. It does so earlier if it would
-    take more than half of what the query or its user has left."""
+    """How much memory, in bytes, a sort, grouping or join can use before it spills to a temporary file. It spills
+    sooner if it would use more than half of the memory that the query or its user has left."""
     temp_bytes_max: int = 8192 * MEBIBYTE
-    """The maximum size, in bytes, of all temporary files of one user. The user's temporary tables
-    can have this size again."""
+    """The maximum total size, in bytes, of one user's temporary files. The user's temporary tables have a separate
+    limit of the same size."""
     statement_bytes_max: int = 512 * MEBIBYTE
-    """The maximum size, in bytes, of all pairs that one statement outside a transaction may write. Each pair counts 100
-    bytes extra."""
+    """The maximum total size, in bytes, of the pairs that one statement can write outside a transaction. Each pair
+    counts as 100 bytes more than its size."""
     user_bytes_max: int = 512 * MEBIBYTE
-    """The maximum memory, in bytes, that all requests of one user may hold together: open transactions, running
-    statements, watches, and results that are stored with idempotency keys. ``ALTER USER u SET (memory = …)`` sets
-    another limit for a user."""
+    """The memory limit, in bytes, for each user. It covers open transactions, running statements, watches, and results
+    stored with idempotency keys. To override it for one user, run ``ALTER USER u SET (memory = …)``."""
     outcome_bytes_max: int = MEBIBYTE // 16
-    """The maximum size, in bytes, of the rows that are stored with an idempotency key, to answer a repeated request. If
-    a result is larger, the repeated request gets an error instead."""
+    """The maximum size, in bytes, of a result that is stored with an idempotency key in case the client retries. If a
+    result is larger, a retry gets an error instead."""
     rows_chunk_bytes: int = MEBIBYTE // 4
-    """The approximate size, in bytes, of the pieces in which the server sends the rows of a result."""
+    """The approximate size, in bytes, of the chunks in which the server sends result rows."""
     sessions_max: int = 1_000
-    """The maximum number of sessions of all users together."""
+    """The maximum number of sessions across all users."""
     sessions_reserved: int = 5
-    """The number of further sessions that only administrators can open, when ``sessions_max`` is reached."""
+    """The number of extra sessions that administrators can open after ``sessions_max`` has been reached."""
     sessions_per_user_max: int = 200
-    """The maximum number of sessions of one user."""
+    """The maximum number of sessions per user."""
     requests_in_flight_max: int = 4_096
-    """The maximum number of unfinished requests in one session. Further requests fail with error 53400."""
+    """The maximum number of unfinished requests in one session. Additional requests are rejected (53400)."""
     lanes_max: int = 4_096
-    """The maximum number of lanes (sequences of requests that run in order) in one session. Lanes without a current
-    namespace and transaction do not count."""
+    """The maximum number of lanes in one session. A lane is a sequence of requests that run in order. It only counts if
+    it has a current namespace or an open transaction."""
     watches_max: int = 2_000
-    """The maximum number of running WATCH statements of all clients together."""
+    """The maximum number of running WATCH statements across all clients."""
     watches_per_user_max: int = 1_000
-    """The maximum number of running WATCH statements of one user."""
+    """The maximum number of running WATCH statements per user."""
     watches_per_session_max: int = 64
-    """The maximum number of running WATCH statements in one session. A call of the gRPC method Watch counts as a
-    session."""
+    """The maximum number of running WATCH statements per session. Each call to the gRPC ``Watch`` method counts as a
+    separate session."""
     watch_progress_s: float = 10.0
-    """The interval, in seconds, at which a watch without events receives the newest revision."""
+    """How often, in seconds, the server sends the latest revision to a watch that has had no events."""
     calls_max: int = 5_000
-    """The maximum number of open gRPC calls, including sessions, of all clients together. One user may have half of
+    """The maximum number of open gRPC calls across all clients, including sessions. A single user can use up to half of
     them."""
     login_threads: int = 2
     """The number of threads that verify passwords."""
     login_queue_max: int = 64
-    """The maximum number of logins that wait for these threads. Further logins fail with error 53400."""
+    """The maximum number of logins that can wait for their passwords to be verified. Additional logins are rejected
+    (53400)."""
     token_lifetime_s: int = 900
-    """The time, in seconds, for which an access token is valid."""
+    """The lifetime of an access token, in seconds."""
     refresh_lifetime_s: int = 30 * 86_400
-    """The time, in seconds, for which a refresh token is valid."""
+    """The lifetime of a refresh token, in seconds."""
     shutdown_grace_s: float = 10.0
-    """The time, in seconds, that a stopping server waits for running requests."""
+    """How many seconds the server waits for running requests to finish when it shuts down."""
     handshake_timeout_s: float = 10.0
-    """The time limit, in seconds, for the TLS handshake, and for receiving a login or another call without an access
-    token."""
+    """The timeout, in seconds, for the TLS handshake, and for receiving a login or any other unauthenticated call."""
     connection_idle_s: float = 60.0
-    """The time, in seconds, after which an unused connection is closed. Clients reconnect automatically."""
+    """How many seconds the server keeps an unused connection open. Clients reconnect automatically."""
     client_timeout_s: float = 40.0
-    """The time, in seconds, after which a client whose machine does not answer loses its session, locks and waits, on
-    every port. An idle client stays."""
+    """How many seconds the server waits for an unresponsive client machine before it closes the session and releases
+    its locks. This applies on every port. Idle clients aren't disconnected."""
     reflection: bool = False
-    """Whether the server offers gRPC server reflection."""
+    """Whether to enable gRPC server reflection."""
     slow_statement_s: float = 0.0
-    """The time, in seconds, above which a statement is logged, without its values. By default, none is logged."""
+    """The threshold, in seconds, for logging slow statements. Their values aren't logged. The default of 0 disables
+    this log."""
     log_format: str = "text"
     """The format of the server's log: ``text`` or ``json``."""
     log_level: str = ""
-    """The least important events in the log: ``debug``, ``info``, ``warning`` or ``error``. The default is ``info``,
-    and on a terminal without successful logins."""
+    """The minimum level of messages to log: ``debug``, ``info``, ``warning`` or ``error``. The default is ``info``,
+    except that successful logins are omitted when logging to a terminal."""
 
     @property
     def in_etcd(self) -> bool:

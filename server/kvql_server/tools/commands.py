@@ -102,18 +102,19 @@ def _exit_codes(target: str) -> Iterator[None]:
 
 @click.command()
 @click.argument("target", metavar="DIR|URL")
-@click.option("--repair", is_flag=True, help="Repair what is safe to repair; asks first, keeps the original files.")
-@click.option("--hash", "hashed", is_flag=True, help="Print a hash over all pairs, the same for the same content.")
-@click.option("--yes", is_flag=True, help="Repair without asking.")
-@click.option("--key-file", metavar="FILE", help="The key of an encrypted backup.")
-@click.option("--as-of", metavar="TIME|REVISION", help="Check this earlier state of a backup at a URL.")
-@click.option("--store", metavar="ID", help="Check the points of this store, if several have written to the URL.")
-@click.option("--max-age", metavar="DURATION", help="Fail if the writer of the backup has been silent for longer.")
+@click.option("--repair", is_flag=True, help="Repair the store after confirmation, keeping the original files.")
+@click.option("--hash", "hashed", is_flag=True, help="Print a hash of all the pairs, for comparing stores.")
+@click.option("--yes", is_flag=True, help="Repair without asking for confirmation.")
+@click.option("--key-file", metavar="FILE", help="Key file for an encrypted backup.")
+@click.option("--as-of", metavar="TIME|REVISION", help="Check an earlier restore point of a continuous backup.")
+@click.option("--store", metavar="ID", help="Choose a store, if several have written to the backup.")
+@click.option("--max-age", metavar="DURATION", help="Fail if the backup's last heartbeat is older than this.")
 def verify(target: str, repair: bool, hashed: bool, yes: bool, **flags: str | None) -> None:
-    """Check every byte of a store. Changes nothing without --repair.
+    """Check a store or a backup for corruption. Nothing is changed unless you pass --repair.
 
-    A server on a folder must be stopped. Programs may use the folder, and servers a store in etcd
-    (etcd://HOST:PORT/PREFIX). A backup at file://… or s3://… is restored to a temporary folder, and checked there.
+    To check an on-disk store, stop its server first. A store can remain in use if it is open in embedded mode, or if it
+    is in etcd (etcd://HOST:PORT/PREFIX). A backup at file://… or s3://… is restored to a temporary folder and checked
+    there.
     """
     from kvql_server.engines.disk.program_lock import ProgramLock
     from kvql_server.tools.examine import examine
@@ -285,9 +286,9 @@ def _agreed(command: str, question: str) -> bool:
 
 @click.command("reset-time")
 @click.argument("folder", metavar="DIR")
-@click.option("--yes", is_flag=True, help="Change the store without asking.")
+@click.option("--yes", is_flag=True, help="Don't ask for confirmation.")
 def reset_time(folder: str, yes: bool) -> None:
-    """Set the time of a stopped store back after the system's clock was wrong."""
+    """Reset a store's time after the system clock was wrong. Stop the server first."""
     from kvql_server.tools import places, reset_time
 
     if folder.startswith(MONGODB):
@@ -321,20 +322,21 @@ def reset_time(folder: str, yes: bool) -> None:
 @click.command()
 @click.argument("target", metavar="DIR|URL")
 @click.argument("to", metavar="TO")
-@click.option("--as-of", metavar="TIME|REVISION", help="Copy the store as it was then: 42, or '2 hours ago'.")
-@click.option("--partial", is_flag=True, help="With --as-of, leave namespaces empty whose history is too short.")
-@click.option("--follow", is_flag=True, help="Send new commits to the URL every second, until SIGTERM or Ctrl-C.")
-@click.option("--interval", metavar="DURATION", help="With --follow, the time between two points (1s).")
-@click.option("--key-file", metavar="FILE", help="Encrypt the backup at the URL with the key in this file.")
-@click.option("--no-encryption", is_flag=True, help="Write to S3 without a key.")
-@click.option("--keep", metavar="DURATION", help="How long the URL keeps earlier states (as before, at first 7d).")
-@click.option("--take-over", is_flag=True, help="Make this store the only writer of the URL, at once.")
+@click.option("--as-of", metavar="TIME|REVISION", help="Copy an earlier state, such as 42 or '2 hours ago'.")
+@click.option("--partial", is_flag=True, help="With --as-of, leave a namespace empty if its history is too short.")
+@click.option("--follow", is_flag=True, help="Keep sending new commits to the URL until Ctrl-C or SIGTERM.")
+@click.option("--interval", metavar="DURATION", help="With --follow, the time between restore points (default: 1s).")
+@click.option("--key-file", metavar="FILE", help="Encrypt a continuous backup with the key in this file.")
+@click.option("--no-encryption", is_flag=True, help="Allow an unencrypted backup to S3.")
+@click.option("--keep", metavar="DURATION", help="How long to keep old restore points (remembered, initially 7d).")
+@click.option("--take-over", is_flag=True, help="Take over the backup immediately from the store that wrote it.")
 @click.option("--for-server", is_flag=True, hidden=True)
 def backup(target: str, to: str, as_of: str | None, partial: bool, **flags: Any) -> None:
-    """Copy a store to the new folder TO, or bring the backup at the URL TO up to date. The store may be in use.
+    """Back up a store, even while it is in use.
 
-    The store is in the folder DIR, in etcd (etcd://HOST:PORT/PREFIX), or in MongoDB (mongodb://HOST:PORT/DATABASE).
-    A backup of a folder can be at file:///FOLDER or s3://BUCKET/PREFIX. Then only what it lacks is sent.
+    The source is a folder, or a store in etcd (etcd://HOST:PORT/PREFIX) or MongoDB (mongodb://HOST:PORT/DATABASE).
+    If TO is a new folder, the whole store is copied to it. For an on-disk store, TO can also be the URL of a continuous
+    backup (file:///FOLDER or s3://BUCKET/PREFIX), in which case only new data is sent.
     """
     if backup_options.is_url(to) and as_of is None and not partial:
         _send(target, to, **flags)
@@ -517,14 +519,14 @@ def _send_once(folder: str, options: backup_options.Options, *, take_over: bool)
 @click.command()
 @click.argument("url", metavar="URL")
 @click.argument("to", metavar="DIR")
-@click.option("--key-file", metavar="FILE", help="The key of an encrypted backup.")
-@click.option("--as-of", metavar="TIME|REVISION", help="Restore the store as it was then: 42, or '2 hours ago'.")
-@click.option("--partial", is_flag=True, help="With --as-of, leave namespaces empty whose history is too short.")
-@click.option("--store", metavar="ID", help="Restore this store, if several have written to the URL.")
+@click.option("--key-file", metavar="FILE", help="Key file for an encrypted backup.")
+@click.option("--as-of", metavar="TIME|REVISION", help="Restore an earlier state, such as 42 or '2 hours ago'.")
+@click.option("--partial", is_flag=True, help="With --as-of, leave a namespace empty if its history is too short.")
+@click.option("--store", metavar="ID", help="Choose a store, if several have written to the backup.")
 def restore(url: str, to: str, key_file: str | None, as_of: str | None, partial: bool, store: str | None) -> None:
-    """Write a backup to the new folder DIR, with its history, and verify it.
+    """Restore a continuous backup to the new folder DIR, including its history, and verify the result.
 
-    The backup is at file:///FOLDER or s3://BUCKET/PREFIX. A backup in a plain folder is a store already: copy it.
+    URL is file:///FOLDER or s3://BUCKET/PREFIX. To restore a one-off backup, simply copy its folder.
     """
     if partial and as_of is None:
         fail("--partial needs --as-of", USAGE)
@@ -586,13 +588,13 @@ def _check_age(done: Restoration, limit_s: float) -> None:
 
 @click.command()
 @click.argument("target", required=False)
-@click.option("--data", help="Folder of the store (./data).")
-@click.option("--engine", help="The URL of the store in etcd or MongoDB.")
+@click.option("--data", help="Folder that holds the store (default: ./data).")
+@click.option("--engine", help="URL of a store in etcd or MongoDB.")
 @click.option("--format", "form", type=click.Choice(["text", "json"]), default="text", show_default=True)
 def status(target: str | None, data: str | None, engine: str | None, form: str) -> None:
-    """Show the state and size of a store. The store may be in use.
+    """Show the state and size of a store, even while it is in use.
 
-    TARGET is its folder, or its URL in etcd or MongoDB.
+    TARGET is the store's folder, or an etcd or MongoDB URL.
     """
     import asyncio
 

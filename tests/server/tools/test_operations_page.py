@@ -1,4 +1,4 @@
-"""docs/operations: run its console examples, and check that it explains every message of a damaged store."""
+"""Run the console examples of the pages about operations, and check that they explain every storage error."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from kvql_server.engines.disk.files import SEE
 from kvql_server.system import exits
 from kvql_server.system.clock import ManualClock
 
+import kvql
 from tests.checkout import ROOT
 from tests.docs import operations
 from tests.folders import as_server
@@ -77,7 +78,7 @@ def test_every_message_is_on_the_page() -> None:
     prose = re.sub(r"^```.*?^```", "", PAGE, flags=re.MULTILINE | re.DOTALL)
     spans = {re.sub(r"\s+", " ", span) for span in re.findall(r"`([^`]+)`", prose)}
     missing = sorted({text for _, text in sentences() if text not in spans})
-    assert not missing, "not in docs/operations:\n" + "\n".join(missing)
+    assert not missing, "not in the manual:\n" + "\n".join(missing)
 
 
 def test_every_exit_code_is_on_the_page() -> None:
@@ -101,6 +102,11 @@ def prepared(folder: Path) -> None:
 
 def change(folder: Path, how: str) -> None:
     """Prepare the store between two examples."""
+    if how == "orders":
+        with kvql.connect(folder, autocommit=True) as connection:
+            connection.execute("CREATE TABLE orders (id int PRIMARY KEY)")
+            connection.execute("INSERT INTO orders VALUES (1), (2)")
+        return
     if how == "flip":
         log = log_of(folder)
         data = bytearray(log.read_bytes())
@@ -115,10 +121,12 @@ def change(folder: Path, how: str) -> None:
 
 
 @pytest.mark.long
-def test_the_examples(tmp_path: Path) -> None:
+@pytest.mark.parametrize("name", ["security", "backup", "troubleshooting"])
+def test_the_examples(name: str, tmp_path: Path) -> None:
     """Run the examples in the order of the page, in one folder. ``…`` stands for text that differs between runs."""
-    blocks = re.findall(r"^```console(?: after=(\w+))?\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
-    assert len(blocks) >= 5
+    page = (ROOT / f"docs/guides/{name}.md").read_text(encoding="utf-8")
+    blocks = re.findall(r"^```console(?: after=(\w+))?\n(.*?)^```", page, re.MULTILINE | re.DOTALL)
+    assert len(blocks) >= 4
     prepared(tmp_path / "data")
     for how, text in blocks:
         if how:

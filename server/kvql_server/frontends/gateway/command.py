@@ -29,25 +29,36 @@ _MEBIBYTE: Final = 1024 * 1024
 
 @click.command()
 @click.argument("url", metavar="URL")
-@click.option("--listen", default="127.0.0.1:8080", show_default=True, metavar="HOST:PORT", help="Address for HTTP.")
-@click.option("--ca", metavar="FILE", help="Certificate authority of the servers (or KVQL_CA).")
-@click.option("--memory", default=1024, show_default=True, type=click.IntRange(1), metavar="MB", help="For the copies.")
+@click.option(
+    "--listen", default="127.0.0.1:8080", show_default=True, metavar="HOST:PORT", help="Address to listen on."
+)
+@click.option("--ca", metavar="FILE", help="CA certificate used to verify the servers (or set KVQL_CA).")
+@click.option(
+    "--memory",
+    default=1024,
+    show_default=True,
+    type=click.IntRange(1),
+    metavar="MB",
+    help="Memory limit for cached data.",
+)
 @click.option(
     "--stale", default=30.0, show_default=True, type=click.FloatRange(1), metavar="SECONDS",
-    help="How long to serve the last values while no server can be reached.",
+    help="How long to keep serving the last known values when no server is reachable.",
 )  # fmt: skip
-@click.option("--memcached", metavar="HOST:PORT,…", help="Nodes for nginx, written as in its configuration.")
+@click.option(
+    "--memcached", metavar="HOST:PORT,…", help="memcached nodes to fill, exactly as listed in the nginx configuration."
+)
 @click.option(
     "--memcached-expiry", "expiry", default=60, show_default=True, type=click.IntRange(1, 86_400), metavar="SECONDS",
-    help="The longest time that a value stays there.",
+    help="Maximum time to keep a value in memcached.",
 )  # fmt: skip
 def gateway(
     url: str, listen: str, ca: str | None, memory: int, stale: float, memcached: str | None, expiry: int
 ) -> None:
-    """Serve the public namespaces of the servers at URL by HTTP.
+    """Serve public namespaces over HTTP.
 
-    URL is kvql://USER@HOST:PORT; name all servers of a store in etcd or MongoDB. The password is in KVQL_PASSWORD.
-    The user needs the role gateway, and must not be an administrator. SIGHUP reopens the log.
+    URL has the form kvql://USER@HOST:PORT. For a cluster, list all its servers. The password is read from
+    KVQL_PASSWORD. The user must have the gateway role, and must not be an administrator. SIGHUP reopens the log.
     """
     hangup.listen()
     from kvql.client.opening import access_of

@@ -16,17 +16,17 @@ from kvql_server.system.settings import Settings
 
 
 @click.command()
-@click.option("--listen", help="The server's HOST:PORT or unix:PATH (that of the server which has opened --data).")
-@click.option("--data", help="Folder of the store (./data).")
-@click.option("--certs", help="Folder with the server's ca.pem (./certs).")
-@click.option("--plain-text", is_flag=True, default=None, help="The server was started with --plain-text.")
-@click.option("--config", "file", metavar="FILE", help="The server's TOML file with settings.")
+@click.option("--listen", help="The server's HOST:PORT or unix:PATH (default: the server that is using --data).")
+@click.option("--data", help="Folder that holds the store (default: ./data).")
+@click.option("--certs", help="Folder that holds the server's ca.pem (default: ./certs).")
+@click.option("--plain-text", is_flag=True, default=None, help="Connect without TLS, to a --plain-text server.")
+@click.option("--config", "file", metavar="FILE", help="The server's TOML settings file.")
 @click.option(
     "--timeout", "timeout_s", default=5.0, show_default=True, type=click.FloatRange(0, 3_600, min_open=True),
-    metavar="SECONDS", help="How long to wait for the answer.",
+    metavar="SECONDS", help="How long to wait for a response.",
 )  # fmt: skip
 def health(file: str | None, timeout_s: float, **flags: Any) -> None:
-    """Ask the server on this machine whether it serves. Exit with 0 if it does, and otherwise with 1."""
+    """Check whether the local server is ready. The exit code is 0 if it is, and 1 otherwise."""
     from kvql_server.frontends.grpc import remote
 
     try:

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 @click.group()
 def users() -> None:
-    """Manage users. While the server runs, an administrator logs in to it."""
+    """Manage users. If the server is running, these commands log in to it as an administrator."""
 
 
 @click.group()
@@ -45,13 +45,15 @@ def keys() -> None:
 def _on_store(command: Callable[..., None]) -> Callable[..., None]:
     """Add the options that name the store, and those for the login if a server uses the store."""
     for option in (
-        click.option("--data", help="Folder of the store (./data)."),
-        click.option("--engine", help="The URL of the store in etcd or MongoDB, as for start."),
-        click.option("--certs", help="Folder with the server's ca.pem (./certs)."),
-        click.option("--plain-text", is_flag=True, default=None, help="The server was started with --plain-text."),
-        click.option("--login", "user", default=ADMINISTRATOR, show_default=True, help="Administrator who logs in."),
+        click.option("--data", help="Folder that holds the store (default: ./data)."),
+        click.option("--engine", help="URL of a store in etcd or MongoDB."),
+        click.option("--certs", help="Folder that holds the server's ca.pem (default: ./certs)."),
+        click.option("--plain-text", is_flag=True, default=None, help="Connect without TLS, to a --plain-text server."),
+        click.option("--login", "user", default=ADMINISTRATOR, show_default=True, help="Administrator to log in as."),
         click.option(
-            "--login-password-file", metavar="FILE", help="The administrator's password (or KVQL_LOGIN_PASSWORD)."
+            "--login-password-file",
+            metavar="FILE",
+            help="File with the administrator's password (or set KVQL_LOGIN_PASSWORD).",
         ),
     ):
         command = option(command)
@@ -171,7 +173,7 @@ def _add(name: str, admin: bool, password_file: str | None, **store: Any) -> Non
 @_password_file
 @_on_store
 def _passwd(name: str, password_file: str | None, **store: Any) -> None:
-    """Change a user's password. If the administrator's password is lost, stop the server first."""
+    """Change a user's password. To reset a lost administrator password, stop the server first."""
     password = _new_password(password_file)
     with _opened(**store) as run:
         run(f"ALTER USER {quoted(name)} PASSWORD ?", password)
@@ -182,7 +184,7 @@ def _passwd(name: str, password_file: str | None, **store: Any) -> None:
 @click.argument("name")
 @_on_store
 def _drop(name: str, **store: Any) -> None:
-    """Remove a user who owns no namespaces."""
+    """Remove a user. The user must not own any namespaces."""
     with _opened(**store) as run:
         run(f"DROP USER {quoted(name)}")
     click.echo(f"dropped user {name}")
@@ -200,7 +202,7 @@ def _list(**store: Any) -> None:
 @users.command("sync")
 @_on_store
 def _sync(**store: Any) -> None:
-    """Apply users.json again: create missing users and set permissions. Passwords of existing users do not change."""
+    """Create users and set permissions from users.json. Existing passwords aren't changed."""
     from kvql_server.tools.cli import administration
 
     path = Path(load_settings({"data": store["data"]}).data) / "users.json"
@@ -214,7 +216,7 @@ def _sync(**store: Any) -> None:
 @keys.command("rotate")
 @_on_store
 def _rotate(**store: Any) -> None:
-    """Replace the key that signs access tokens. Clients get new tokens by themselves."""
+    """Replace the key that signs access tokens. Clients fetch new tokens automatically."""
     with _opened(**store) as run:
         run("ALTER SYSTEM ROTATE KEY")
     click.echo("replaced the key; access tokens of the old key end within a second")

@@ -1,4 +1,4 @@
-"""docs/reference/mongodb.md: run its commands as they are printed, and connect with TLS and a login."""
+"""docs/guides/scaling.md: run its MongoDB commands as they are printed, and connect with TLS and a login."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.server.engines.mongodb.test_servers import tool
 from tests.servers import Server, wait_until
 from tools import processes, shards
 
-PAGE = (checkout.ROOT / "docs/reference/mongodb.md").read_text(encoding="utf-8")
+PAGE = (checkout.ROOT / "docs/guides/scaling.md").read_text(encoding="utf-8")
 
 
 @pytest.mark.long

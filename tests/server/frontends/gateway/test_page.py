@@ -1,4 +1,4 @@
-"""docs/reference/gateway.md: run its commands as they are printed."""
+"""docs/guides/scaling.md: run its gateway commands as they are printed."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.server.frontends.gateway.parts import MISSING
 from tests.servers import wait_until
 from tools import edge, processes
 
-PAGE = (checkout.ROOT / "docs/reference/gateway.md").read_text(encoding="utf-8")
+PAGE = (checkout.ROOT / "docs/guides/scaling.md").read_text(encoding="utf-8")
 
 
 @pytest.mark.long

@@ -68,7 +68,7 @@ def test_show_status_has_the_same_figures(admin, web):
 
 
 def test_the_manual_lists_every_figure():
-    page = (ROOT / "docs" / "operations" / "metrics.md").read_text()
+    page = (ROOT / "docs/reference/metrics.md").read_text().partition("## Health endpoint")[0]
     assert dict(re.findall(r"^\| `(\w+)` \| (.*) \|$", page, re.MULTILINE)) == DESCRIPTIONS
 
 
