@@ -1,14 +1,13 @@
-"""KVQL for asyncio. Many tasks can share one connection::
+"""The asyncio API, in which many tasks can share one connection::
 
     async with kvql.aio.connect("kvql://ann@localhost:7443/shop") as con:
         result = await con.execute("GET ?", ["a"])
         async with con.transaction() as tx:
             await tx.execute("PUT a 1")
 
-Statements that tasks execute at the same time are sent together. So a hundred tasks need only a few more round trips
-than one.
-A statement does not wait for those of other tasks: each concurrent statement and each transaction has its own lane
-(requests that the server carries out in order).
+Statements that several tasks execute at the same time are sent together, so a hundred tasks need only a few more round
+trips than one. Each concurrent statement or transaction runs independently, and doesn't queue behind those of other
+tasks.
 """
 
 from __future__ import annotations
@@ -63,12 +62,21 @@ Opened = TypeVar("Opened", bound="Connection | Store[Any]")
 
 
 class Connection(AsyncConnection):
-    """A connection that several tasks can share. Each statement is a transaction of its own.
+    """A connection that several tasks can share. Each statement is committed separately.
 
-    USE and BEGIN are not allowed, because they would affect the other tasks: call ``use`` and ``transaction`` instead.
+    USE and BEGIN are rejected (0A000) because they would affect the other tasks, so call ``use`` and ``transaction``
+    instead. A script can still contain USE and BEGIN … COMMIT, which then affect only that script. Unlike in the
+    blocking API, ``executemany`` returns the number of pairs changed.
 
-    With ``autocommit=False``, use the connection in one task only. Its first statement begins a transaction, which ends
-    with ``commit`` or ``rollback``; USE and BEGIN are allowed.
+    Each statement borrows a session, as if from a pool. This means that ``currval`` and ``lastval`` may return another
+    task's value, or raise an error (55000). Use RETURNING instead, or call them inside a transaction.
+
+    If you cancel a task, the server stops its statement, unless the statement has already committed. A cancelled POP or
+    ``pull`` that has already removed an item puts it back in its old position, or at the end of the list if the
+    namespace has no history. ``close`` and ``asyncio.run`` wait up to 10 seconds for this to finish.
+
+    With ``autocommit=False``, only one task may use the connection. The first statement then starts a transaction,
+    which you end with ``commit`` or ``rollback``, and USE and BEGIN are allowed.
     """
 
     def __init__(self, shared: Shared, namespace: str, *, autocommit: bool = True) -> None:
@@ -92,11 +100,10 @@ class Connection(AsyncConnection):
         progress: bool | float = False,
         end_on_grant: bool = False,
     ) -> Watch:
-        """Watch the changes of a namespace: ``async for event in con.watch("WATCH shop")``.
+        """Watch a namespace for changes, as in ``async for event in con.watch("WATCH shop")``.
 
-        ``SELECT * FROM ns WHERE …`` watches the selected pairs. ``timeout`` is the number of seconds to wait for the
-        next event before iteration stops. To continue an earlier watch, pass its ``position`` as ``after``.
-        ``progress`` and ``end_on_grant`` are those of ``kvql.Connection.watch``.
+        The arguments are the same as for ``kvql.Connection.watch``. The watch starts when you await it, enter it with
+        ``async with``, or ask for its first event.
         """
         events = self._client.watch(statement, parameters, after, progress=progress, end_on_grant=end_on_grant)
         return Watch(events, timeout)
@@ -155,11 +162,11 @@ class Connection(AsyncConnection):
             client.give_back()
 
     def transaction(self, *, read_only: bool = False, retries: int = 0) -> Attempts[Transaction]:
-        """Run a block in a transaction: ``async with con.transaction() as tx``. Execute its statements on ``tx``.
+        """Start a transaction with ``async with con.transaction() as tx``, and execute its statements on ``tx``.
 
-        At the end of the block, the transaction is committed. If the block raises an error, it is rolled back. To
-        repeat the block after a conflict with another transaction, write a loop: ``async for attempt in
-        con.transaction(retries=5)``, and in it ``async with attempt as tx``.
+        The transaction commits at the end of the block, or rolls back if the block raises. To retry after a conflict,
+        loop with ``async for attempt in con.transaction(retries=5)``, and put ``async with attempt as tx`` inside the
+        loop.
         """
         self._check_open()
         return Attempts(self._begin_in_lane, retries=retries, read_only=read_only)
@@ -179,7 +186,7 @@ class Connection(AsyncConnection):
     async def run_transaction(self, work: Callable[[Transaction], Awaitable[T]], *, retries: int = 5) -> T:
         """Call ``await work(tx)`` in a transaction and return its result.
 
-        Repeat it after a conflict or a lost connection.
+        The function is called again after a conflict or a lost connection.
         """
         return await self.transaction(retries=retries).run(work)
 
@@ -384,9 +391,10 @@ def open(
     floats: bool = False,
     **options: Any,
 ) -> _Opening[Store[Any, Any]]:
-    """Open a namespace as a dict: ``async with kvql.aio.open(url) as store`` or ``store = await kvql.aio.open(url)``.
+    """Open a namespace as a dictionary, with either ``async with kvql.aio.open(url)`` or ``await kvql.aio.open(url)``.
 
-    The arguments are those of ``kvql.open``, without those for a replica. ``options`` are those of ``connect``.
+    The arguments are the same as for ``kvql.open``, except that replicas aren't supported. Any other ``options`` are
+    passed to ``connect``.
     """
     coding = coding_for(type, encoder, decoder, pickle=pickle, floats=floats)
     if options.pop("replica", False):

@@ -8,9 +8,10 @@ from typing import NamedTuple, TypeAlias
 
 
 class TableChanges(NamedTuple):
-    """The numbers of pairs that a statement has changed in one table or namespace, cascades included.
+    """How many pairs a statement changed in one table or namespace, including cascades.
 
-    Each pair counts once. ``upserted`` counts the pairs of UPSERT, which does not check whether they existed.
+    The fields are ``table``, ``inserted``, ``updated``, ``deleted`` and ``upserted``, and each pair is counted once.
+    UPSERT has its own count because it doesn't check whether a pair already existed.
     """
 
     table: str
@@ -21,7 +22,7 @@ class TableChanges(NamedTuple):
 
     @property
     def total(self) -> int:
-        """The number of all changed pairs."""
+        """The total number of pairs changed."""
         return self.inserted + self.updated + self.deleted + self.upserted
 
 

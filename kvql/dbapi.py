@@ -72,11 +72,15 @@ def connect(
     application_name: str | None = None,
     comment: str | None = None,
 ) -> Connection:
-    """Connect to a server (``kvql://ann@localhost:7443/shop``), or open a folder or ``:memory:`` in this process.
+    """Open a connection to a server, a folder or ``:memory:``.
 
-    Use a connection in one thread at a time. In a forked child, an idle one connects again. See
-    ``kvql.client.connect`` for the arguments and errors. A Redis has no transactions, so ``autocommit`` is always on
-    there. ``isolation_level=None`` means autocommit, as in ``sqlite3``.
+    ``target`` is a URL such as ``kvql://ann@localhost:7443/shop``, or a path. A folder is created if it doesn't exist,
+    even if you give a plain name such as ``shop``. You can't create a store inside another store's folder (08001). If a
+    server URL has no namespace, the connection starts without one.
+
+    By default, the first statement starts a transaction. With ``autocommit=True``, each statement is committed
+    separately. ``isolation_level=None`` has the same effect, as it does in ``sqlite3``. Connections to Redis always use
+    autocommit. See ``kvql.client.connect`` for the other arguments and the possible errors.
     """
     client = open_client(
         target,

@@ -129,27 +129,43 @@ class Warning(Exception):
 
 
 class ResultWarning(Warning, UserWarning):
-    """A statement has succeeded, but its answer may be wrong, for example because rows of a file were rejected."""
+    """A statement succeeded, but its result may be wrong.
+
+    For example, rows of a file were rejected or left out because of a guess, values of another type were skipped, or a
+    name looks misspelled.
+    """
 
 
 class MetadataWarning(ResultWarning):
-    """A statement has read a field such as ``version`` that no row has. It probably means ``key.version``."""
+    """A statement read a field such as ``version`` that no row has, and probably meant ``key.version``.
+
+    If you do mean the field, use ``value.version``.
+    """
 
 
 class SlipWarning(Warning, UserWarning):
-    """A statement on documents has run as it is written, but another one was probably meant. The hint has that one."""
+    """A statement on documents ran as written, but contains a likely mistake. The hint suggests a correction.
+
+    ``-W error`` doesn't turn this warning into an exception. Only a filter that names this class does.
+    """
 
 
 class DoubtWarning(Warning, UserWarning):
-    """A result may be right, but KVQL cannot prove it. Only a filter that names this class makes it an exception."""
+    """A result may be right, but KVQL can't prove it.
+
+    ``-W error`` doesn't turn this warning into an exception. Only a filter that names this class does.
+    """
 
 
 class TransactionWarning(Warning, RuntimeWarning):
-    """The writes of a finished block were discarded, a rollback came too late, or a block cannot do what was asked."""
+    """A finished block's writes were discarded, a rollback came too late, or a block can't do what you asked.
+
+    ``-W error`` doesn't turn this warning into an exception. Only a filter that names this class does.
+    """
 
 
 class RollbackWarning(TransactionWarning):
-    """The transaction of a dict was rolled back, but other tasks of its thread have written outside it meanwhile."""
+    """A store's transaction was rolled back, but other tasks in the same thread had committed writes outside it."""
 
 
 class CacheWarning(Warning, RuntimeWarning):
@@ -157,22 +173,22 @@ class CacheWarning(Warning, RuntimeWarning):
 
 
 class ReplicaWarning(Warning, RuntimeWarning):
-    """A replica is old because its server is away, has gone back to a restored store, or cannot copy its table."""
+    """A replica can't reach its server, has switched to a restored store, or can't copy its table."""
 
 
 class Error(Exception):
-    """Base class of all KVQL errors. ``str(error)`` is the text that the shell prints.
+    """The base class of all KVQL errors. ``str(error)`` returns the same text that the shell prints.
 
-    - ``sqlstate``, ``message``, ``hint``: the code, what went wrong, and what to do about it.
-    - ``source``, ``span``: the text of the statement or script, and the part of it that is wrong, if known.
-    - ``statement``: the index (from 0) of the failed row in ``executemany``, or of the failed statement in a message
-      or a script.
-    - ``file``, ``line``: in ``executescript``, the path of the script, if it has one, and the line of the mistake.
-
-    The server does not have the text of a statement. So its errors say with two numbers, ``part`` and ``item``, which
-    key, value or name is wrong. ``skipped`` is set if the statement was not executed, because an earlier one failed;
-    ``unsent`` if it never reached the server; ``rolled_back`` if the server did not answer in time, and the client
-    rolls back the transaction.
+    - ``sqlstate``, ``message``, ``hint``: the error code, what went wrong, and what to do about it.
+    - ``source``, ``span``: the text of the statement or script, and the location of the mistake in it, if known.
+    - ``statement``: the zero-based index of the row that failed in ``executemany``, or of the statement that failed in
+      a batch or script.
+    - ``file``, ``line``: for ``executescript``, the script's path (if it has one) and the line of the mistake.
+    - ``part``, ``item``: two numbers that identify the offending key, value or name. The server uses these because it
+      never sees the text of a statement.
+    - ``skipped``: the statement wasn't executed, because an earlier one failed.
+    - ``unsent``: the statement never reached the server.
+    - ``rolled_back``: the server didn't respond in time, so the client is rolling back the transaction.
     """
 
     def __init__(
@@ -282,7 +298,7 @@ def _rebuild(cls: type[Error], message: str, state: dict[str, object]) -> Error:
 
 
 class InterfaceError(Error):
-    """The API was used wrongly, for example on a closed connection."""
+    """The API was used incorrectly, for example on a closed connection."""
 
 
 class DatabaseError(Error):
@@ -314,7 +330,7 @@ class NotSupportedError(DatabaseError):
 
 
 class KeyNotFound(DatabaseError, KeyError):
-    """The key does not exist, or its time to live is over (SQLSTATE 02000)."""
+    """The key doesn't exist or has expired (SQLSTATE 02000). This exception is also a ``KeyError``."""
 
 
 _CLASSES: Final[dict[str, type[Error]]] = {

@@ -68,9 +68,9 @@ class Node(_Typed):
         return self
 
     def walk(self) -> Iterator[Node]:
-        """Yield this node and all nodes in it. Each comes before its parts, and these in the order of its fields.
+        """Yield this node and all its descendants, with parents before their children, and children in field order.
 
-        The table of a ``Join`` is a ``Source`` among its parts, as the tables of all other joins are.
+        The table of a ``Join`` is yielded as a ``Source``, like the tables of all other joins.
         """
         waiting: list[Any] = [self]
         while waiting:
@@ -95,9 +95,9 @@ class Node(_Typed):
         return next(iter(self.find_all(*classes)), None)
 
     def replace(self, **fields: Any) -> Self:
-        """Return a copy of this node with other values in some fields. A list may stand for a tuple.
+        """Return a copy of this node with new values for some fields. You can pass a list instead of a tuple.
 
-        Raise ``TypeError`` if the class has no such field, or if a value does not fit.
+        An unknown field or a value of the wrong type raises ``TypeError``.
         """
         from kvql.language import node_fields
 
@@ -108,13 +108,13 @@ class Node(_Typed):
         return made
 
     def transform(self, function: Callable[[Node], Node]) -> Self:
-        """Return a tree in which each node is replaced by the result of ``function``.
+        """Return a copy of the tree in which each node is replaced by the result of ``function``.
 
-        The function gets the parts of a node before the node itself, and never sees its own results again. It returns
-        its argument to keep it. Raise ``TypeError`` if a result does not fit its place.
+        The function visits children before their parents, and is never called on its own results. To keep a node,
+        return it unchanged. A result of the wrong type for its position raises ``TypeError``.
 
-        For a ``Join``, it gets the table as a ``Source``, and then the join with the table that it had before. If it
-        changes the table in both, the change of the join holds.
+        For a ``Join``, the function first receives the table as a ``Source``, and then the join with its original
+        table. If it changes the table in both calls, the change made to the join wins.
         """
         made: Self = self._transformed(function)
         return made

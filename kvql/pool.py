@@ -42,17 +42,20 @@ class _Loan:
 
 
 class ConnectionPool:
-    """Lend connections to threads, one thread at a time::
+    """A pool of connections for multithreaded applications::
 
         with kvql.ConnectionPool("kvql://ann@localhost:7443/shop") as pool:
             with pool.connection() as con:
                 con.execute("PUT apples 5")
 
-    The pool opens ``min_size`` connections at once, and more on demand, up to ``max_size``. ``timeout`` is the number
-    of seconds to wait for a free connection. The other arguments are those of ``kvql.connect``. In a forked process the
-    pool opens new connections.
+    The pool opens ``min_size`` connections immediately, and opens more as needed, up to ``max_size``. ``timeout`` is
+    how many seconds to wait for a free connection. The other arguments are passed to ``kvql.connect``.
 
-    If a server restarts, its connections connect again by themselves, and the pool waits for it before it opens others.
+    When a connection is returned, the pool ends its transaction and resets its namespace, ``autocommit``,
+    ``row_factory`` and anything set with ``set_origin``. Temporary tables are kept.
+
+    In a forked process, the pool opens new connections. If the server restarts, existing connections reconnect
+    automatically, and the pool waits for the server before it opens new ones.
     """
 
     _closed_texts = ("the pool is closed", "create a new pool")
@@ -165,10 +168,10 @@ class ConnectionPool:
                 time.sleep(decision.pause_s)
 
     def connection(self, timeout: float | None = None) -> AbstractContextManager[Connection]:
-        """Lend a connection to a ``with`` block. Commit at the end of the block, or roll back if it raised an error.
+        """Borrow a connection for a ``with`` block, which commits at the end or rolls back if it raises.
 
-        Raise error 53400 if no connection becomes free within ``timeout`` seconds (default: the ``timeout`` of the
-        pool), and any error of ``kvql.connect``. A connection that broke connects again by itself.
+        An error is raised (53400) if no connection becomes free within ``timeout`` seconds, which defaults to the
+        pool's ``timeout``. This method can also raise any of the errors of ``kvql.connect``.
         """
         return self._lend(timeout, None)
 

@@ -42,8 +42,11 @@ if TYPE_CHECKING:
 class AsyncConnection:
     """A connection to a store (PEP 249).
 
-    At the end of a ``with`` block, the connection commits, or rolls back if the block raised an exception. Then it
-    closes.
+    At the end of a ``with`` block, the connection commits and closes. If the block raises an exception, it rolls back
+    instead. If you forget to close a connection, Python closes it for you and emits a ``ResourceWarning``.
+
+    Use a connection from one thread at a time. Assigning to a misspelled setting, such as ``auto_commit``, emits a
+    ``RuntimeWarning``.
     """
 
     Warning: ClassVar = Warning
@@ -59,7 +62,7 @@ class AsyncConnection:
     KeyNotFound: ClassVar = KeyNotFound
 
     row_factory: Callable[[Any, Any], Any] | None = None
-    """A function ``(cursor, tuple)`` that makes the rows of new cursors, or ``sqlite3.Row``. None gives tuples."""
+    """How new cursors build rows: ``sqlite3.Row``, a function of ``(cursor, tuple)``, or None for tuples."""
     _isolation_level: str | None = ""
     _was_autocommit = False
     """The value of ``autocommit`` before ``isolation_level`` became None."""
@@ -82,7 +85,7 @@ class AsyncConnection:
 
     @property
     def autocommit(self) -> bool:
-        """Whether each statement is a transaction of its own. If false, the first statement begins a transaction."""
+        """Whether each statement is committed separately. If false, the first statement starts a transaction."""
         return self._autocommit
 
     @autocommit.setter
@@ -97,9 +100,10 @@ class AsyncConnection:
 
     @property
     def isolation_level(self) -> str | None:
-        """The setting of ``sqlite3``. None commits the open transaction, and switches ``autocommit`` on.
+        """A setting for compatibility with ``sqlite3``.
 
-        A text, such as ``""`` or ``"DEFERRED"``, gives ``autocommit`` its earlier value again.
+        Setting it to None commits the open transaction and turns ``autocommit`` on. Setting it to a string, such as
+        ``""`` or ``"DEFERRED"``, restores the previous value of ``autocommit``.
         """
         return self._isolation_level
 
@@ -150,29 +154,34 @@ class AsyncConnection:
 
     @property
     def server_version(self) -> str:
-        """The version of the server, such as ``0.1.0``. For a store in this process, the version of this package."""
+        """The server's version, such as ``0.1.0``. In embedded mode, this is the version of this package."""
         return self._client.server_version
 
     @property
     def namespace(self) -> str:
-        """The namespace in use, or an empty string."""
+        """The current namespace, or an empty string if there is none."""
         return self._client.namespace
 
     @property
     def transaction_state(self) -> TransactionState:
-        """The state of the transaction: ``none``, ``open`` or ``failed``. A failed one accepts only a rollback."""
+        """The transaction's state: ``none``, ``open`` or ``failed``. A failed transaction can only be rolled back."""
         return self._client.transaction_state
 
     @property
     def last_revision(self) -> int | None:
-        """The revision of the last commit that this connection has made, for ``RESTORE REVISION``. It is None before
-        the first one. A statement or transaction that writes nothing leaves it unchanged."""
+        """The revision of this connection's most recent commit, for use with ``RESTORE REVISION``.
+
+        It is None until the first commit. Statements and transactions that write nothing don't change it. Tasks that
+        share a connection also share this value.
+        """
         return self._client.last_revision or None
 
     def set_origin(self, *, application_name: str | None = None, comment: str | None = None) -> None:
-        """Change what the history shows for the next commits, also for that of the open transaction.
+        """Set the application name and comment that the history records for future commits.
 
-        None leaves a text as it is, and ``""`` removes it. The COMMENT of a statement wins over ``comment``.
+        The change also applies to the open transaction. Pass None to leave a value unchanged, or ``""`` to clear it. A
+        statement's own COMMENT clause takes precedence over ``comment``. On a connection that several tasks share, call
+        this method on a transaction so that the other tasks aren't affected.
         """
         self._check_open()
         self._client.claims = self._client.claims.changed(application_name, comment)
@@ -193,8 +202,9 @@ class AsyncConnection:
     ) -> AsyncCursor:
         """Execute a statement and return a new cursor with its result.
 
-        ``timeout`` is in seconds; a statement that takes longer fails with 57014. ``idempotency_key`` makes it safe to
-        repeat a write whose answer was lost: requests with the same key are executed once.
+        ``parameters`` is a list for ``?`` placeholders, or a dict for ``:name`` placeholders. A dict may contain unused
+        names. If the statement takes longer than ``timeout`` seconds, it is cancelled (57014). Writes with the same
+        ``idempotency_key`` are executed only once, so you can safely retry one whose response was lost.
         """
         cursor = AsyncCursor(self)
         try:
@@ -204,9 +214,12 @@ class AsyncConnection:
         return cursor
 
     async def get(self, key: str, default: Any = None, *, timeout: float | None = None) -> Any:
-        """Return the value of ``key`` in the namespace in use, or ``default`` if the key does not exist.
+        """Return the value of ``key`` in the current namespace, or ``default`` if the key doesn't exist.
 
-        If the namespace does not exist, also return ``default``. Inside an open transaction, raise error 3F000 instead.
+        By contrast, the GET statement raises ``KeyNotFound`` for a missing key, which aborts the transaction.
+
+        If the namespace doesn't exist, this method returns ``default``, except inside an open transaction, where it
+        raises an error (3F000).
         """
         client = self._client
         open_already = client._lane.transaction != "none"
@@ -245,17 +258,14 @@ class AsyncConnection:
     async def executemany(
         self, statement: str | ast.Statement, rows: Iterable[Given], *, timeout: float | None = None
     ) -> int:  # sync: ) -> Cursor:
-        """Execute a write, such as INSERT, once for each set of parameters, or each row of a DataFrame.
-
-        With autocommit, all sets are executed, even if some fail. In a transaction, execution stops at the first error.
-        """
+        """Execute a write once for each set of parameters, and return a new cursor. See ``Cursor.executemany``."""
         cursor = await AsyncCursor(self).executemany(statement, rows, timeout=timeout)
         return cursor.rowcount  # sync: return cursor
 
     async def executescript(
         self, script: Script, parameters: Mapping[str, Any] | None = None, *, timeout: float | None = None
     ) -> AsyncCursor:
-        """Execute a script: a text, a path or syntax trees. Return a new cursor with the last result."""
+        """Execute a script, and return a new cursor with its last result. See ``Cursor.executescript``."""
         return await self.cursor().executescript(script, parameters, timeout=timeout)
 
     def _for_script(self) -> AbstractContextManager[AsyncConnection]:
@@ -411,15 +421,20 @@ class AsyncConnection:
         progress: bool | float = False,
         end_on_grant: bool = False,
     ) -> AsyncWatch:
-        """Watch the changes of a namespace. The result is an iterator over its events.
+        """Return an iterator over the changes to a namespace, which must already exist.
 
-        ``statement`` is a WATCH, or ``SELECT * FROM ns WHERE …`` to watch the selected pairs. ``timeout`` is the number
-        of seconds to wait for the next event before iteration stops. To continue an earlier watch, pass its
-        ``position`` as ``after``.
+        ``statement`` is either a WATCH statement, or ``SELECT * FROM ns WHERE …`` to watch the matching pairs.
+        Iteration stops if no event arrives within ``timeout`` seconds. To resume an earlier watch, pass its
+        ``position`` as ``after``. You can't resume if the history since then has expired, or if the store has been
+        restored from a backup (72000).
 
-        With ``progress``, the watch also returns the events COMMIT and PROGRESS; a number is the interval of PROGRESS
-        in seconds, and True means 1. A watch fails with 72000 when you lose the right to read some keys. With
-        ``end_on_grant``, it also does so when you may read more keys.
+        To apply only whole commits, pass ``progress=True``. The watch then also yields the COMMIT and PROGRESS events
+        described under ``Event``. PROGRESS arrives about once a second, even if nothing changes, and resets the timeout
+        like any other event. For a different interval, pass a number of seconds between 0.1 and 10.
+
+        A watch raises an error (72000) if you lose the privilege to read some of the keys. If you keep your own copy of
+        the pairs, pass ``end_on_grant=True`` to get the same error when you gain access to more keys. You can then
+        start again using WITH INITIAL.
         """
         events = self._client.watch(statement, parameters, after, progress=progress, end_on_grant=end_on_grant)
         return AsyncWatch(events, timeout)  # sync: return Watch(events, timeout).open()
@@ -429,9 +444,11 @@ class AsyncConnection:
     async def commit(self, *, timeout: float | None = None, idempotency_key: bytes | str | None = None) -> None:
         """Commit the open transaction, if there is one.
 
-        ``idempotency_key`` makes it safe to repeat a commit whose answer was lost: if a transaction was already
-        committed with this key, its result is returned. If there is no such transaction, and none is open, a commit
-        with a key fails with 25P01.
+        Pass an ``idempotency_key`` to make the commit safe to retry. If a transaction has already committed with that
+        key, the new writes are discarded and you get the original result.
+
+        With no transaction open, a commit with a key succeeds only if that key has already committed. If it raises an
+        error instead (25P01), run the transaction again with a new key.
         """
         self._check_open()
         if self.transaction_state != "none" or idempotency_key is not None:
@@ -453,11 +470,23 @@ class AsyncConnection:
     def transaction(self, *, read_only: bool = False, retries: int = 0) -> AsyncAttempts[AsyncConnection]:
         """Return a context manager that commits at the end of the block, or rolls back if the block raises.
 
-        If a transaction is already open, the block becomes a savepoint in it, and only ``commit`` saves its writes. If
-        anything but ``rollback`` then discards them, you get a ``TransactionWarning``.
+        If a statement fails and you catch the error inside the block, the transaction is still aborted, and the end of
+        the block raises an error (25P02). Errors that the client detects, such as syntax errors, don't abort it.
 
-        ``retries`` is the number of times to repeat the block after a conflict or a lost connection. This needs a loop;
-        ``AsyncAttempts`` shows how to write it.
+        If a transaction is already open, the block becomes a savepoint. A savepoint can't be ``read_only`` (25001), and
+        isn't retried on its own. Without autocommit, any earlier statement opens a transaction, even ``get``, and the
+        block's writes are then saved only when you call ``commit``. You get a ``TransactionWarning`` if they are
+        discarded instead, for example by ``close``. An explicit ``rollback`` warns only after a failure.
+
+        ``retries`` is how many times to retry after a conflict (40001) or a lost connection (08006), with up to half a
+        second between attempts. To use it, either loop over the returned object and enter each attempt, or call its
+        ``run(function)`` method. Don't leave the loop with ``return`` or ``break``. If you do and the commit fails, the
+        transaction isn't retried, and you only get a ``RuntimeWarning``.
+
+        A plain ``with`` block is never retried. In embedded mode, ``retries`` still helps, because the block first
+        waits up to 20 seconds for the write lock, which avoids conflicts. You get a ``TransactionWarning`` where that
+        can't work: on a server, inside a transaction that has no ``retries``, or if the block loses the lock and then
+        fails.
         """
         self._check_open()
         return AsyncAttempts(self._begin, retries=retries, read_only=read_only)
@@ -509,9 +538,10 @@ class AsyncConnection:
     # ── the end ───────────────────────────────────────────────────────────────────────────────────────────────────
 
     def cancel(self) -> None:
-        """Cancel the running statement, which then fails with 57014.
+        """Cancel the running statement, which then raises an error (57014). The connection stays open.
 
-        Safe to call from signal handlers and other threads.
+        This method is safe to call from a signal handler or another thread. If a signal handler raises an exception
+        instead, the running statement is first cancelled or completed.
         """
         self._client.cancel()
 

@@ -22,9 +22,13 @@ Description = tuple[tuple[str, "Type | None", None, None, None, None, None], ...
 
 
 class AsyncCursor:
-    """A cursor (PEP 249): it executes statements and returns their rows.
+    """A cursor (PEP 249), which executes statements and returns their rows.
 
-    Iterate over the cursor to read the rows. The rows of a large result are fetched while you iterate.
+    The rows of a large result are fetched as you iterate. Inside a transaction, executing another statement loads any
+    unread rows into memory.
+
+    Unlike in PEP 249, you can still fetch the rows that had arrived before the cursor was closed. A notebook displays
+    the first 25 rows of a cursor as a table, without consuming them.
     """
 
     lastrowid: Final = None
@@ -64,7 +68,8 @@ class AsyncCursor:
     def columns(self) -> tuple[ResultColumn, ...] | None:
         """The name and ``Type`` of each column, or None if the statement returns no rows.
 
-        The ``Type`` is None if the column contains values of several types.
+        The ``Type`` is None if the column contains values of several types. A column's ``declared`` attribute holds its
+        declared type, such as ``numeric(8,2)``.
         """
         return None if self._result is None else self._result.columns
 
@@ -76,9 +81,9 @@ class AsyncCursor:
 
     @property
     def rowcount(self) -> int:
-        """Number of pairs that the statement changed, or of rows that it returned.
+        """The number of pairs that the statement changed, not counting cascades, or the number of rows it returned.
 
-        It is -1 if the number is unknown, for example while a large result is not read completely.
+        It is -1 if the number is unknown, for example until you have read all of a large result.
         """
         result = self._result
         if result is not None and result.row_count < 0 and result.columns is not None and type(result.rows) is list:
@@ -87,10 +92,13 @@ class AsyncCursor:
 
     @property
     def changes(self) -> tuple[TableChanges, ...]:
-        """The numbers of pairs that the statement changed in each table, cascades included.
+        """How many pairs the statement changed in each table, including cascades, as a tuple of ``TableChanges``.
 
-        After DRY RUN, these are the changes that it would make. Pairs that the user may not read are not counted. The
-        tuple is empty while a large result is not read completely, and if the server is too old to count.
+        After DRY RUN, these are the changes that the statement would make. After ``executemany``, they are the totals.
+        Pairs that you aren't allowed to read aren't counted.
+
+        The tuple is empty after IMPORT, until you have read all of a large result, and if the server is too old to
+        report changes. It can also be empty for short writes that were sent in one batch.
         """
         return self._changes if self._result is None else self._result.changes
 
@@ -101,7 +109,10 @@ class AsyncCursor:
 
     @property
     def notices(self) -> list[Notice]:
-        """The notices of the result. Those with the ``severity`` WARNING are also emitted as ``ResultWarning``."""
+        """The statement's notices, each with a ``message``, a ``hint`` and a ``severity``.
+
+        A severity of WARNING means that the result may be wrong. Such a notice is also emitted as a ``ResultWarning``.
+        """
         return [] if self._result is None else self._result.notices
 
     @property
@@ -130,9 +141,9 @@ class AsyncCursor:
     ) -> AsyncCursor:
         """Execute one statement and return the cursor itself.
 
-        ``timeout`` is in seconds; a statement that takes longer fails with 57014. ``idempotency_key`` (1 to 64 bytes)
-        makes it safe to repeat a write outside a transaction: within 24 hours, the same user's requests with the same
-        key are executed once, and all get the first result.
+        If the statement takes longer than ``timeout`` seconds, it is cancelled (57014). An ``idempotency_key`` of 1 to
+        64 bytes makes it safe to retry a write outside a transaction. For 24 hours, further requests from the same user
+        with the same key return the original result instead of being executed.
         """
         self._begin()
         try:
@@ -167,10 +178,18 @@ class AsyncCursor:
     async def executemany(
         self, statement: str | ast.Statement, rows: Iterable[Given], *, timeout: float | None = None
     ) -> AsyncCursor:
-        """Execute a write once for each set of parameters. Many sets are sent in one message.
+        """Execute a write once for each set of parameters, sending many sets in each message.
 
-        With autocommit, all sets are executed, even if some fail; then the first error is raised. In a transaction,
-        execution stops at the first error. The error's ``statement`` is the index of the set that failed.
+        With autocommit, every set is executed even if some fail, and the first error is raised at the end. In a
+        transaction, execution stops at the first error. The error's ``statement`` attribute is the index of the set
+        that failed.
+
+        ``rows`` can be a generator, although a list can be much faster in embedded mode. On a server, the generator
+        must not use the same connection. If it raises an exception, the sets that it has already yielded are still
+        executed.
+
+        ``rows`` can also be a DataFrame. Its columns are matched to ``?`` by position, or to ``:name`` by name, and its
+        index is ignored. NaN, ``NaT`` and ``NA`` become NULL.
         """
         self._begin()
         tally = await self.connection._run_rows(statement, rows, timeout)
@@ -185,14 +204,17 @@ class AsyncCursor:
     async def executescript(
         self, script: Script, parameters: Mapping[str, Any] | None = None, *, timeout: float | None = None
     ) -> AsyncCursor:
-        """Execute the statements of a script in order, each as ``execute`` does. Keep the result of the last one.
+        """Execute the statements of a script in order, and keep the result of the last one.
 
-        ``script`` is a text, a ``pathlib.Path``, or what ``kvql.parse`` returns. ``parameters`` are its variables
-        (``:name``). It may contain LET, and SOURCE if the connection has ``files=``. ``timeout`` applies to each
-        statement.
+        ``script`` is a string, a ``pathlib.Path``, or the result of ``kvql.parse``. ``parameters`` supplies its
+        ``:name`` variables, and ``timeout`` applies to each statement separately. The script can use LET.
 
-        After a syntax error, nothing is executed. Any other error stops the script. The error has the ``file`` and the
-        ``line`` of the mistake, and its ``statement`` is the index of the statement that failed.
+        SOURCE and other statements that use files require the ``files`` option of ``connect``, and can't reach outside
+        that folder. File names are relative to the script's own file if it has one, or otherwise to that folder.
+
+        If the script has a syntax error, nothing is executed. Files included with SOURCE aren't checked in advance. Any
+        other error stops the script. The error's ``file`` and ``line`` attributes locate the mistake, and ``statement``
+        is the index of the statement that failed.
         """
         from kvql._async.script import execute
 
@@ -277,7 +299,8 @@ class AsyncCursor:
     async def df(self, *, coerce_float: bool = True) -> Any:
         """Return the remaining rows as a ``pandas.DataFrame``.
 
-        Decimal numbers become floats, as in ``pandas.read_sql``. With ``coerce_float=False``, they keep all digits.
+        Decimals become floats, as in ``pandas.read_sql``. Pass ``coerce_float=False`` to keep all their digits. An
+        integer column that contains NULL gets the ``Int64`` type.
         """
         from kvql.client import frames
 

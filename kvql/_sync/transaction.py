@@ -34,25 +34,19 @@ _NOT_REPEATED: Final = (
 
 
 class Attempts(Generic[C]):
-    """Run a block in a transaction: commit at its end, or roll back if it raises.
+    """Run a block in a transaction, which commits at the end or rolls back if the block raises.
 
-    ``with con.transaction():`` runs the block once. If other clients have changed data that it read, the commit
-    fails with a conflict (40001), and the whole transaction must be repeated. This also holds after a lost connection
-    (08006). Use a loop or a function for that::
+    ``with con.transaction():`` runs the block once. To retry it after a conflict (40001) or a lost connection
+    (08006), use a loop or pass a function::
 
         for attempt in con.transaction(retries=5):
             with attempt:
                 …
         con.transaction(retries=5).run(work)
 
-    Do not leave such a loop with ``return`` or ``break``: if the commit then fails, nothing repeats it. The
-    transaction is not committed, and you get a ``RuntimeWarning``.
-
-    Without a loop, ``retries`` lets the block wait for the write turn of a folder before it begins, which avoids
-    conflicts. Where that cannot help, as on a server, you get a ``TransactionWarning``.
-
-    Inside an open transaction the block is a savepoint. If the block raises, only its own changes are undone, and the
-    transaction can go on. After a conflict, the outermost block is repeated.
+    Inside an open transaction, the block is a savepoint. If it raises, only its own changes are rolled back, and the
+    transaction can continue. After a conflict, the outermost block is retried. See ``kvql.Connection.transaction`` for
+    the full rules.
     """
 
     def __init__(
@@ -93,7 +87,7 @@ class Attempts(Generic[C]):
     def run(self, work: Callable[[C], T]) -> T:
         """Call ``work(connection)`` in a transaction and return its result.
 
-        Call it again after a conflict or a lost connection.
+        The function is called again after a conflict or a lost connection.
         """
         for attempt in self:
             with attempt as connection:

@@ -10,11 +10,14 @@ from kvql.transport.fetching import Position
 
 
 class Watch:
-    """An iterator that returns an ``Event`` for each change of the namespace, in order, until the watch is closed.
+    """An iterator that yields an ``Event`` for each change to a namespace, in order, until you close it.
 
-    If the connection breaks, the watch reconnects for up to a minute and continues without missing or repeating an
-    event. It fails with 72000 if the server has already deleted the changes since then. With a ``timeout``, iteration
-    stops when no event arrives in that time; iterate again to continue.
+    If the connection breaks, the watch tries to reconnect for up to a minute, and then continues without missing or
+    repeating any events. It raises an error if it can't reconnect (08001 or 08006), or if the changes that it missed
+    are no longer in the history (72000).
+
+    With a ``timeout``, iteration stops when no event arrives in time, and you can iterate again to continue. Similarly,
+    Ctrl-C interrupts the wait without closing the watch.
     """
 
     def __init__(self, events: Events, timeout: float | None) -> None:
@@ -23,7 +26,7 @@ class Watch:
         """Number of seconds to wait for the next event before iteration stops. None means no limit."""
 
     def open(self) -> Watch:
-        """Start the watch, unless it has started. It reports all changes from now on."""
+        """Start the watch if it hasn't started yet. It reports all changes from this point on."""
         self._events.open()
         return self
 

@@ -36,11 +36,11 @@ T = TypeVar("T")
 
 
 class Cache(Store[V, K]):
-    """A dict of limited size in a folder, on a server or in ``:memory:``. When it is full, a write evicts other pairs.
+    """A ``Store`` with a size limit, which evicts pairs when it is full.
 
-    ``max_bytes`` is a number, or a text such as ``"100MB"``. Without it, a new cache gets 1 GiB, and an existing one
-    keeps its limit. The default namespace is ``cache``; one that exists and does not evict is refused with 22023.
-    The other arguments are those of ``kvql.open``, but a cache has no replica.
+    ``max_bytes`` is a number, or a string such as ``"100MB"``. If you omit it, a new cache gets 1 GiB and an existing
+    cache keeps its limit. The namespace defaults to ``cache``. If it already exists, it must have ``evict = TRUE``
+    (22023). The other arguments are the same as for ``kvql.open``, except that a cache can't have a replica.
     """
 
     _first_page_rows = 8  # each value may have 16 MiB
@@ -186,7 +186,10 @@ class Cache(Store[V, K]):
     # ── the cache ─────────────────────────────────────────────────────────────────────────────────────────────────
 
     def stats(self) -> dict[str, int]:
-        """Return ``hits``, ``misses`` and ``evictions``: those of the server, or in a folder those of this process."""
+        """Return the number of ``hits``, ``misses`` and ``evictions``.
+
+        The counts cover the whole server, or only this process in embedded mode.
+        """
         try:
             rows = self._rows(f"DESCRIBE {self._name}", writes=False)
         except errors.Error as e:
@@ -205,14 +208,36 @@ class Cache(Store[V, K]):
         type: object = None,
         wait: float | timedelta | None = None,
     ) -> Decorator:
-        """Return a decorator that keeps the results of a function or a coroutine function, for ``ttl`` seconds.
+        """Return a decorator that caches the results of a function or coroutine function for ``ttl`` seconds.
 
-        An argument that cannot be part of a key raises ``TypeError``, unless ``ignore`` names its parameter. Or pass
-        ``key``, which takes the arguments and returns what identifies the call. ``name`` replaces the name, the code
-        and the captured data of the function in the keys. ``type`` is the class of the results, as in ``kvql.open``.
+        **Arguments** can be plain data, times, paths, enums, dataclasses and NumPy arrays. ``1``, ``1.0`` and ``True``
+        count as different arguments, but the order of a dict is ignored. Any other type raises ``TypeError``. To avoid
+        this, list the parameter in ``ignore``, or pass a ``key`` function that takes the same arguments and returns
+        something that identifies the call. The decorated function's ``cache_key`` method returns the key for a call.
 
-        Callers that miss at the same time compute once, also in different processes; the others wait for at most
-        ``wait`` seconds. If the cache fails, or cannot store a result as it is, there is one ``CacheWarning``.
+        **The function** is identified by its module or script, its name, its code, and any plain data that it had
+        captured when it was decorated. Globals and their code aren't included, and other captured objects cause a
+        warning. Pass ``name`` to use a fixed name instead, for example so that another application can delete results.
+
+        **Results** that are too large, or that would come back as a different type, are returned without being cached,
+        and you get a warning. For your own classes, pass ``type`` as you would to ``kvql.open``, or create the cache
+        with ``pickle=True``. Exceptions are never cached.
+
+        **Concurrent callers** that miss the same key wait for one of them to compute the result, even across processes.
+        They warn after waiting for 30 seconds. A caller stops waiting and computes the result itself after ``wait``
+        seconds, after two other callers have failed, in a deadlock, or inside a transaction. With ``sync="interval"``,
+        a function that usually takes less than a millisecond may run once in each process.
+
+        **Cache failures** are treated as misses, with a single warning. A deleted folder or namespace is recreated with
+        its size limit, but damaged files are left alone. If the server is unreachable, only the first calls wait for
+        it, for up to the cache's ``timeout`` (30 seconds by default). Dictionary methods and transactions still raise
+        errors.
+
+        **Privileges.** Memoizing also creates and writes to the ``cache_claims`` and ``cache_memoized`` namespaces. If
+        you can't write to ``cache_memoized``, results are still cached, but you get a warning. Only copy or drop that
+        namespace together with the cache.
+
+        All these warnings are of the class ``CacheWarning``.
         """
         if callable(cast(object, ttl)):
             raise TypeError("memoize needs parentheses: @cache.memoize()")

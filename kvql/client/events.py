@@ -21,14 +21,17 @@ if TYPE_CHECKING:
 
 
 class Event(NamedTuple):
-    """A change of a pair.
+    """A change to one pair.
 
-    ``event`` is PUT, UPDATE, DELETE or EXPIRE; or ENTER or LEAVE if the change makes the pair match the condition or
-    stop matching it. A watch WITH INITIAL begins with an INITIAL event for each existing pair, and a LIVE event without
-    a key after them. ``by`` is the name of the user; it is None for EXPIRE.
+    ``event`` is PUT, UPDATE, DELETE or EXPIRE. It is ENTER or LEAVE if the change makes the pair start or stop matching
+    the watch's condition. ``by`` is the user who made the change, or None for EXPIRE.
 
-    A watch with ``progress`` has two more events without a key. COMMIT follows the last event of each commit. PROGRESS
-    says that you have all changes up to ``revision``, and up to the time in ``value`` by the server's clock.
+    A watch that uses WITH INITIAL starts with an INITIAL event for each existing pair, followed by a LIVE event that
+    has no key.
+
+    A watch with ``progress`` yields two more kinds of event that have no key. COMMIT follows the last event of each
+    commit, and carries its revision. PROGRESS means that you have received every change up to ``revision``, and up to
+    the server time given in ``value``.
     """
 
     event: str

@@ -57,28 +57,36 @@ def connect(
     application_name: str | None = None,
     comment: str | None = None,
 ) -> Client:
-    """Connect to a server, or open a folder or ``:memory:``. See ``kvql.transport.target`` for the forms of ``target``.
+    """Connect to a server, or open a folder or ``:memory:``, and return a low-level ``Client``.
 
-    - ``user``, ``password``: override those in ``target``. The default password is the variable KVQL_PASSWORD.
-    - ``ca``: file with the certificate authority to trust. Default: the variable KVQL_CA, or the public authorities.
-    - ``namespace``: the namespace to use first. It overrides the one in ``target``.
-    - ``insecure``: send everything in plain text. This is only allowed to a server on the same machine.
-    - ``timeout``: how long connecting may take, in seconds.
-    - ``share``: has no effect, because other programs can always use the same folder.
-    - ``files``: the folder whose files IMPORT, EXPORT and FROM may use. Without it, they fail with 0A000.
-    - ``read_only``: open a folder without changing any file. Writes fail with 25006.
-    - ``sync``: when the commits to a folder reach the disk: ``always`` before they are confirmed, at an ``interval`` of
-      a second, or with a ``checkpoint``. With the last one, no other program can open the folder.
-    - ``limits``: for a store in this process, such as ``{"memory_bytes": "1GB", "statement_timeout_s": 30}``.
-    - ``declared_types``: cursors return a ``date`` for a DATE column, and EXPORT writes ``2026-01-05``. Otherwise the
-      value is its midnight in UTC. COPY of a table with a primary key leaves out the column ``key``.
-    - ``isolation``: with ``read committed``, each statement of a transaction sees the newest commits, and writers wait
-      for each other instead of failing with 40001. A store in MongoDB stays ``serializable``.
-    - ``application_name``: shown by SHOW HISTORY VERBOSE for each commit. Default: the variable KVQL_APPLICATION_NAME.
-    - ``comment``: the comment of those commits whose statements have none.
+    ``kvql.connect`` and ``kvql.aio.connect`` accept the same targets and these options:
 
-    Raises 08001 if it cannot connect or does not trust the certificate, 28P01 if the login fails, and 0A000 if the
-    package for stores in this process is not installed. Opening a folder may raise further errors.
+    - ``user``, ``password``: override the values in ``target``. The password defaults to the KVQL_PASSWORD environment
+      variable. The client keeps it in memory so that it can log in again.
+    - ``ca``: the file with the CA certificate to trust. It defaults to the KVQL_CA environment variable. If neither is
+      set, the client trusts the public CAs and the system's certificate store, or only the file given by
+      GRPC_DEFAULT_SSL_ROOTS_FILE_PATH if that is set. You can't disable certificate verification.
+    - ``namespace``: the namespace to start in. It overrides the one in ``target``.
+    - ``insecure``: connect without TLS. This is only allowed if the server is on the same machine.
+    - ``timeout``: how many seconds to wait for the connection.
+    - ``share``: has no effect, because a folder can always be shared with other processes.
+    - ``files``: the folder whose files IMPORT, EXPORT, SOURCE and FROM may use. Without it, statements that use files
+      are rejected (0A000).
+    - ``read_only``: open a folder without changing any of its files. Writes are rejected (25006).
+    - ``sync``: when commits are flushed to disk in embedded mode. ``always`` flushes before each commit returns, and
+      ``interval`` flushes once a second. ``checkpoint`` is the fastest, but locks other processes out of the folder.
+    - ``limits``: resource limits for embedded mode, such as ``{"memory_bytes": "1GB", "statement_timeout_s": 30}``.
+    - ``declared_types``: return DATE columns as ``date`` objects, including inside arrays, and export them as
+      ``2026-01-05``. By default, a date is returned as midnight UTC. With this option, COPY also omits the ``key``
+      column of a table that has a primary key.
+    - ``isolation``: with ``read committed``, each statement in a transaction sees the latest commits, and writers wait
+      for each other instead of getting a serialization error (40001). MongoDB stores are always ``serializable``.
+    - ``application_name``: the name that SHOW HISTORY VERBOSE shows for each commit. It defaults to the
+      KVQL_APPLICATION_NAME environment variable.
+    - ``comment``: the default comment for commits whose statements don't have one.
+
+    An error is raised if the client can't connect or doesn't trust the certificate (08001), if the login fails (28P01),
+    or if the package for embedded mode isn't installed (0A000). Opening a folder can raise other errors too.
     """
     from kvql.client.sync import Client  # imported only when a connection is opened, because protobuf is slow to load
 

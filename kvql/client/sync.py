@@ -36,7 +36,10 @@ T = TypeVar("T")
 
 
 class Client(BaseClient):
-    """A connection for one thread. Only ``cancel`` may be called from signal handlers and other threads."""
+    """A low-level connection for use by one thread.
+
+    Only ``cancel`` is safe to call from a signal handler or another thread.
+    """
 
     def __init__(self, transport: Transport, drive: Drive) -> None:
         super().__init__(transport, Lane(1, transport.namespace), Texts())
@@ -126,10 +129,10 @@ class Client(BaseClient):
         source: str | None = None,
         key: bytes | str | None = None,
     ) -> Result:
-        """Execute one statement, given as text or as a syntax tree. Rows of a large result can be read only once.
+        """Execute one statement, given as a string or a syntax tree.
 
-        ``timeout`` is in seconds, ``key`` is an idempotency key. ``source`` is the text that a syntax tree was parsed
-        from; errors show it.
+        ``timeout`` is in seconds, and ``key`` is an idempotency key. If you pass a syntax tree, pass its original text
+        as ``source`` so that errors can quote it. The rows of a large result can only be read once.
         """
         text = statement if isinstance(statement, str) else source
         if text is not None and timeout is None and key is None and (done := self.repeat(text, parameters)) is not None:
@@ -301,11 +304,14 @@ class Client(BaseClient):
         carry_on: bool = False,
         timeout: float | None = None,
     ) -> Iterator[Outcome]:
-        """Execute many statements, given as (statement, text or None). Yield (index, result or error) in order.
+        """Execute many statements without waiting for each one, and yield ``(index, result or error)`` in order.
 
-        Execution stops at the first error, unless ``carry_on`` is set. Thousands of items may be read from
-        ``statements`` before the first result is returned. An item can also be ``kvql.parser.Columns``, which contain
-        many writes. Then one ``Result`` may answer several successful statements; ``Result.completed`` is their number.
+        Each item of ``statements`` is a tuple of a statement and its source text, which may be None. Execution stops at
+        the first error unless you set ``carry_on``. Thousands of items may be read from ``statements`` before the first
+        result is returned.
+
+        An item can also be a ``kvql.parser.Columns``, which holds many writes. A single ``Result`` may then cover
+        several successful statements, and ``Result.completed`` tells you how many.
         """
         self.check_open()
         batches = self._pipeline(carry_on, timeout).run(statements, parameters)

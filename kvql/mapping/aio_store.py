@@ -33,9 +33,14 @@ _ENTERED: Final[ContextVar[tuple[_Block, ...]]] = ContextVar("kvql_aio_blocks", 
 
 
 class Store(AsyncPairs[V, K]):
-    """The methods of ``kvql.Store`` as coroutines. ``keys``, ``items``, ``values`` and ``find`` are for ``async for``.
+    """An asyncio version of ``kvql.Store``, whose methods are coroutines.
 
-    Python cannot await an assignment, ``del``, ``in`` or ``len``: call ``set``, ``delete``, ``contains`` and ``count``.
+    Use ``async for`` with ``keys``, ``items``, ``values`` and ``find``. Python can't await an assignment, ``del``,
+    ``in`` or ``len``, so call ``set``, ``delete``, ``contains`` and ``count`` instead. Replicas and ``on_change``
+    aren't available.
+
+    All tasks share one connection. Tasks that start inside a transaction take turns to use it, and get a lock error
+    (55P03) if they have to wait more than 30 seconds for each other.
     """
 
     def __init__(self, connection: Connection, place: str, encoder: Coder, decoder: Coder) -> None:

@@ -187,7 +187,10 @@ class Pairs(ABC, OfTypes[V, K]):
         return bool(self._rows("SELECT key WHERE key = ?", [self._stored_key(key)], writes=False))
 
     def set(self, key: K, value: V, ttl: float | timedelta | None = None) -> None:
-        """Store a pair that expires after ``ttl`` seconds, or never. This replaces an earlier time to live."""
+        """Store a pair that expires after ``ttl`` seconds, replacing any earlier TTL.
+
+        Without ``ttl``, the pair gets the namespace's ``default_ttl``, or never expires if there isn't one.
+        """
         text = self._stored_key(key)
         if ttl is None:
             self._rows("UPSERT ? ?", [text, self._encode(value)])
@@ -210,18 +213,22 @@ class Pairs(ABC, OfTypes[V, K]):
         return self._value_rows(statement, [self._stored_key(key)])
 
     def ttl(self, key: K) -> timedelta | None:
-        """Return the time until a pair expires, or None if it has no time to live or does not exist."""
+        """Return the time until a pair expires as a ``timedelta``, or None if it has no TTL or doesn't exist."""
         rows = self._rows("SELECT key.ttl WHERE key = ?", [self._stored_key(key)], writes=False)
         left: timedelta | None = rows[0][0] if rows else None
         return left
 
     def touch(self, key: K, ttl: float | timedelta | None = None) -> bool:
-        """Let a pair expire ``ttl`` seconds from now, or never. Return whether the key exists."""
+        """Make a pair expire ``ttl`` seconds from now, or never if ``ttl`` is None. Return whether the key exists."""
         statement = f"UPDATE {self._name} SET key.ttl = ?2 WHERE key = ?1 RETURNING key"
         return bool(self._rows(statement, [self._stored_key(key), duration(ttl)]))
 
     def incr(self, key: K, by: float | Decimal = 1, ttl: float | timedelta | None = None) -> Any:
-        """Add to a number atomically, and return the sum. A new key starts at 0, and only a new key gets ``ttl``."""
+        """Atomically add ``by`` to a number, and return the new value.
+
+        A new key starts at 0, and ``ttl`` applies only to a new key. The namespace's ``default_ttl`` applies only if
+        the store converts its values, for example with ``type`` or ``pickle``.
+        """
         if not is_number(by):
             raise TypeError(f"by must be a number, not {type(by).__name__}")
         if self._encode is not unchanged or self._has_decoder:
@@ -294,7 +301,7 @@ class Pairs(ABC, OfTypes[V, K]):
     # ── queues ────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def push(self, key: K, *values: V) -> None:
-        """Append values to the list ``key``, all of them or none. The first value creates the list."""
+        """Atomically append values to the list ``key``, creating the list if necessary."""
         parameters = [self._stored_key(key), *map(self._encode, values)]
         if values:
             self._rows(f"PUSH ? {', '.join('?' * len(values))}", parameters)
@@ -304,9 +311,10 @@ class Pairs(ABC, OfTypes[V, K]):
     @overload
     def pull(self, key: K, default: V | T, timeout: float | timedelta | None = 0) -> V | T: ...
     def pull(self, key: K, default: Any = None, timeout: float | timedelta | None = 0) -> Any:
-        """Remove the first value of the list ``key`` and return it, or ``default``. Only one caller gets each value.
+        """Remove and return the first value of the list ``key``. Only one caller gets each value.
 
-        If the list is empty, wait up to ``timeout`` seconds; None means without a limit. A transaction cannot wait.
+        If the list is empty, wait up to ``timeout`` seconds, or indefinitely if it is None, and then return
+        ``default``. You can't wait inside a transaction.
         """
         text = self._stored_key(key)
         if wait := waiting_time(timeout):
@@ -324,7 +332,7 @@ class Pairs(ABC, OfTypes[V, K]):
     # ── many pairs ────────────────────────────────────────────────────────────────────────────────────────────────
 
     def get_many(self, keys: Iterable[K]) -> dict[K, V]:
-        """Return the pairs of those keys that exist, in the given order. They come from one state, in one request."""
+        """Return a dict of the keys that exist, in the given order. They are read from one snapshot, in one request."""
         if isinstance(keys, str | bytes):
             raise TypeError(f"get_many needs a list of keys, not one {type(keys).__name__}")
         wanted: dict[K, str] = {}
@@ -408,7 +416,10 @@ class Pairs(ABC, OfTypes[V, K]):
                 after = f" AND key > ?{len(given)}"
 
     def update(self, other: Any = (), /, **more: V) -> None:
-        """Store many pairs with few commits. Outside a transaction, a pair that fails does not stop the others."""
+        """Store many pairs, committing up to 1,000 at a time.
+
+        Outside a transaction, the other pairs are still stored if the server rejects one of them.
+        """
         from kvql._sync.upserts import upsert_all
 
         if isinstance(other, Pairs):
@@ -433,7 +444,7 @@ class Pairs(ABC, OfTypes[V, K]):
     # ── history ───────────────────────────────────────────────────────────────────────────────────────────────────
 
     def history(self, key: K) -> list[HistoryEntry]:
-        """Return the committed changes of a pair that the history still has, oldest first."""
+        """Return the committed changes to a pair that are still in the history, oldest first."""
         statement = (
             "SELECT key.revision, key.updated_at, key.updated_by, key.event, value "
             f"FROM HISTORY OF {self._name} WHERE key = ? ORDER BY key.revision"
@@ -458,10 +469,12 @@ class Pairs(ABC, OfTypes[V, K]):
             return to_python(stored)
 
     def undo(self, revision: int, *, on_conflict: str | None = None) -> int:
-        """Undo a whole commit, also in other namespaces, by a new commit. Return the number of restored pairs.
+        """Undo a whole commit, including its changes to other namespaces. Return the number of pairs restored.
 
-        If a value was changed again later, fail with 55000, unless ``on_conflict`` has the words for ON CONFLICT of
-        RESTORE REVISION: ``"keep later"``, ``"merge"``, ``"do nothing"`` or ``"do update"``."""
+        The undo is itself a new commit. If a value has changed again since then, an error is raised (55000) unless you
+        pass ``on_conflict``. This accepts the same rules as RESTORE REVISION: ``"keep later"``, ``"merge"``,
+        ``"do nothing"`` or ``"do update"``.
+        """
         if not isinstance(revision, int) or isinstance(revision, bool):
             raise TypeError(f"a revision must be int, not {type(revision).__name__}")
         statement = "RESTORE REVISION ?"

@@ -91,19 +91,42 @@ def open(
     max_bytes: int = MAX_BYTES,
     **options: Any,
 ) -> Store[Any, Any]:
-    """Open a namespace of a folder, a server or ``:memory:`` as a dict. The default namespace is ``main``.
+    """Open a namespace as a dictionary. ``target`` is a folder, a server URL or ``:memory:``.
 
-    A namespace that does not exist is created, with ``keys = 'text'``. ``options`` are those of ``ConnectionPool``.
-    With ``any_keys``, a key can be any text, a number, bytes, None or a tuple.
+    The namespace defaults to ``main``. If it doesn't exist, it is created with ``keys = 'text'``. Any other ``options``
+    are passed to ``ConnectionPool``.
 
-    ``type`` is the class of the values, such as a dataclass; they are stored as plain documents. ``pickle`` stores any
-    object, but lets everybody who may write to the namespace run code in this program. Instead of these,
-    ``encoder`` turns each value into one that KVQL can store, and ``decoder`` turns each stored value back.
-    With ``floats``, a number in a JSON value that has too many digits for a float is rounded, and is not a ``Decimal``.
+    **Values.** By default, you can store the same types that you can pass as parameters, and tuples come back as lists.
+    A number in a JSON value that has too many digits for a float comes back as a ``Decimal``, unless you pass
+    ``floats=True``. For other types, use one of these options:
 
-    With ``replica``, a store on a server reads from a copy of the namespace in this process. Its reads fail with 08006
-    if the copy is older than ``max_stale`` seconds, and with 53400 if it needs more than ``max_bytes``. Other targets
-    ignore these three arguments.
+    - ``type`` is the class of the values, which are stored as JSON documents. It can be a dataclass, a TypedDict, an
+      attrs, msgspec or pydantic class, or a container such as ``list[Order]``.
+    - ``pickle=True`` stores any object, up to 16 MiB in a new namespace. Anyone who can write to the namespace can then
+      run code in your process.
+    - ``encoder`` and ``decoder`` are your own functions for converting values to and from a type that KVQL can store.
+
+    These rules apply when you use ``type``:
+
+    - An object is rejected (22023) if it wouldn't compare equal after being read back, or if a field is NaN or
+      infinite.
+    - Timezone-aware datetimes, and times set with SQL, come back in UTC. ``Decimal("5")`` comes back as
+      ``Decimal("5.0")``. To compare a ``timedelta`` field in SQL, cast it with ``field::interval``.
+    - You can add a field to the class as long as it has a default, but SQL doesn't see that default. Stored fields that
+      the class doesn't have are ignored.
+    - Reading a value that doesn't fit the class raises an error (22P02), and leaves the value in the store. ``history``
+      returns such values unconverted.
+
+    **Keys.** With ``any_keys=True``, a key can be any string, a number, bytes, None, a UUID or a date, or a tuple or
+    frozenset of these. Unlike in a ``dict``, ``1``, ``1.0`` and ``True`` are three different keys. SQL sees ordinary
+    strings unchanged, and other keys in an escaped form such as ``(1,'a')~py``. A key that is too long is listed as a
+    prefix followed by a digest, which you can also use to look up the pair.
+
+    **Replicas.** With ``replica=True``, reads are served from a copy of the namespace in this process. The option has
+    no effect in embedded mode. Reads raise an error (08006) if the copy is older than ``max_stale``, which is a number
+    of seconds or a ``timedelta``, and should be at least one second. ``max_bytes`` limits the size of the copy, and
+    defaults to 256 MiB. Each pair counts as 400 bytes plus the length of its key and value. Above the limit, ``open``
+    and reads raise an error (53400). Reloading the copy temporarily doubles the memory that it uses.
     """
     if options.get("writeback"):  # libraries pass it to ``shelve.open``, and would lose changes without it
         raise TypeError(
@@ -151,10 +174,22 @@ def _stop_all(owners: list[Owner]) -> None:
 
 
 class Store(Pairs[V, K], MutableMapping[K, V]):
-    """The pairs of a namespace, in the order of their keys. Each change is committed at once, except in a transaction.
+    """A ``MutableMapping`` of the pairs in a namespace. Outside a transaction, each change is committed immediately.
 
-    A value that you read is a copy: to change a document, assign it again. For type checkers, ``Store[Order]`` has
-    values of the type ``Order`` and texts as keys. With ``any_keys``, name the type of the keys: ``Store[Order, int]``.
+    Every write except ``update`` is atomic. Iteration and ``find`` read one page at a time, in key order, and you can
+    change the store while you iterate. To see a consistent snapshot, iterate inside ``transaction(read_only=True)``.
+
+    Reading a value returns a copy, so you must assign it again after changing it. For a library that changes values in
+    place, use ``shelve.Shelf(kvql.open(folder, any_keys=True), writeback=True)``. You can pickle a store, but the
+    pickle contains its password.
+
+    For type checkers, ``Store[Order]`` has string keys and ``Order`` values. With ``any_keys``, add the key type, as in
+    ``Store[Order, int]``.
+
+    To open your own subclass, pass it a pool and repeat the pool's namespace:
+    ``Mine(kvql.ConnectionPool(target, namespace="shop", autocommit=True), "shop")``. If you override ``get`` or
+    ``delete``, then ``store[key]``, ``setdefault`` and ``del`` call your version, except when you use them inside that
+    method. If you also override ``__getitem__``, it doesn't call your ``get`` automatically.
     """
 
     def __init__(
@@ -235,9 +270,10 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
 
     @contextmanager
     def connection(self) -> Iterator[Connection]:
-        """Lend a connection for statements. Inside ``transaction``, it is the connection of the transaction.
+        """Borrow a connection for running statements. Inside ``transaction``, you get the transaction's connection.
 
-        Until the end of the block, this thread's reads use a connection, and not the replica."""
+        Until the block ends, this thread reads from the server instead of from the replica.
+        """
         with self._connection(commits_last=False) as connection:
             yield connection
 
@@ -301,9 +337,21 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
             replica.catch_up(before, committed or 0, is_last=commits_last)
 
     def transaction(self, *, read_only: bool = False, retries: int = 0) -> Attempts[Connection]:
-        """Run the operations of this thread or task in a transaction. Use it like ``Connection.transaction``.
+        """Run this thread's or task's operations in a transaction, in the same way as ``Connection.transaction``.
 
-        It also covers the tasks that start inside the block, until the block ends."""
+        The transaction also covers asyncio tasks that start inside the block, until the block ends. It never covers
+        another thread, even one started by ``asyncio.to_thread``.
+
+        If the block awaits anything, prefer ``kvql.aio.open``, which doesn't have these limitations:
+
+        - Writes by other tasks are committed separately, so rolling back emits a ``RollbackWarning``.
+        - If those writes might have to wait for the block's locks, they join its transaction instead, and you get a
+          ``TransactionWarning``. They are then no longer isolated from it. This happens after a write on a server, at
+          READ COMMITTED, and after an explicit lock. A task that already has its own transaction open can't join, and
+          gets a lock error (55P03).
+        - If a task starts a transaction inside another task's transaction, it becomes a savepoint. If the outer
+          transaction continues or ends first, the inner one is rolled back with a serialization error (40001).
+        """
         return _Transaction(self, read_only, retries)
 
     @overload
@@ -311,10 +359,12 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
     @overload
     def queue(self, name: str, *, type: object = None, lease: float | timedelta = 30) -> Queue[Any]: ...
     def queue(self, name: str, *, type: Any = None, lease: float | timedelta = 30) -> Queue[Any]:
-        """Return the queue of jobs in the table ``name``, and create it if it is missing.
+        """Return the job queue in the table ``name``, creating the table if necessary.
 
-        ``type`` is the class of the values; without it, they are converted like those of the store. ``lease`` is the
-        default number of seconds after which the job of a dead worker returns."""
+        A queue is a table of its own, and doesn't depend on the store's namespace. ``type`` is the class of the jobs'
+        values. If you omit it, they are converted in the same way as the store's values. ``lease`` is the default
+        number of seconds after which a crashed worker's job becomes available again.
+        """
         from kvql.mapping.queues.jobs import Queue
         from kvql.mapping.queues.threads import Host
 
@@ -457,7 +507,7 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
         return self._keys()
 
     def keys(self, *, prefix: str = "") -> KeysView[K]:
-        """Return a view of the keys that begin with ``prefix``. ``items`` and ``values`` take it, too."""
+        """Return a view of the keys that start with ``prefix``. ``items`` and ``values`` accept a prefix too."""
         if checked_prefix(prefix):
             return KeysView(_Prefixed(self, prefix))
         return KeysView(self) if self._replica is None else _CopiedKeys(self, calling_place())
@@ -491,29 +541,37 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
 
     @property
     def revision(self) -> int:
-        """The revision whose state the replica has. Without a replica, the newest revision of the store."""
+        """The revision that the replica currently shows. Without a replica, this is the store's latest revision."""
         if (state := self._state()) is not None:
             return state[0]
         return self._newest_revision()
 
     @property
     def age(self) -> float:
-        """The seconds since the replica was last known to have all commits. Without a replica, 0."""
+        """Seconds since the replica was last known to be up to date (usually under 0.5), or 0 without a replica."""
         return (self._state() or _DIRECT)[1]
 
     @property
     def restores(self) -> int:
-        """How often the replica has found a restored or another store, and so has left its history. Otherwise 0."""
+        """How many times the replica has found a restored backup or a different store on its server, or 0."""
         return (self._state() or _DIRECT)[2]
 
     def _state(self) -> tuple[int, float, int] | None:
         return None if self._replica is None else self._replica.state()
 
     def on_change(self, function: F) -> F:
-        """Call ``function`` with a ``Change`` whenever the pairs have changed, until the store is closed.
+        """Call ``function`` with a ``Change`` whenever pairs change, until the store is closed.
 
-        A thread of the store calls it, after reads show the change. Its exceptions are logged. Return ``function``, so
-        that this can be a decorator. Without a replica, this starts a watch."""
+        You can use this method as a decorator. It also works without a replica, in which case it starts a watch.
+
+        The function is called once the change is visible to reads, and is called for your own writes too. Commits that
+        arrive together, or while the function is running, are combined into one ``Change``. An expired pair is reported
+        when the server removes it, which can't happen while the server is down.
+
+        One background thread calls all the functions, and each forked child gets its own thread. A function may write
+        to the store, and its exceptions are sent to the ``kvql.replica`` logger. It can't be ``async``, so use
+        ``loop.call_soon_threadsafe`` if you need to reach an event loop.
+        """
         if not callable(function):
             raise TypeError(f"on_change needs a function, not {type(function).__name__}")
         if inspect.iscoroutinefunction(function):
@@ -550,7 +608,10 @@ class Store(Pairs[V, K], MutableMapping[K, V]):
     # ── the end ───────────────────────────────────────────────────────────────────────────────────────────────────
 
     def close(self) -> None:
-        """Close the connections, and end the threads of the store. A second call does nothing."""
+        """Close the store's connections and stop its threads. It is safe to call this more than once.
+
+        A ``pull`` that is still waiting raises an error: 08003 normally, or 40003 if an item may have been lost.
+        """
         if self._threads:
             from kvql.replica import threads
 

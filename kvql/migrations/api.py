@@ -35,14 +35,17 @@ def migrate(
     files: str | os.PathLike[str] | None = None,
     undo: bool = False,
 ) -> list[str]:
-    """Apply the numbered scripts of ``folder`` that a store has not had yet, and return their names.
+    """Apply the numbered scripts in ``folder`` that haven't been applied yet, and return their names.
 
-    ``target`` is a target of ``connect``, or a connection without an open transaction. ``parameters`` are the variables
-    of the scripts. These may use the files in the folder ``files``, by default those in ``folder``. The other arguments
-    are the options of ``kvql migrate``: with ``baseline``, the scripts up to this number are only recorded. With
-    ``undo``, the script that was applied last is taken back instead, and its name is returned.
+    ``target`` is anything that ``connect`` accepts, or a connection with no open transaction. With asyncio, pass a path
+    or URL, and call this function in a thread.
 
-    Each script is committed by itself. The first error is raised, with the ``file`` and ``line`` of its statement.
+    ``parameters`` supplies the scripts' variables. The scripts can use files in the ``files`` folder, which defaults to
+    ``folder``. The other arguments match the options of ``kvql migrate``. With ``baseline``, the scripts up to that
+    number are recorded as applied without being run. With ``undo=True``, the most recently applied script is undone
+    instead, and its name is returned.
+
+    Each script is committed separately. The first error is raised, with the ``file`` and ``line`` of its statement.
     """
     variables = programs.variables_of(parameters)
     if (dry_run or undo) and baseline is not None:

@@ -31,11 +31,11 @@ _RETRY_S: Final = 0.5
 
 
 class Change(NamedTuple):
-    """One or more whole commits that a store has just begun to show.
+    """One or more whole commits that have just become visible in a store.
 
-    ``keys`` were written, deleted or removed by expiry, and ``revision`` is that of the store afterwards. If
-    ``reloaded`` is true, single changes were missed, so any other key may have changed, too. ``restored`` means that
-    the server has another store than before, such as a restored backup.
+    ``keys`` is the set of keys that were written, deleted or expired, and ``revision`` is the store's revision
+    afterwards. If ``reloaded`` is true, some individual changes were missed, so any other key may have changed too.
+    ``restored`` is true if the server now has a different store, such as a restored backup.
     """
 
     revision: int

@@ -13,10 +13,13 @@ with needed_for("kvql.grammar()"):
 
 
 def grammar(start: str = "script", **options: Any) -> Lark:
-    """Return KVQL's grammar as a new LALR parser of Lark. Compiling it takes seconds; ``cache=True`` keeps the result.
+    """Return a new Lark LALR parser for the KVQL grammar.
 
-    ``start`` names a rule, such as ``script``, ``statement`` or ``expr``. ``options`` go to ``lark.Lark``. The parser
-    returns Lark's trees, not those of ``kvql.ast``, and does not check what a grammar cannot express, such as dates.
+    ``start`` is the name of a rule, such as ``script``, ``statement`` or ``expr``, and ``options`` are passed to
+    ``lark.Lark``. Compiling the grammar takes several seconds, so consider passing ``cache=True``.
+
+    The parser returns Lark trees rather than ``kvql.ast`` nodes. It doesn't check anything that a grammar can't
+    express, such as whether a date is valid.
     """
     text = files("kvql._gen").joinpath("kvql.lark").read_text(encoding="utf-8")
     # with interegular installed, Lark would search for colliding terminals, which takes longer than the rest

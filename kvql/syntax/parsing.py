@@ -15,14 +15,14 @@ _BEFORE: Final = "SELECT 1 WHERE "
 
 
 def parse_statement(text: str, *, postgres: bool = False) -> ast.Statement:
-    """Parse a text with exactly one statement. Fail with 42601 if it has none or several."""
+    """Parse a string that contains exactly one statement. Anything else raises a syntax error (42601)."""
     return only_statement(text, parse(text, postgres=postgres))
 
 
 def parse_expression(text: str, *, postgres: bool = False) -> ast.Expression:
-    """Parse an expression such as ``total > :least``. Fail with 42601 if the text has anything else.
+    """Parse a single expression, such as ``total > :least``. Anything else raises a syntax error (42601).
 
-    Positions in the tree and in errors count from the start of ``text``.
+    Positions in the tree and in errors are counted from the start of ``text``.
     """
     if not isinstance(text, str):
         raise TypeError(f"an expression to parse must be str, not {type(text).__name__}")

@@ -10,10 +10,10 @@ from kvql.node import Node
 
 
 def unparse(node: ast.Statement | ast.Expression | ast.FromItem | ast.Item | Iterable[ast.Statement]) -> str:
-    """Return the text of a syntax tree on one line, with keywords in upper case and without ``;``.
+    """Convert a syntax tree back to text, on one line, with uppercase keywords and no trailing semicolon.
 
-    Several statements, such as the result of ``parse``, get a line each, with ``;`` between them. Raise ``TypeError``
-    for a tree with a wrong value in a field.
+    If you pass several statements, such as the result of ``parse``, they are put on separate lines with semicolons
+    between them. A tree with an invalid value in one of its fields raises ``TypeError``.
     """
     if isinstance(node, Node):
         check_texts(node)

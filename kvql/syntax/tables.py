@@ -23,11 +23,11 @@ _WITH_ROWS: Final = (ast.OnConflict, ast.PurgeRows, ast.Restore, ast.Watch)
 
 
 def replace_tables(tree: _N, function: Callable[[ast.Source], ast.FromItem], *, namespace: str = "main") -> _N:
-    """Return a tree in which ``function`` has replaced each table, view or namespace that a query reads.
+    """Return a copy of the tree, using ``function`` to replace each table, view or namespace that a query reads.
 
-    The function gets a ``Source`` without joins, and returns it or something else that can follow FROM. It is called
-    for subqueries too, and for the namespace in use, ``namespace``, if a SELECT without FROM reads it. It is not called
-    for the names of WITH, for the targets of writes, and for short forms such as GET.
+    The function receives a ``Source`` without joins. It returns either that source or anything else that can follow
+    FROM. It is also called for subqueries, and for the current ``namespace`` if a SELECT has no FROM clause. It isn't
+    called for names defined by WITH, for the targets of writes, or for short forms such as GET.
     """
     made: _N = _Replacer(function, namespace).part(tree, _Scope())
     return made

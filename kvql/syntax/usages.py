@@ -25,10 +25,10 @@ _RUN_OTHERS: Final = (ast.SourceFile, ast.Execute)
 
 
 class Usage(NamedTuple):
-    """The names that statements use. ``"*"`` among them stands for tables that the statements do not name, as for
-    SOURCE, RESTORE REVISION and CASCADE.
+    """The tables and parameters that some statements use.
 
-    The tables behind a view, and those that the action of a foreign key reaches, are never listed.
+    The name ``"*"`` represents tables that the statements don't name explicitly, as with SOURCE, RESTORE REVISION and
+    CASCADE. The underlying tables of a view are never listed, and neither are tables affected by a foreign key action.
     """
 
     reads: frozenset[str]
@@ -48,7 +48,7 @@ _NO_TABLES: Final = ("INDEX", "SCHEMA", "TYPE")
 
 
 def usage(statements: ast.Statement | Iterable[ast.Statement], *, namespace: str = "main") -> Usage:
-    """Return what a statement or a script reads and writes. ``namespace`` is in use at first; USE changes it."""
+    """Return what a statement or script reads and writes. ``namespace`` is the current namespace until a USE."""
     if isinstance(statements, str):
         raise TypeError("usage takes syntax trees, not str; write kvql.usage(kvql.parse(text))")
     reads: set[str] = set()

@@ -31,10 +31,11 @@ class _Fields(NamedTuple):
 
 
 class Position(str):
-    """How far a watch has come: a text to keep, and to pass as ``after``.
+    """A string that marks how far a watch has read. Save it, and pass it as ``after`` to resume the watch.
 
-    In the first release it was a named tuple. So it has the attributes ``store``, ``since``, ``revision``, ``key`` and
-    ``initial``, and can be created from them: ``Position(store, since, revision, key="", initial=False)``.
+    For compatibility with the named tuple that it replaced, it also has the attributes ``store``, ``since``,
+    ``revision``, ``key`` and ``initial``. You can create one with
+    ``Position(store, since, revision, key="", initial=False)``.
     """
 
     __slots__ = ()

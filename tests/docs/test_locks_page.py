@@ -1,7 +1,8 @@
 """Run the transactions that docs/reference/locks.md shows side by side.
 
-Each column of such a table is a connection. A cell has a statement and its outcome: nothing for a success, ``gives N``,
-``fails with CODE`` or ``waits``. A cell that begins with ``goes on`` has the outcome of the statement that has waited.
+Each column of such a table is a connection. A cell has a statement and its outcome: nothing for a success,
+``returns N``, ``fails with CODE`` or ``waits``. A cell that begins with ``continues`` has the outcome of the statement
+that was waiting.
 """
 
 from __future__ import annotations
@@ -20,13 +21,13 @@ from tests.servers import Server
 PAGE = (ROOT / "docs/reference/locks.md").read_text(encoding="utf-8")
 (SETUP,) = re.findall(r"^```kvql\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
 STORIES = re.findall(r"^\| (Ann.*) \| (Bob.*) \|\n\|---\|---\|\n((?:\|.*\n)+)", PAGE, re.MULTILINE)
-CELL = re.compile(r"(?:`(.*)`|goes on(?:, and)?) ?\**(.*?)\**")
+CELL = re.compile(r"(?:`(.*)`|continues(?:, and)?) ?\**(.*?)\**")
 
 
 def outcome(connection, statement):
     try:
         cursor = connection.execute(statement)
-        return f"gives {cursor.fetchone()[0]}" if cursor.columns else ""
+        return f"returns {cursor.fetchone()[0]}" if cursor.columns else ""
     except kvql.Error as error:
         return f"fails with {error.sqlstate}"
 

@@ -1,5 +1,4 @@
-"""Runs the examples of ``docs/guides/redis.md`` in their order, and compares its list of commands with the
-server's."""
+"""Runs the examples of ``docs/guides/redis.md`` in their order, and checks the commands in the reference."""
 
 from __future__ import annotations
 
@@ -39,7 +38,7 @@ SHOWN = {
     "HSET",
     "HDEL",
 }
-"""The page translates these commands, and only names the others."""
+"""The reference translates these commands, and only names the others."""
 
 
 def typed(text: str, url: str) -> str:
@@ -120,4 +119,5 @@ def commands() -> str:
 
 
 def test_the_list_of_commands_is_complete() -> None:
-    assert PAGE.endswith(commands()), f"the page must end with:\n{commands()}"
+    reference = (ROOT / "docs/reference/redis.md").read_text(encoding="utf-8")
+    assert reference.endswith(commands()), f"the reference must end with:\n{commands()}"

@@ -17,8 +17,9 @@ PAGE = (ROOT / "docs" / "guides" / "settings.md").read_text(encoding="utf-8")
 
 def test_each_failure_has_its_test() -> None:
     tests = "".join(path.read_text(encoding="utf-8") for path in (ROOT / "tests" / "kvql" / "replica").glob("test_*"))
-    guide = (ROOT / "docs" / "guides" / "replicas.md").read_text(encoding="utf-8")
-    failures = re.findall(r"^\| (.*?) \|", guide.partition("| failure |")[2], re.MULTILINE)
+    reference = (ROOT / "docs" / "reference" / "python.rst").read_text(encoding="utf-8")
+    table = reference.partition("* - Failure\n")[2].partition("\n\n")[0]
+    failures = re.findall(r"^   \* - ", table, re.MULTILINE)
     cases = (ROOT / "tests/kvql/replica/README.md").read_text(encoding="utf-8")
     rows = re.findall(r"^\| .* \| (`test_.*) \|$", cases, re.MULTILINE)
     assert len(rows) == len(failures) > 10
@@ -51,6 +52,6 @@ def test_the_guide_works_as_printed(open_terminal, tmp_path, request):  # noqa: 
                     wait_until(lambda command=command, shown=shown: run(client, command).strip() == shown.strip())
                 else:  # the shell prints the numbers of its jobs
                     compare(shown, re.sub(r"^\[1\].*\n?", "", run(client, command), flags=re.MULTILINE))
-        else:
+        elif label != "python":  # test_documents.py runs those
             _, name = label.split(" file=")
             (tmp_path / name).write_text(text, encoding="utf-8")

@@ -64,13 +64,15 @@ def _type_statements(machine, text):
 
 
 def dict_and_cache(machine):
-    """Run the first example of each guide. These assert their own results."""
+    """Run the examples of each guide that need no other package. These assert their own results."""
     for name in ("dict", "cache"):
         page = (ROOT / "docs" / "guides" / f"{name}.md").read_text(encoding="utf-8")
-        example = next(text for label, text in _blocks(page) if label == "python")
-        assert "assert " in example
-        (machine.folder / f"use_{name}.py").write_text(example, encoding="utf-8")
-        machine.run(f"python use_{name}.py")
+        examples = [text for label, text in _blocks(page) if label == "python" and "assert " in text]
+        assert examples
+        for example in examples:
+            if "import pytest" not in example:
+                (machine.folder / f"use_{name}.py").write_text(example, encoding="utf-8")
+                machine.run(f"python use_{name}.py")
 
 
 def _import(machine, files, exported=()):

@@ -1,18 +1,23 @@
-"""Let all kinds of waits meet one failure together. Run as a program, print the table for docs/guides/transactions.md."""
+"""Let all kinds of waits meet one failure together. Run as a program, print the table for the guide on transactions."""
 
 import random
 import traceback
 from concurrent import futures
 
-from tests.network.failures import FAILURES
 from tests.network.hosts import FIRST, aside
-from tests.network.waits import AFTER, DURING, JUST_BEFORE, ROWS, Program
+from tests.network.waits import AFTER, DURING, GOES_ON, JUST_BEFORE, LOST, ONCE, ROWS, Program
 from tests.servers import WAIT_S
+
+_IN_WORDS = {
+    GOES_ON: "It continues after reconnecting.",
+    ONCE: "It succeeds, and takes effect exactly once.",
+    LOST: "It raises a connection error (08006).",
+}
 
 
 def markdown():
-    lines = [["wait", f"after each of these: {', '.join(FAILURES)}"], ["---", "---"]]
-    lines += [[title, outcome] for title, (_, outcome) in ROWS.items()]
+    lines = [["Operation", "What happens"], ["---", "---"]]
+    lines += [[title[0].upper() + title[1:], _IN_WORDS[outcome]] for title, (_, outcome) in ROWS.items()]
     return "".join(f"| {' | '.join(cells)} |\n" for cells in lines)
 
 

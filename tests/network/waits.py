@@ -111,7 +111,7 @@ def _without_answer(program, statement):
     return program.executions(call)
 
 
-@row("a write whose answer is lost", ONCE)
+@row("a write whose response is lost", ONCE)
 def unanswered_write(program):
     return (yield from _without_answer(program, INCREMENT))
 
@@ -126,7 +126,7 @@ def commit(program):
     return program.executions(call)
 
 
-@row("COMMIT whose answer is lost", ONCE)
+@row("COMMIT whose response is lost", ONCE)
 def unanswered_commit(program):
     program.connection.execute("BEGIN")
     program.connection.execute(INCREMENT)
@@ -176,7 +176,7 @@ def pop(program):
     return (yield from _pull(program, "job", after_reconnecting=True))
 
 
-@row("POP WAIT, if 100 kB arrive meanwhile", ONCE)
+@row("POP WAIT that receives a 100 kB item", ONCE)
 def large_pop(program):
     return (yield from _pull(program, "x" * 100_000, after_reconnecting=False))
 

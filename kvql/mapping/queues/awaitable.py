@@ -10,7 +10,11 @@ from kvql.mapping.values import V
 
 
 class Queue(AsyncQueue[V]):
-    """The methods of ``kvql.Queue`` as coroutines. The first one creates the table; to do so at once, await this."""
+    """An asyncio version of ``kvql.Queue``, whose methods are coroutines.
+
+    A worker loops with ``async for job in queue``, and runs each job inside ``async with job``. The table is created on
+    first use. To create it immediately, await the queue.
+    """
 
     def __await__(self) -> Generator[Any, None, Self]:
         return self._open().__await__()

@@ -38,7 +38,11 @@ _GIVE_BACK: Final = "UPDATE {} SET due = now(), max_tries = max_tries + 1" + _OW
 
 
 class Queue(Generic[V]):
-    """The jobs in one table. Get it from ``store.queue``. Iterating waits for jobs until the store is closed."""
+    """A queue of jobs, as returned by ``store.queue``. Iterating over it waits for jobs until the store is closed.
+
+    Let busy workers leave their loops before you close the store. Otherwise their jobs are treated as interrupted, just
+    as they would be after a crash.
+    """
 
     def __init__(self, host: Host, name: str, kind: Any, lease: float | timedelta) -> None:
         if not isinstance(name, str):
@@ -85,7 +89,7 @@ class Queue(Generic[V]):
         connection._on_rollback(lambda: setattr(self, "_exists", False))
 
     def push(self, value: V, delay: float | timedelta = 0, max_tries: int = 5) -> int:
-        """Add a job that is due in ``delay`` seconds, and return its id. It is taken at most ``max_tries`` times."""
+        """Add a job that is due in ``delay`` seconds, and return its ID. It is attempted up to ``max_tries`` times."""
         if type(max_tries) is not int:
             raise TypeError(f"max_tries must be int, not {type(max_tries).__name__}")
         if max_tries < 1:
@@ -105,9 +109,10 @@ class Queue(Generic[V]):
         return number
 
     def take(self, lease: float | timedelta | None = None, timeout: float | timedelta | None = 0) -> Job[V] | None:
-        """Return the job that has been due longest, or None. Other workers do not get it for ``lease`` seconds.
+        """Return the job that has been due the longest, and hide it from other workers for ``lease`` seconds.
 
-        Wait up to ``timeout`` seconds for a job; None means without a limit. Fail with 25001 in a transaction.
+        If no job is ready, wait up to ``timeout`` seconds, or indefinitely if it is None, and then return None. You
+        can't take a job inside a transaction (25001).
         """
         length = self._lease if lease is None else checked_lease(lease)
         wait = waiting_time(timeout)
@@ -138,12 +143,14 @@ class Queue(Generic[V]):
 
 
 class Job(Generic[V]):
-    """A job that this worker has taken. ``tries`` counts this try, too.
+    """A job that this worker has taken. ``tries`` is the number of attempts so far, including this one.
 
-    The methods fail with 55000 if the job is no longer this worker's. An open transaction can then only roll back.
+    ``with job:`` keeps renewing the lease while the block runs, and calls ``done`` at the end. If the block
+    raises an ``Exception``, the error is logged and saved in the job's row, the job is scheduled for a retry, and your
+    code continues after the block. Ctrl-C returns the job to the queue.
 
-    ``with job:`` extends the lease while its block runs, and calls ``done`` at the end. After an ``Exception``,
-    it logs and records the error, lets the job run again later, and goes on behind the block.
+    If the job no longer belongs to this worker, its methods raise an error (55000), and any open transaction can only
+    be rolled back.
     """
 
     def __init__(self, queue: Queue[V], id: int, stored: Any, tries: int, lease: Lease) -> None:
@@ -161,25 +168,25 @@ class Job(Generic[V]):
 
     @cached_property
     def value(self) -> V:
-        """The pushed value. It is decoded only here, so that a bad one fails inside the job's block."""
+        """The value that was pushed. It is decoded on first use, so that decoding errors occur in the job's block."""
         coding = self._queue._coding
         stored = unwrapped(self._stored)
         value: V = coding.decode(stored if coding.encoding else to_python(stored))
         return value
 
     def done(self) -> None:
-        """Delete the job. The other writes of the same transaction happen exactly once."""
+        """Delete the job. Any other writes in the same transaction take effect exactly once."""
         self._settle(_DONE)
 
     def retry(self, delay: float | timedelta = 0, error: object = None) -> None:
-        """Give the job back, to be due in ``delay`` seconds. ``error`` is a text or an exception for its row."""
+        """Return the job to the queue, to run in ``delay`` seconds. ``error`` is a string or exception to record."""
         if error is None:
             self._settle(_RETRY, checked_delay(delay))
         else:
             self._settle(_FAIL, checked_delay(delay), _text_of(error))
 
     def extend(self, lease: float | timedelta) -> None:
-        """Let the lease end ``lease`` seconds from now."""
+        """Renew the lease so that it expires ``lease`` seconds from now."""
         length = checked_lease(lease)
         is_kept = self._keeper is not None
         try:

@@ -1,4 +1,4 @@
-"""Each row of the table in docs/guides/settings.md: what a read returns after a failure.
+"""Each row of the table in docs/reference/python.rst: what a read returns after a failure.
 
 The clock of the server is an hour ahead.
 """
