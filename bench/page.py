@@ -127,7 +127,7 @@ def files(results: Results) -> dict[Path, str]:
         parts += [f"## {section['title']}", section["text"].strip()]
         if "chart" in section:
             made[ROOT / "docs" / "charts" / f"{section['chart']}.svg"] = chart(section["title"], rows)
-            parts.append(f"![The ratios of the table below, as bars](charts/{section['chart']}.svg)")
+            parts.append(f"![The ratios of the table below, as bars](../charts/{section['chart']}.svg)")
         command = f'To measure this, run `make bench ROW="{" ".join(benchmarks_of([section]))}"`.'
         parts += [table(rows), section.get("advice", "").strip(), command]
     shown = {name: results[name] for name in benchmarks_of(PLAN["section"]) if name in results}
