@@ -1,4 +1,4 @@
-"""Syntax tree classes for statements about namespaces, tables, users, rights and sessions (``docs/reference``)."""
+"""Syntax tree classes for statements about namespaces, tables, users, privileges and sessions (``docs/reference``)."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 @node
 class Option(Node):
-    """A setting of a namespace, written ``name = value`` in the brackets after WITH or SET."""
+    """A setting of a namespace, written ``name = value`` in the parentheses after WITH or SET."""
 
     name: Name
     value: Expression
@@ -33,7 +33,7 @@ class FieldDef(Node):
     sequence: SequenceOptions | None = None
     generated: Expression | None = None
     like: Name | None = None
-    """The table whose columns take the place of this one."""
+    """For a LIKE clause, the table whose columns are copied."""
     including: tuple[str, ...] = ()
     collation: str = ""
 
@@ -47,7 +47,7 @@ class CreateNamespace(Node):
     table: bool = False
     """Whether it is written CREATE TABLE."""
     constraints: tuple[Constraint, ...] = ()
-    """Those of the columns and those of the table."""
+    """Both the column constraints and the table constraints."""
     select: Select | None = None
     no_data: bool = False
     on_commit: str = ""
@@ -90,7 +90,7 @@ class RestoreNamespace(Node):
 class Describe(Node):
     namespace: Name
     as_declared: bool = False
-    """Whether to add the exact texts that a copy needs. The language has no words for this."""
+    """Whether to include the exact definitions that a copy needs. There is no syntax for this."""
 
 
 @node
@@ -116,7 +116,7 @@ class CreateIndex(Node):
     method: str = ""
     included: tuple[Name, ...] = ()
     collations: tuple[str, ...] = ()
-    """One for each column, or none. So are the ``operators``, which name operator classes."""
+    """Either empty, or one per column. The same goes for ``operators``, which lists operator classes."""
     operators: tuple[str, ...] = ()
     other_nulls: tuple[int, ...] = ()
     """The positions of the columns with ASC NULLS FIRST or DESC NULLS LAST."""
@@ -168,9 +168,9 @@ class DropRole(Node):
 
 @node
 class Grant(Node):
-    """The statement GRANT, which gives rights on a namespace to a user. If ``revoke`` is set, it is REVOKE.
+    """The statement GRANT, which grants privileges on a namespace to a user. If ``revoke`` is set, it is REVOKE.
 
-    ``namespace`` is None if the rights are for all namespaces (``*``).
+    ``namespace`` is None if the privileges apply to all namespaces (``*``).
     """
 
     privileges: tuple[str, ...]
@@ -264,7 +264,7 @@ class Constraint(Node):
     nulls_equal: bool = False
     """NULLS NOT DISTINCT."""
     index: Name | None = None
-    """The name after USING INDEX. There are no columns then."""
+    """The name after USING INDEX. The constraint then has no columns."""
 
 
 @node
@@ -355,7 +355,7 @@ class Drop(Node):
     purge: bool = False
     concurrently: bool = False
     absent: str = ""
-    """The text after IF EXISTS, for a kind that KVQL lacks, such as TRIGGER. There are no names then."""
+    """The text after IF EXISTS, for an unsupported kind of object, such as TRIGGER. ``names`` is then empty."""
 
 
 @node
@@ -368,7 +368,7 @@ class CommentOn(Node):
 
 @node
 class SetConstraints(Node):
-    """SET CONSTRAINTS, without names for ALL. With ``pragma``, it is PRAGMA foreign_keys."""
+    """SET CONSTRAINTS. For ALL, there are no names. With ``pragma``, it is PRAGMA foreign_keys."""
 
     names: tuple[Name, ...] = ()
     deferred: bool = False

@@ -65,7 +65,7 @@ class Column(Node):
 
 @node
 class Star(Node):
-    """The sign ``*`` in ``SELECT *`` or ``count(*)``. In ``orders.*``, ``qualifier`` is ``orders``. In
+    """The ``*`` in ``SELECT *`` or ``count(*)``. In ``orders.*``, ``qualifier`` is ``orders``. In
     ``orders.value.*``, ``path`` has the further names. ``excluded`` has the names after EXCLUDE."""
 
     qualifier: str | None = None
@@ -143,7 +143,7 @@ class Compare(Node):
 
 @node
 class Like(Node):
-    """A comparison of a text with a pattern: ``[NOT] LIKE`` or ``[NOT] ILIKE``, with or without ESCAPE."""
+    """A match of a string against a pattern: ``[NOT] LIKE`` or ``[NOT] ILIKE``, with or without ESCAPE."""
 
     operand: Expression
     pattern: Expression
@@ -188,7 +188,7 @@ class Quantified(Node):
 
 @node
 class Row(Node):
-    """Two or more expressions in brackets, which are compared with others: ``(a, b) > (1, 2)``."""
+    """Two or more expressions in parentheses, which are compared with others: ``(a, b) > (1, 2)``."""
 
     items: tuple[Expression, ...]
 
@@ -267,7 +267,7 @@ class EachMember(Node):
 @node
 class Each(Node):
     """A path through all items of an array, such as ``items[*].qty``. ``steps`` are its parts after the first ``[*]``:
-    a text for ``.name``, a ``Star`` for a further ``[*]``, an ``EachMember`` for ``.*``, and any other expression for
+    a string for ``.name``, a ``Star`` for a further ``[*]``, an ``EachMember`` for ``.*``, and any other expression for
     ``[index]``. With ``of_object``, it begins with ``.*`` instead, as in ``packages.*.url``."""
 
     operand: Expression
@@ -309,7 +309,7 @@ class Window(Node):
 class Call(Node):
     """A call of a function, such as ``lower(key)`` or ``count(*)``. ``name`` is in lower case; ``*`` is a ``Star``.
 
-    ``order_by`` stands inside the brackets, or after WITHIN GROUP if ``within_group`` is set. SQL's spellings with
+    ``order_by`` appears in the parentheses, or after WITHIN GROUP if ``within_group`` is set. SQL's spellings with
     keywords are calls, too: ``extract(year FROM t)`` is ``extract('year', t)``.
     """
 
@@ -333,7 +333,7 @@ class Case(Node):
 
 @node
 class Subquery(Node):
-    """A query in brackets that returns one value for an expression."""
+    """A query in parentheses that returns one value for an expression."""
 
     select: Select
 

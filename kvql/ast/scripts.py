@@ -1,4 +1,4 @@
-"""Syntax tree classes for statements that use files of the client (``docs/reference``)."""
+"""Syntax tree classes for statements that use client-side files (``docs/reference``)."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class Import(Node):
     comment: Operand | None = None
     options: tuple[Option, ...] = ()
     is_copy: bool = False
-    """Whether it is written ``COPY table FROM``. Then the cells can go to ``columns``, by their positions."""
+    """Whether it is written ``COPY table FROM``. Values can then be assigned to ``columns`` by position."""
     columns: tuple[Name, ...] = ()
 
 

@@ -12,7 +12,7 @@ from kvql.node import Node, node
 class Pair(Node):
     """A key and its value in a statement such as PUT.
 
-    The value is a constant, a parameter, or an expression in brackets.
+    The value is a constant, a parameter, or an expression in parentheses.
     """
 
     key: Operand

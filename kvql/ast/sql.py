@@ -65,7 +65,7 @@ def _step(join: Join) -> JoinStep:
 class Source(Node):
     """The data that a SELECT reads: a namespace, its state at an earlier revision or time, or its history.
 
-    ``namespace`` can also be a name of WITH. ``as_of`` also holds for the namespaces in ``joins``. Inside ``Joined``, a
+    ``namespace`` can also be a name from WITH. ``as_of`` also applies to the namespaces in ``joins``. Inside ``Joined``, a
     source has neither of these two.
     """
 
@@ -75,7 +75,7 @@ class Source(Node):
     alias: Name | None = None
     joins: tuple[Join, ...] = ()
     members: bool = False
-    """Whether MEMBERS OF stands before the namespace."""
+    """Whether the namespace is preceded by MEMBERS OF."""
 
     def in_full(self) -> Joined:
         """Return the general form of a source with plain joins."""
@@ -119,7 +119,7 @@ def _short(made: Any, before: Join) -> Any:
 
 @node
 class Derived(Node):
-    """A query in brackets after FROM. ``columns`` are new names for its first columns."""
+    """A query in parentheses after FROM. ``columns`` are new names for its first columns."""
 
     select: Select
     alias: Name | None = None
@@ -151,9 +151,9 @@ class TableFunction(Node):
 
 @node
 class File(Node):
-    """A file of the client after FROM, or a pattern for several: ``'a.csv'``, or ``read_csv('a.csv', skip = 1)``.
+    """A client-side file or glob pattern after FROM, such as ``'a.csv'``, or ``read_csv('a.csv', skip = 1)``.
 
-    The compiler refuses it until ``kvql.files`` has opened it and set ``rows``, a ``kvql.protocol.inputs.Input``.
+    The compiler rejects it until ``kvql.files`` has opened it and set ``rows``, a ``kvql.protocol.inputs.Input``.
     """
 
     path: Operand
@@ -183,7 +183,7 @@ class JoinStep(Node):
 @node
 class Joined(Node):
     """Sources that are joined from left to right. JOIN binds more tightly than a comma, so the steps are all commas or
-    all joins. Only the outermost one can have ``as_of``, which holds for all namespaces of this FROM clause."""
+    all joins. Only the outermost one can have ``as_of``, which applies to all namespaces in this FROM clause."""
 
     first: FromItem
     steps: tuple[JoinStep, ...]
@@ -274,7 +274,7 @@ class RowLock(Node):
     """UPDATE, NO KEY UPDATE, SHARE or KEY SHARE."""
     of: tuple[Name, ...] = ()
     wait: str = ""
-    """NOWAIT, SKIP LOCKED, or an empty text."""
+    """NOWAIT, SKIP LOCKED, or an empty string."""
 
 
 @node
@@ -336,7 +336,7 @@ class OnConflict(Node):
     target_where: Expression | None = None
     constraint: Name | None = None
     target_expressions: tuple[Expression, ...] = ()
-    """``target`` has an empty text in the place of each."""
+    """For each of these expressions, ``target`` holds an empty string."""
 
 
 @node
@@ -361,7 +361,7 @@ class Insert(Node):
     resolution: str = ""
     """IGNORE or REPLACE, after INSERT OR."""
     members: bool = False
-    """Whether MEMBERS OF stands before the namespace."""
+    """Whether the namespace is preceded by MEMBERS OF."""
 
 
 @node
@@ -382,7 +382,7 @@ class Update(Node):
     source: FromItem | None = None
     with_: With | None = None
     members: bool = False
-    """Whether MEMBERS OF stands before the namespace."""
+    """Whether the namespace is preceded by MEMBERS OF."""
 
 
 @node
@@ -402,7 +402,7 @@ class Delete(Node):
     source: FromItem | None = None
     with_: With | None = None
     members: bool = False
-    """Whether MEMBERS OF stands before the namespace."""
+    """Whether the namespace is preceded by MEMBERS OF."""
 
 
 @node
@@ -435,7 +435,7 @@ RowWrite: TypeAlias = Insert | Update | Delete | Merge
 
 @node
 class Take(Node):
-    """The statement ``TAKE FROM mail FOR 30s WAIT 5s``, which gives a job of a queue to a worker."""
+    """The statement ``TAKE FROM mail FOR 30s WAIT 5s``, which hands a queued job to a worker."""
 
     namespace: Name
     lease: Operand | None = None

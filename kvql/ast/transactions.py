@@ -60,7 +60,7 @@ class Watch(Node):
     with_initial: bool = False
     from_revision: Operand | None = None
     members: bool = False
-    """Whether MEMBERS OF stands before the namespace."""
+    """Whether the namespace is preceded by MEMBERS OF."""
 
 
 @node
@@ -82,7 +82,7 @@ class Restore(Node):
 
 @node
 class ShowHistory(Node):
-    """The statement SHOW HISTORY. Without a namespace, it lists the commits of all."""
+    """The statement SHOW HISTORY. Without a namespace, it lists the commits of every namespace."""
 
     namespace: Name | None = None
     where: Expression | None = None

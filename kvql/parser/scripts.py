@@ -229,10 +229,10 @@ def _split(text: str, at: int) -> _Split:
 
 
 def parse(text: str, *, postgres: bool = False) -> tuple[Statement, ...]:
-    """Parse all statements of ``text``. Raise the first error. Positions count from the start of ``text``.
+    """Parse all the statements in ``text``, raising the first error. Positions count from the start of ``text``.
 
     The ``?`` parameters are numbered over the whole text: the numbers of the second statement follow those of the
-    first. With ``postgres``, names and constants are read by PostgreSQL's rules.
+    first. With ``postgres``, names and literals follow PostgreSQL semantics.
     """
     if not isinstance(text, str):
         raise TypeError(f"a text to parse must be str, not {type(text).__name__}; read or decode it first")
