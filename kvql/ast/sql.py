@@ -65,8 +65,8 @@ def _step(join: Join) -> JoinStep:
 class Source(Node):
     """The data that a SELECT reads: a namespace, its state at an earlier revision or time, or its history.
 
-    ``namespace`` can also be a name from WITH. ``as_of`` also applies to the namespaces in ``joins``. Inside ``Joined``, a
-    source has neither of these two.
+    ``namespace`` can also be a name from WITH. ``as_of`` also applies to the namespaces in ``joins``. Inside
+    ``Joined``, a source has neither of these two fields.
     """
 
     namespace: Name
