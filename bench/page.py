@@ -1,4 +1,4 @@
-"""Write ``docs/reference/benchmarks.md``, its charts and the table in README from the recorded figures: ``python -m bench.page``.
+"""Usage: python -m bench.page    Write the benchmarks page, its charts and the table in README.
 
 ``page.toml`` has the text of the page, and chooses its rows. ``figures.json`` has the figures.
 """

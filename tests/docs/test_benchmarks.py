@@ -82,7 +82,7 @@ def test_each_benchmark_of_the_page_and_of_the_figures_can_be_run() -> None:
 def test_a_rewritten_page_does_not_make_the_next_run_dirty(tmp_path: Path) -> None:
     written = tmp_path / "docs" / "reference" / "benchmarks.md"
     code = tmp_path / "code.py"
-    written.parent.mkdir()
+    written.parent.mkdir(parents=True)
     written.touch()
     code.touch()
     git = ["git", "-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false"]
