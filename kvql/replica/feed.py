@@ -20,6 +20,8 @@ SILENCE_S: Final = 5.0
 """A server that brings nothing new for this time is left. The time doubles until one has brought the copy up to date,
 because a server is also silent while it sorts a very large commit."""
 _SILENCE_MAX_S: Final = 80.0
+_SLOW_BYTES_PER_S: Final = 64_000
+"""The rate of the slowest link, 512 kbit/s, for which a load gets more time."""
 _CALL_S: Final = 30.0
 """The time after which a call is replaced. Only the first answer of a call shows how late the later ones are."""
 _NO_POSITION: Final = (errors.COMPACTED, errors.INVALID, errors.NO_SUCH_NAMESPACE, errors.NOT_SUPPORTED)
@@ -48,6 +50,8 @@ class Feed:
         self.heard_s = time.monotonic()
         """When the server last brought something new, on the clock of ``time.monotonic``."""
         self._silence_s = SILENCE_S
+        self.slow_load_s = 0.0
+        """How long one message of the current load may take if the link seems to be slow, and otherwise 0."""
         self._call: Following | None = None
         self._start = pb.Progress()
         self._ends_s = 0.0
@@ -84,10 +88,11 @@ class Feed:
             self.position = None
             raise
         except TimeoutError:
-            self._silence_s = min(2 * self._silence_s, _SILENCE_MAX_S)
+            may_be_slow = self._extend_silence()
             address = transport.address
             await self._recover(call, errors.CONNECTION_LOST)
-            raise errors.error(errors.CONNECTION_LOST, f"the server at {address} does not answer") from None
+            if not may_be_slow:
+                raise errors.error(errors.CONNECTION_LOST, f"the server at {address} does not answer") from None
         except Error as e:
             if not await self._can_go_on(call, e):
                 raise
@@ -96,6 +101,19 @@ class Feed:
             self._pending = []
             self._pending_bytes = 0
             call.close()
+
+    def _extend_silence(self) -> bool:
+        """Give the next call more time after a timeout. Return whether a slow link could explain the timeout.
+
+        A large value arrives as one message, and gRPC reports nothing until the message is complete. So a load that
+        stalls gets one more attempt, with enough time for its size. That attempt fails if the server is gone.
+        """
+        is_loading = self._start.initial and self._copy.is_loading
+        transfer_s = min(self._start.pair_bytes / _SLOW_BYTES_PER_S, _SILENCE_MAX_S) if is_loading else 0.0
+        may_be_slow = transfer_s > self._silence_s
+        self.slow_load_s = transfer_s if may_be_slow else 0.0
+        self._silence_s = min(max(2 * self._silence_s, transfer_s), _SILENCE_MAX_S)
+        return may_be_slow
 
     async def _can_go_on(self, call: Following, error: Error) -> bool:
         """Prepare the next call after an error. Return whether the error is part of the normal course."""
@@ -176,5 +194,6 @@ class Feed:
             self._reconnector.succeeded()
             self.pause_s = 0.0
             self._silence_s = SILENCE_S
+            self.slow_load_s = 0.0
             self._copy.time_us = self._start.now or self._copy.time_us
         self._copy.time_us = max(self._copy.time_us, progress.time)

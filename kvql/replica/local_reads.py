@@ -287,7 +287,8 @@ class Replica:
             number = self._asked = self._asked + 1
             self._call_soon(self._hurry)
             while self._answered < number and not self._is_stopped:
-                is_given_up = monotonic() - max(began_s, self._feed.heard_s) > repeats.RETURN_S
+                patience_s = repeats.RETURN_S + self._feed.slow_load_s
+                is_given_up = monotonic() - max(began_s, self._feed.heard_s) > patience_s
                 if is_given_up or (self._tried >= number and not insists):
                     return False
                 self._changed.wait(_REPORT_S)

@@ -39,7 +39,7 @@ _OPTIONS: Final = (
 )
 
 
-_KEEPALIVE: Final = keepalive(every_s=45, answer_s=10)
+_KEEPALIVE: Final = keepalive(every_s=15, answer_s=40)
 _KEEPALIVE_REPLICATED: Final = keepalive(every_s=12, answer_s=5)
 """If another server may take over, the client notices earlier that a server has vanished. The server allows a ping
 every ten seconds."""

@@ -1,7 +1,7 @@
 """The columns of the table.
 
 A failure is a generator with three steps: it starts the servers, begins to fail, and waits until a server works again.
-It last yields the host of that server.
+It last yields the host of that server. A disturbance has the same steps, but nobody dies, so no connection may end.
 """
 
 import time
@@ -10,6 +10,9 @@ from tests.network.hosts import CLIENTS, ETCD, FIRST, NGINX, SECOND, client_port
 from tests.servers import WAIT_S
 
 _BEYOND_PATIENCE_S = 34
+_OUTAGE_S = 16
+_SLOW_S = 30
+"""Long enough to transfer 3 MB at 1 Mbit/s."""
 
 
 def kill(site):
@@ -72,6 +75,43 @@ def kill_behind_nginx(site):
     yield from kill(site)
 
 
+def _start_for_disturbance(site):
+    site.keeps_connections = True
+    # the default client_timeout_s applies, and no other limit may end a wait
+    site.settings = {"statement_timeout_s": 600}
+    site.start()
+
+
+def _lasting_ports(site):
+    time.sleep(1)  # gRPC closes the observer's connection in the background
+    return client_ports() - site.ports_of_replicas
+
+
+def slow_link(site):
+    _start_for_disturbance(site)
+    site.places += f",{far_name_of(FIRST)}"  # with two addresses, a client has its shortest time limits
+    yield
+    site.stop_dropping()
+    ports = _lasting_ports(site)
+    with site.slow_link("1mbit"):
+        yield
+        time.sleep(_SLOW_S)
+    assert ports <= client_ports(), "a client has closed its connection"
+    yield FIRST
+
+
+def short_outage(site):
+    _start_for_disturbance(site)
+    yield
+    ports = _lasting_ports(site)
+    site.isolate(FIRST, [CLIENTS])
+    yield
+    time.sleep(_OUTAGE_S)
+    site.stop_dropping()
+    assert ports <= client_ports(), "a client has closed its connection"
+    yield FIRST
+
+
 FAILURES = {
     "kill": kill,
     "two restarts": two_restarts,
@@ -80,3 +120,4 @@ FAILURES = {
     "lost etcd": lost_etcd,
     "kill behind nginx": kill_behind_nginx,
 }
+DISTURBANCES = {"slow link": slow_link, "short outage": short_outage}

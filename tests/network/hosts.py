@@ -12,7 +12,7 @@ import sys
 import threading
 import time
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from kvql_server.system import certs
@@ -95,6 +95,10 @@ class Site:
         """A connection that no failure has met."""
         self.users = iter(_USERS)
         """Each client takes a user of its own, by which SHOW SESSIONS tells it from the others."""
+        self.keeps_connections = False
+        """True if the network is only disturbed, so that no connection may end."""
+        self.ports_of_replicas = set()
+        """A replica doesn't wait for a silent server: it reconnects after five seconds, and loses nothing."""
         self._asking = threading.Lock()
         FOLDER.mkdir()
         os.chdir(FOLDER)
@@ -197,6 +201,22 @@ class Site:
         """Drop all packets of these connections, as a NAT that has forgotten them. New connections work."""
         self._drop(CLIENTS, f"tcp dport {{ {', '.join(ports)} }}")
         self._drop(FIRST, f"tcp sport {{ {', '.join(ports)} }}")
+
+    def stop_dropping(self):
+        """Undo ``isolate``, ``lose_answers`` and ``forget``."""
+        self.network.mend()
+        for host in (FIRST, CLIENTS):
+            self._run(host, "nft", "flush chain ip site input")
+
+    @contextmanager
+    def slow_link(self, rate):
+        """Limit the link of the first host to this rate in each direction. The queue is long, so that no packet is lost."""
+        ends = {FIRST: "eth0", CLIENTS: f"host{FIRST}"}
+        for host, device in ends.items():
+            self._run(host, "tc", *f"qdisc add dev {device} root tbf rate {rate} burst 16kb limit 1mb".split())
+        yield
+        for host, device in ends.items():
+            self._run(host, "tc", "qdisc", "del", "dev", device, "root")
 
     def cut_off_far_clients(self):
         for host in (FIRST, SECOND):

@@ -15,11 +15,11 @@ from functools import partial
 import kvql
 from tests.checkout import ROOT
 from tests.network import hosts, recipes, table, vanishing
-from tests.network.failures import FAILURES
+from tests.network.failures import DISTURBANCES, FAILURES
 
 SCENES = {
     "vanished clients": vanishing.vanished_clients,
-    **{name: partial(table.column, failure) for name, failure in FAILURES.items()},
+    **{name: partial(table.column, failure) for name, failure in (FAILURES | DISTURBANCES).items()},
     "other clients": recipes.other_clients,
 }
 SCENE_S = 500
@@ -27,7 +27,7 @@ MISSING = "separate hosts need root, and Debian's iproute2, nftables, etcd-serve
 
 
 def has_programs():
-    return all(map(shutil.which, ("ip", "ss", "nft", "unshare", "setpriv", "etcd", "nginx")))
+    return all(map(shutil.which, ("ip", "ss", "tc", "nft", "unshare", "setpriv", "etcd", "nginx")))
 
 
 def may_make_hosts():
@@ -58,7 +58,9 @@ def soak(seconds, seed):
         return f"SKIPPED: {MISSING}"
     failed = failed_scenes(SCENES, f"--seed={seed}")
     assert not failed, failed
-    return f"{len(table.ROWS)} waits against {len(FAILURES)} failures, vanished clients and other clients"
+    return (
+        f"{len(table.ROWS)} waits against {len(FAILURES | DISTURBANCES)} failures, vanished clients and other clients"
+    )
 
 
 def main():

@@ -1,32 +1,29 @@
-"""Let all kinds of waits meet one failure together. Run as a program, print the table for the guide on transactions."""
+"""Let all kinds of waits meet one failure together. Run as a program, print the table for the manual."""
 
 import random
 import traceback
 from concurrent import futures
 
+from tests.network.failures import DISTURBANCES, FAILURES
 from tests.network.hosts import FIRST, aside
-from tests.network.waits import AFTER, DURING, GOES_ON, JUST_BEFORE, LOST, ONCE, ROWS, Program
+from tests.network.waits import AFTER, DURING, JUST_BEFORE, ROWS, Program
 from tests.servers import WAIT_S
-
-_IN_WORDS = {
-    GOES_ON: "It continues after reconnecting.",
-    ONCE: "It succeeds, and takes effect exactly once.",
-    LOST: "It raises a connection error (08006).",
-}
 
 
 def markdown():
-    lines = [["Operation", "What happens"], ["---", "---"]]
-    lines += [[title[0].upper() + title[1:], _IN_WORDS[outcome]] for title, (_, outcome) in ROWS.items()]
+    lines = [["wait", f"after each of these: {', '.join(FAILURES)}", *DISTURBANCES]]
+    lines.append(["---"] * len(lines[0]))
+    lines += [[title, row.after_failure, *[row.after_disturbance] * len(DISTURBANCES)] for title, row in ROWS.items()]
     return "".join(f"| {' | '.join(cells)} |\n" for cells in lines)
 
 
 class _Cell:
     def __init__(self, title, site):
         self.title = title
-        wait, self.expected = ROWS[title]
+        row = ROWS[title]
+        self.expected = row.after_disturbance if site.keeps_connections else row.after_failure
         self.seen = "it still waits"
-        self._steps = wait(Program(site))
+        self._steps = row.wait(Program(site))
         self._moment = next(self._steps)
 
     def go_on(self, moment):

@@ -5,6 +5,14 @@ import pytest
 from tests import needs
 from tests.checkout import ROOT
 from tests.network import run, table
+from tests.network.failures import DISTURBANCES
+
+
+def _need_hosts():
+    if not run.may_make_hosts():
+        pytest.skip(run.MISSING)
+    if not run.has_programs():
+        needs.missing(run.MISSING)
 
 
 def test_the_manual_prints_the_table():
@@ -15,9 +23,13 @@ def test_the_manual_prints_the_table():
 @pytest.mark.long
 @pytest.mark.timeout(2 * run.SCENE_S)
 def test_a_sample_on_separate_hosts():
-    if not run.may_make_hosts():
-        pytest.skip(run.MISSING)
-    if not run.has_programs():
-        needs.missing(run.MISSING)
+    _need_hosts()
     sample = ["vanished clients", "forgotten connection", "kill behind nginx", "other clients"]
     assert run.failed_scenes(sample, "--short") == []
+
+
+@pytest.mark.long
+@pytest.mark.timeout(2 * run.SCENE_S)
+def test_a_slow_link_and_a_short_outage_end_no_connection():
+    _need_hosts()
+    assert run.failed_scenes(list(DISTURBANCES)) == []

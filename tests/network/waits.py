@@ -4,6 +4,7 @@ It is a generator that yields the moment at which it wants to go on, and returns
 ``AFTER``, it must not block, so it calls ``aside``. It has a user of its own, and a namespace in which ``n`` is 0.
 """
 
+from collections import namedtuple
 from functools import cached_property
 
 import kvql
@@ -13,12 +14,14 @@ from tests.servers import PASSWORD
 JUST_BEFORE, DURING, AFTER = range(3)
 GOES_ON, ONCE, LOST = "goes on", "once", "08006"
 INCREMENT = "UPDATE n (value + 1)"
+LARGE_BYTES = 3_000_000
 ROWS = {}
+Row = namedtuple("Row", "wait after_failure after_disturbance")
 
 
-def row(title, outcome):
+def row(title, outcome, *, if_disturbed=None):
     def add(wait):
-        ROWS[title] = wait, outcome
+        ROWS[title] = Row(wait, outcome, if_disturbed or outcome)
         return wait
 
     return add
@@ -100,6 +103,25 @@ def write(program):
     return program.executions(call)
 
 
+@row("a read of one 3 MB value", GOES_ON)
+def read_of_large_value(program):
+    connection = program.connection
+    yield DURING
+    call = aside(lambda: connection.execute("SELECT repeat('x', ?)", [LARGE_BYTES]).fetchall())
+    yield AFTER
+    assert len(call.result()[0][0]) == LARGE_BYTES
+    return GOES_ON
+
+
+@row("a write with a 3 MB parameter", ONCE)
+def write_with_large_parameter(program):
+    connection = program.connection
+    yield DURING
+    call = aside(connection.execute, f"UPDATE n (value + length(?) / {LARGE_BYTES})", ["x" * LARGE_BYTES])
+    yield AFTER
+    return program.executions(call)
+
+
 def _without_answer(program, statement):
     connection = program.connection
     yield JUST_BEFORE
@@ -116,7 +138,7 @@ def unanswered_write(program):
     return (yield from _without_answer(program, INCREMENT))
 
 
-@row("COMMIT", LOST)
+@row("COMMIT", LOST, if_disturbed=ONCE)
 def commit(program):
     program.connection.execute("BEGIN")
     program.connection.execute(INCREMENT)
@@ -133,7 +155,7 @@ def unanswered_commit(program):
     return (yield from _without_answer(program, "COMMIT"))
 
 
-@row("a large read", LOST)
+@row("a large read", LOST, if_disturbed=GOES_ON)
 def large_read(program):
     # no buffer on the way can hold this result
     rows = program.connection.execute("SELECT i, repeat('x', 2000) FROM generate_series(1, 100000) AS i")
@@ -141,7 +163,7 @@ def large_read(program):
     yield AFTER
     code = error_of(rows.fetchall)
     assert program.connection.get("n") == 0
-    return code
+    return code or GOES_ON
 
 
 @row("WATCH", GOES_ON)
@@ -163,7 +185,7 @@ def _pull(program, item, *, after_reconnecting):
     wait_until(lambda: program.sessions_with("running"))
     old = program.sessions_with("running")
     yield AFTER
-    if after_reconnecting:
+    if after_reconnecting and not program.site.keeps_connections:
         wait_until(lambda: call.done() or program.sessions_with("running") - old)
     program.push(item)
     assert call.result() == item
@@ -195,7 +217,9 @@ def take(program):
 
 @row("a replica", GOES_ON)
 def replica(program):
+    before = client_ports()
     copy = program.open(replica=True)
+    program.site.ports_of_replicas |= client_ports() - before
     yield DURING
     assert copy["n"] == 0
     yield AFTER
@@ -212,7 +236,7 @@ def _lock(program):
     return holder
 
 
-@row("a transaction that holds a lock", LOST)
+@row("a transaction that holds a lock", LOST, if_disturbed=GOES_ON)
 def held_lock(program):
     holder = _lock(program)
     yield AFTER
@@ -220,7 +244,7 @@ def held_lock(program):
     holder.rollback()
     holder.execute(INCREMENT)  # this needs the lock of the lost session
     assert program.count() == 1
-    return code
+    return code or GOES_ON
 
 
 @row("a write that waits for this lock", ONCE)
@@ -231,6 +255,8 @@ def awaited_lock(program):
     call = aside(connection.execute, INCREMENT)
     wait_until(lambda: program.sessions_with("waits_for"))
     yield AFTER
+    if program.site.keeps_connections:
+        holder.rollback()
     outcome = program.executions(call)
     holder.close()
     return outcome

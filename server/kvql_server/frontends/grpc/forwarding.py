@@ -43,7 +43,7 @@ _OPTIONS: Final = [
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.max_reconnect_backoff_ms", 1_000),
-    *keepalive(every_s=30, answer_s=10),
+    *keepalive(every_s=12, answer_s=28),
 ]
 
 

@@ -12,8 +12,9 @@ from typing import Final
 
 import grpc
 
-from kvql.protocol.keepalive import keepalive
+from kvql.protocol.keepalive import SERVER_WINDOW_BYTES, keepalive
 from kvql_server.frontends.grpc.certificate_reload import Certificates
+from kvql_server.frontends.grpc.send_queue import limit_send_queue
 from kvql_server.system import certs, exits, hangup
 from kvql_server.system.exits import StartError
 from kvql_server.system.os_calls import native
@@ -71,7 +72,7 @@ def listener(
             ("grpc.so_reuseport", 0),
             ("grpc.max_receive_message_length", settings.message_bytes_max),
             ("grpc.max_send_message_length", settings.message_bytes_max),
-            *keepalive(every_s=silence_s * 0.75, answer_s=silence_s * 0.25),
+            *keepalive(every_s=silence_s * 0.25, answer_s=silence_s * 0.75, window_bytes=SERVER_WINDOW_BYTES),
             ("grpc.http2.min_ping_interval_without_data_ms", 10_000),
             ("grpc.keepalive_permit_without_calls", 1),
             ("grpc.http2.max_ping_strikes", 5),
@@ -107,6 +108,8 @@ def bind(server: grpc.aio.Server, credentials: grpc.ServerCredentials | None, ho
         )
     if port < 0:
         os.chmod(host, 0o600)
+    else:
+        limit_send_queue(bound)
     return bound
 
 
