@@ -210,7 +210,7 @@ class Site:
 
     @contextmanager
     def slow_link(self, rate):
-        """Limit the link of the first host to this rate in each direction. The queue is long, so that no packet is lost."""
+        """Limit the first host to this rate in each direction. The queue is long, so that no packet is lost."""
         ends = {FIRST: "eth0", CLIENTS: f"host{FIRST}"}
         for host, device in ends.items():
             self._run(host, "tc", *f"qdisc add dev {device} root tbf rate {rate} burst 16kb limit 1mb".split())

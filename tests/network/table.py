@@ -1,19 +1,28 @@
-"""Let all kinds of waits meet one failure together. Run as a program, print the table for the manual."""
+"""Let all kinds of waits meet one failure together. Run as a program, print the table for the guide on transactions."""
 
 import random
 import traceback
 from concurrent import futures
 
-from tests.network.failures import DISTURBANCES, FAILURES
+from tests.network.failures import DISTURBANCES
 from tests.network.hosts import FIRST, aside
-from tests.network.waits import AFTER, DURING, JUST_BEFORE, ROWS, Program
+from tests.network.waits import AFTER, DURING, GOES_ON, JUST_BEFORE, LOST, ONCE, ROWS, Program
 from tests.servers import WAIT_S
+
+_IN_WORDS = {
+    GOES_ON: "It continues after reconnecting.",
+    ONCE: "It succeeds, and takes effect exactly once.",
+    LOST: "It raises a connection error (08006).",
+}
+_UNDISTURBED = {GOES_ON: "Continues", ONCE: "Succeeds once"}
 
 
 def markdown():
-    lines = [["wait", f"after each of these: {', '.join(FAILURES)}", *DISTURBANCES]]
+    lines = [["Operation", "Lost connection", *map(str.capitalize, DISTURBANCES)]]
     lines.append(["---"] * len(lines[0]))
-    lines += [[title, row.after_failure, *[row.after_disturbance] * len(DISTURBANCES)] for title, row in ROWS.items()]
+    for title, row in ROWS.items():
+        disturbed = [_UNDISTURBED[row.after_disturbance]] * len(DISTURBANCES)
+        lines.append([title[0].upper() + title[1:], _IN_WORDS[row.after_failure], *disturbed])
     return "".join(f"| {' | '.join(cells)} |\n" for cells in lines)
 
 

@@ -5,6 +5,7 @@ The clock of the server is an hour ahead.
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import shutil
@@ -95,6 +96,23 @@ def test_a_frozen_server(own: Server, admin: Any, warned: list[Any], monkeypatch
             wait_until(lambda: store["a"] == 1 and store.age > 2 and strict.age > 1)
             assert (store["a"], len(warned), outcome(lambda: strict["a"])) == (1, 1, "OperationalError 08006")
         wait_until(lambda: store.age < 1 and outcome(lambda: strict["a"]) == "1")
+
+
+def test_a_load_gets_more_time_for_a_large_value(own: Server, admin: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    admin.execute("PUT large ?", [bytes(1_000_000)])
+    real_next = Following.next
+    held: list[Following] = []
+
+    async def slow_next(call: Following) -> Any:
+        message = await real_next(call)
+        if message.events and not held:  # on a slow link, this message is still on its way when the time is up
+            held.append(call)
+            await asyncio.Event().wait()
+        return message
+
+    monkeypatch.setattr(Following, "next", slow_next)
+    with opened(own, "shop") as store:
+        assert len(store["large"]) == 1_000_000 and held
 
 
 def test_another_server_takes_over(own: Server, admin: Any, warned: list[Any]) -> None:
